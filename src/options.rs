@@ -442,6 +442,11 @@ pub struct Given {
     #[serde(deserialize_with = "text")]
     pub body_pool: Option<ByteSize>,
 
+    /// Memory for the chunks written last, which are then read without a disk [default: 0]
+    #[arg(long, env = "CAIRN_RECENT_CHUNKS", value_name = "SIZE")]
+    #[serde(deserialize_with = "text")]
+    pub recent_chunks: Option<ByteSize>,
+
     /// The memory of all RocksDB block caches of the process together.
     #[arg(long, env = "CAIRN_CACHE", value_name = "SIZE", help = "Memory for index blocks [default: 256MiB]")]
     #[serde(deserialize_with = "text")]

@@ -232,6 +232,7 @@ fn make_gateway(
         chunk_size: settings.chunk_size,
         pool_bytes: settings.body_pool / 2,
         read_pool_bytes: settings.body_pool / 2,
+        recent_bytes: settings.recent_chunks,
         background_bytes: (settings.body_pool / 8).max(8 << 20),
         // A shorter timeout is kept by the server.
         idle: settings.limits.bounds.body_timeout.max(DataSettings::default().idle),

@@ -94,6 +94,8 @@ pub struct Settings {
     /// Bytes.
     pub body_pool: usize,
     /// Bytes.
+    pub recent_chunks: usize,
+    /// Bytes.
     pub cache: usize,
     /// Bytes.
     pub reserve: u64,
@@ -177,6 +179,7 @@ impl Given {
             ldap_group_filter: self.ldap_group_filter.or(other.ldap_group_filter),
             chunk_size: self.chunk_size.or(other.chunk_size),
             body_pool: self.body_pool.or(other.body_pool),
+            recent_chunks: self.recent_chunks.or(other.recent_chunks),
             cache: self.cache.or(other.cache),
             reserve: self.reserve.or(other.reserve),
             repair_rate: self.repair_rate.or(other.repair_rate),
@@ -258,6 +261,7 @@ impl Given {
             )?,
             chunk_size: bytes(given.chunk_size, 8 << 20)?,
             body_pool: bytes(given.body_pool, 512 << 20)?,
+            recent_chunks: bytes(given.recent_chunks, 0)?,
             cache: bytes(given.cache, 256 << 20)?,
             reserve: given.reserve.map_or(1 << 30, |size| size.as_u64()),
             repair_rate: given.repair_rate.map_or(256 << 20, |size| size.as_u64()),

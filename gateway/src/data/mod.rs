@@ -13,6 +13,7 @@ mod intake;
 mod notes;
 mod pool;
 mod read;
+mod recent;
 mod room;
 mod settings;
 mod since;

@@ -24,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cipher::{DataKey, SEGMENT, TEXT, sealed_len};
 use super::notes::Notes;
+use super::recent::Recent;
 use super::room::{Permit, Room, UNIT, counted};
 use super::{DataSettings, Place, ReadError, ReadPlan};
 
@@ -56,17 +57,23 @@ pub(super) struct Reader {
     room: Arc<Room>,
     slow: Mutex<HashMap<DiskId, Instant>>,
     hedges: Semaphore,
+    pub(super) recent: Recent,
 }
 
 impl Reader {
     pub(super) fn new(client: Client, place: Place, settings: DataSettings, room: Arc<Room>) -> Self {
         let (notes, hedges) = (Notes::new(client.clone()), Semaphore::new(MAX_HEDGED));
-        Self { client, place, settings, notes, room, slow: Mutex::default(), hedges }
+        let recent = Recent::new(settings.recent_bytes);
+        Self { client, place, settings, notes, room, slow: Mutex::default(), hedges, recent }
     }
 
     /// A range of a chunk, from the first replica that gives it: one after another as they fail, and one more whenever
     /// the others are slow.
     async fn fetch(&self, id: ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, ReadError> {
+        if let Some(pieces) = self.recent.read(&id, &range) {
+            metrics::counter!("cairn_recent_chunk_reads_total").increment(1);
+            return Ok(pieces);
+        }
         let (homes, mut candidates) = self.candidates(&id);
         let mut calls: FuturesUnordered<BoxFuture<'_, Asked>> = FuturesUnordered::new();
         let mut asked = Vec::new();

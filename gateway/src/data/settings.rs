@@ -21,6 +21,8 @@ pub struct DataSettings {
     pub read_ahead_bytes: usize,
     /// The bound of all bytes of answers and copies together that were read and are not taken yet.
     pub read_pool_bytes: usize,
+    /// The bound of the copies of chunks written last, which are read without a disk.
+    pub recent_bytes: usize,
     /// After so long without a byte from the client its chunk is cut, if others wait for the pool.
     pub stall: Duration,
     /// After so long without a byte from the client the request fails with `RequestTimeout`.
@@ -48,6 +50,7 @@ impl Default for DataSettings {
             chunks_in_flight: 3,
             read_ahead_bytes: 4 << 20,
             read_pool_bytes: 256 << 20,
+            recent_bytes: 0,
             stall: Duration::from_secs(5),
             idle: Duration::from_secs(60),
             pool_wait: Duration::from_secs(60),

@@ -311,7 +311,9 @@ impl Writes {
         self.started += 1;
         self.tasks.spawn(async move {
             let Hashed { hash, pieces } = hashed.await.map_err(|_| Code::InternalError)?;
-            Ok((place, shared.writer.write(ChunkId { group, hash }, pieces, length).await?))
+            let id = ChunkId { group, hash };
+            shared.reader.recent.keep(id, &pieces);
+            Ok((place, shared.writer.write(id, pieces, length).await?))
         });
         Ok(())
     }

@@ -310,3 +310,17 @@ proptest! {
         prop_assert!(chunks <= MAX_CHUNKS_PER_BODY);
     }
 }
+
+#[tokio::test]
+async fn what_was_just_written_is_read_without_a_disk_where_memory_is_set_aside_for_it() {
+    for (recent_bytes, reads) in [(0, 3), (1 << 20, 0)] {
+        let fake = Fake::new(3);
+        let path = fake.path(DataSettings { recent_bytes, ..settings() });
+        let bytes = noise(150 * KIB, 1);
+        let stored = path.store(GROUP, intake(&bytes, bytes.len())).await.unwrap();
+        let (manifest, spans) = (fake.manifest(&[]).0, Fake::spans(&stored.body));
+        let plan = ReadPlan { manifest, spans, first: 1, last: stored.size - 1, key: None };
+        assert_eq!(path.read(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[1..]);
+        assert_eq!(fake.disks[0].gets.lock().len(), reads);
+    }
+}
