@@ -14,6 +14,7 @@ use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinHandle};
@@ -28,7 +29,7 @@ use super::{admission, http3};
 use crate::cluster::{Credentials, StartError};
 use crate::types::now_ms;
 use crate::wire::protocol::{self, Protocol};
-use crate::wire::tls::FIRST_BYTE;
+use crate::wire::tls::{FIRST_BYTE, READ_LEN, WRITE_LEN};
 
 /// How many connections are held at a time, and how many of them by who has not proven to know the secret: who comes on top
 /// takes the place of the oldest among these of the address that has most of them, so that nobody is kept out by strangers.
@@ -185,7 +186,7 @@ pub(super) fn make_way(guests: &mut VecDeque<(IpAddr, Guest, AbortHandle)>, most
     }
 }
 
-type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+type Stream = Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>;
 
 /// Whether it speaks TLS is told by the first byte.
 async fn begin(stream: TcpStream, credentials: &Credentials) -> io::Result<Stream> {
@@ -195,7 +196,9 @@ async fn begin(stream: TcpStream, credentials: &Credentials) -> io::Result<Strea
     match first {
         [FIRST_BYTE] => {
             let tls = credentials.tls(now_ms()).server(&[Protocol::Http2.alpn(), Protocol::Http1.alpn()]);
-            Ok(Either::Right(Box::new(TlsAcceptor::from(tls).accept(stream).await?)))
+            let mut stream = TlsAcceptor::from(tls).accept(BufReader::with_capacity(READ_LEN, stream)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
+            Ok(Either::Right(Box::new(stream)))
         }
         _ => Ok(Either::Left(stream)),
     }

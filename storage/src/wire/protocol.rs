@@ -31,7 +31,7 @@ pub const STREAM_WINDOW: u32 = 1 << 20;
 /// The windows of all streams together, so that those which stall take nothing from the others.
 pub const CONNECTION_WINDOW: u32 = MAX_STREAMS * STREAM_WINDOW;
 /// The pieces in which a body is received, in bytes.
-pub const FRAME_LEN: u32 = 64 << 10;
+pub const FRAME_LEN: u32 = 256 << 10;
 /// The most that the headers of a stream take, in bytes.
 pub const MAX_HEADERS_LEN: u32 = 16 << 10;
 

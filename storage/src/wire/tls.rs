@@ -33,6 +33,11 @@ pub const FIRST_BYTE: u8 = 0x16;
 /// slowly (`rep movsb`). That was a quarter of what a download cost.
 pub const RECORD_LEN: usize = (16 << 10) - 64 + 5;
 
+/// What is read from a socket at once, in bytes. By itself rustls makes a system call for each 4 KiB.
+pub const READ_LEN: usize = 64 << 10;
+/// What is encrypted before it is written to the socket, in bytes: a whole frame of HTTP/2 fits, with its head.
+pub const WRITE_LEN: usize = 2 * super::protocol::FRAME_LEN as usize;
+
 /// The DNS name in the certificate of every member. Addresses are no part of it: nodes come back at other ones.
 pub const MEMBER_NAME: &str = "cairn.internal";
 

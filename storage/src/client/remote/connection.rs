@@ -15,7 +15,7 @@ use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
@@ -29,7 +29,7 @@ use crate::cluster::Credentials;
 use crate::types::now_ms;
 use crate::wire::auth::Challenge;
 use crate::wire::protocol::{self, Protocol};
-use crate::wire::tls::MEMBER_NAME;
+use crate::wire::tls::{MEMBER_NAME, READ_LEN, WRITE_LEN};
 use crate::wire::{AuthError, Pieces, Signer, path};
 
 /// For the name, the handshakes and the challenge together.
@@ -123,7 +123,9 @@ impl Connector {
             return Sender::http1(stream).await;
         }
         let name = ServerName::try_from(self.server_name.clone())?;
+        let stream = BufReader::with_capacity(READ_LEN, stream);
         let mut stream = Box::new(TlsConnector::from(tls()).connect(name, stream).await?);
+        stream.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
         if self.protocol == Protocol::Http1 {
             return Sender::http1(stream).await;
         }
