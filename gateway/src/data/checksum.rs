@@ -61,7 +61,7 @@ pub const fn header(algorithm: ChecksumAlgorithm) -> HeaderName {
 
 /// Whether a header of this name carries a checksum.
 pub fn is_header(name: &str) -> bool {
-    ALGORITHMS.into_iter().any(|algorithm| header(algorithm) == name)
+    name.starts_with(PREFIX) && ALGORITHMS.into_iter().any(|algorithm| header(algorithm) == name)
 }
 
 /// The algorithm as S3 spells it in headers and XML.

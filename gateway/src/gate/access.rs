@@ -85,13 +85,13 @@ impl Access {
     /// The same, as who has initiated the upload that it is about, or has not.
     pub(super) async fn open_of_upload(
         gateway: &Gateway,
-        (caller, circumstances): (&Caller, Circumstances),
+        (caller, mut circumstances): (&Caller, Circumstances),
         actions: &'static [&'static str],
         (bucket, key): (&str, &str),
         expected_owner: Option<&HeaderValue>,
         initiated: OnceLock<bool>,
     ) -> Result<Self, S3Error> {
-        let made_of = |found: Arc<Bucket>| Self {
+        let made_of = |found: Arc<Bucket>, circumstances| Self {
             gateway: gateway.clone(),
             caller: caller.clone(),
             actions,
@@ -100,7 +100,7 @@ impl Access {
             besides: Mutex::new(Vec::new()),
             initiated: initiated.clone(),
             expected_owner: expected_owner.cloned(),
-            circumstances: circumstances.clone(),
+            circumstances,
             acl: OnceLock::new(),
             with_new: Mutex::default(),
             is_locked: OnceLock::new(),
@@ -115,13 +115,14 @@ impl Access {
             return Err(no_such_bucket(bucket));
         }
         if let Some(known) = gateway.known_bucket(bucket).filter(|_| expected_owner.is_none()) {
-            let access = made_of(known.clone());
+            let access = made_of(known.clone(), circumstances);
             let judged = access.judge_all(&known);
             // However many ask without a signature, one look a second tells them what is open by now.
             let is_enough = || caller.is_anonymous() && !gateway.may_look_again_for_strangers() && known.is_fresh();
             if judged.is_ok() || is_enough() {
                 return judged.map(|()| access);
             }
+            circumstances = access.circumstances;
         } else if caller.is_anonymous() && !gateway.may_look_up_for_strangers(bucket)? {
             return Err(Code::SlowDown.into());
         }
@@ -130,7 +131,7 @@ impl Access {
             true => Box::pin(find_for_strangers(gateway, bucket)).await?,
             false => Box::pin(Bucket::find(gateway, bucket)).await?,
         };
-        let access = made_of(found.clone());
+        let access = made_of(found.clone(), circumstances);
         access.judge_all(&found)?;
         Ok(access)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cairn_storage::meta::record::{Author, Way};
 use cairn_storage::types::now_ms;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::abac;
 use super::identity::{ACCOUNT, Identity, Session};
@@ -51,6 +51,8 @@ const ENCRYPTION: &[(&str, &str)] = &[
     ("x-amz-server-side-encryption-aws-kms-key-id", "s3:x-amz-server-side-encryption-aws-kms-key-id"),
     ("x-amz-server-side-encryption-customer-algorithm", "s3:x-amz-server-side-encryption-customer-algorithm"),
 ];
+
+const COPY_SOURCE: HeaderName = HeaderName::from_static("x-amz-copy-source");
 
 /// The longest value, in bytes: a key of 1,024 bytes fits, percent-encoded.
 const MAX_VALUE_LEN: usize = 4 << 10;
@@ -170,7 +172,7 @@ impl Circumstances {
         let encryption = (!adds).then(|| headers.clone());
         let way = match request.method {
             Method::POST => Way::Form,
-            _ if headers.contains_key("x-amz-copy-source") => Way::Copy,
+            _ if headers.contains_key(COPY_SOURCE) => Way::Copy,
             _ => Way::Request,
         };
         let request = request.id.clone();
@@ -353,7 +355,7 @@ impl Circumstances {
             Version::Null => context.push("s3:versionid", "null"),
             Version::Id(id) => context.push("s3:versionid", id.clone()),
         }
-        if self.headers.contains_key("x-amz-copy-source")
+        if self.headers.contains_key(COPY_SOURCE)
             && let Ok(source) = CopySource::from_headers(&self.headers)
         {
             context.push("s3:x-amz-copy-source", format!("{}/{}", source.bucket, source.key));
@@ -391,9 +393,9 @@ impl Circumstances {
         }
         if let Some(signature) = &self.signature {
             let hash = match signature.content {
-                Content::Unsigned => Some("UNSIGNED-PAYLOAD".to_owned()),
-                Content::Sha256(hash) => Some(hex::encode(hash)),
-                Content::Chunked => text(&self.headers, "x-amz-content-sha256"),
+                Content::Unsigned => Some(Value::from("UNSIGNED-PAYLOAD")),
+                Content::Sha256(hash) => Some(Value::Hash(hash)),
+                Content::Chunked => text(&self.headers, "x-amz-content-sha256").map(Value::from),
             };
             if let Some(hash) = hash {
                 context.push("s3:x-amz-content-sha256", hash);

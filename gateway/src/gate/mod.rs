@@ -28,7 +28,7 @@ use cairn_storage::meta::query::{UploadState, Wanted};
 use cairn_storage::meta::record::{Label, Which};
 use cairn_storage::meta::{Answer, Query};
 use cairn_storage::types::{UploadId, UserId};
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 pub use self::access::Access;
 pub use self::bucket::{Bucket, PublicAccessBlock};
@@ -58,7 +58,7 @@ use crate::table::{Handler, Level, Mark, ROWS, Row};
 use crate::tags::Tags;
 
 /// `x-amz-expected-bucket-owner`: the request is meant for the bucket of this user only.
-const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
+const EXPECTED_OWNER: HeaderName = HeaderName::from_static("x-amz-expected-bucket-owner");
 const EXPECTED_SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
 
 /// Shows that the gate was passed. Only the gate makes one.
@@ -74,7 +74,7 @@ impl Pass {
 /// Judges a request and has its operation answer it.
 pub async fn answer(gateway: &Gateway, row: &'static Row, mut request: Request) -> Reply {
     let is_copy = matches!(row.mark, Mark::Header(_));
-    if request.headers.contains_key(EXPECTED_SOURCE_OWNER) && !is_copy {
+    if !is_copy && request.headers.keys().any(|name| name.as_str() == EXPECTED_SOURCE_OWNER) {
         return Err(S3Error::with(Code::InvalidArgument, "There is no source whose owner could be expected.")
             .detail("ArgumentName", EXPECTED_SOURCE_OWNER));
     }

@@ -31,7 +31,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_storage::types::now_ms;
 use futures::FutureExt;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use http_body::Body as _;
 use rand::Rng;
 
@@ -64,6 +64,9 @@ const SMALL_ANSWER: u64 = 16 << 10;
 
 /// In the place of an operation, as long as none is known.
 const UNKNOWN: &str = "Unknown";
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
+const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 
 /// Answers requests. Cheap to clone.
 #[derive(Clone)]
@@ -423,7 +426,7 @@ impl Service {
 
     fn finish_head<T>(&self, response: &mut Response<T>, id: &str, left: Left) {
         let headers = response.headers_mut();
-        for (name, value) in [("x-amz-request-id", id), ("x-amz-id-2", self.0.host_id.as_str())] {
+        for (name, value) in [(REQUEST_ID, id), (HOST_ID, self.0.host_id.as_str())] {
             if let Ok(value) = HeaderValue::from_str(value) {
                 headers.insert(name, value);
             }

@@ -256,7 +256,7 @@ fn as_number(value: &Value) -> Option<f64> {
         Value::Number(number) => Some(*number as f64),
         Value::Time(at_ms) => Some((at_ms / 1_000) as f64),
         Value::Text(text) => number(text),
-        Value::Flag(_) | Value::Address(_) => None,
+        Value::Flag(_) | Value::Address(_) | Value::Hash(_) => None,
     }
 }
 
@@ -265,7 +265,7 @@ fn as_date_ms(value: &Value) -> Option<i64> {
         Value::Time(at_ms) => i64::try_from(*at_ms).ok(),
         Value::Number(seconds) => seconds.checked_mul(1_000),
         Value::Text(text) => date::parse_ms(text),
-        Value::Flag(_) | Value::Address(_) => None,
+        Value::Flag(_) | Value::Address(_) | Value::Hash(_) => None,
     }
 }
 
@@ -273,7 +273,7 @@ fn as_address(value: &Value) -> Option<IpAddr> {
     match value {
         Value::Address(address) => Some(*address),
         Value::Text(text) => text.parse().ok(),
-        Value::Flag(_) | Value::Number(_) | Value::Time(_) => None,
+        Value::Flag(_) | Value::Number(_) | Value::Time(_) | Value::Hash(_) => None,
     }
 }
 

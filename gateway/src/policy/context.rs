@@ -26,6 +26,8 @@ pub enum Value<'a> {
     Address(IpAddr),
     /// Milliseconds since 1970.
     Time(u64),
+    /// Stands for its hexadecimal digits.
+    Hash([u8; 32]),
 }
 
 /// Looks values up that are worth it only where a condition asks for their key: an object's tags, for instance.
@@ -55,11 +57,7 @@ impl<'a> Context<'a> {
 
     /// Adds a value of a key, whose name is the same in any case.
     pub fn push(&mut self, key: impl Into<Cow<'a, str>>, value: impl Into<Value<'a>>) {
-        let mut key = key.into();
-        if key.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            key.to_mut().make_ascii_lowercase();
-        }
-        self.facts.push((key, value.into()));
+        self.facts.push((key.into(), value.into()));
     }
 
     /// As [`Self::push`], for a chain of them.
@@ -109,7 +107,12 @@ impl<'a> Found<'a> {
 impl Asked<'_> {
     /// The values of a key, in lower case; none where it is absent.
     pub(super) fn values(&self, key: &str) -> Found<'_> {
-        let mut facts = self.context.facts.iter().filter(|(name, _)| name == key).map(|(_, value)| value.borrowed());
+        let mut facts = self
+            .context
+            .facts
+            .iter()
+            .filter(|(name, _)| name.eq_ignore_ascii_case(key))
+            .map(|(_, value)| value.borrowed());
         if let Some(first) = facts.next() {
             return match facts.next() {
                 None => Found::One(first),
@@ -143,6 +146,7 @@ impl Value<'_> {
             Self::Number(number) => Value::Number(*number),
             Self::Address(address) => Value::Address(*address),
             Self::Time(at_ms) => Value::Time(*at_ms),
+            Self::Hash(hash) => Value::Hash(*hash),
         }
     }
 
@@ -150,6 +154,7 @@ impl Value<'_> {
     pub(super) fn with_text<T>(&self, use_it: impl FnOnce(&str) -> T) -> T {
         match self {
             Self::Text(text) => use_it(text),
+            Self::Hash(hash) => use_it(&hex::encode(hash)),
             Self::Flag(true) => use_it("true"),
             Self::Flag(false) => use_it("false"),
             Self::Number(number) => use_it(&number.to_string()),

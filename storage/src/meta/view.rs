@@ -105,4 +105,10 @@ impl Read for View<'_> {
     fn get(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
         Ok(self.snapshot.get_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options())?)
     }
+
+    /// Decodes it where RocksDB has it.
+    fn load<T: Stored>(&self, key: &Key) -> Result<Option<T>, MetaError> {
+        let found = self.snapshot.get_pinned_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options())?;
+        found.map(|bytes| stored::decode(&bytes, &key.bytes)).transpose()
+    }
 }
