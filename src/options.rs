@@ -2,6 +2,7 @@
 //! before the environment, the environment before the file, the file before the default.
 
 mod https;
+mod leases;
 mod limits;
 mod read;
 mod rpc;
@@ -176,6 +177,10 @@ pub struct Given {
     #[command(flatten)]
     #[serde(flatten)]
     pub limits: limits::GivenLimits,
+
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub reads: leases::GivenLeases,
 
     /// A file for the audit log.
     #[arg(

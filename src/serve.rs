@@ -262,6 +262,7 @@ fn make_gateway(
         access_log_every: settings.access_log_every,
         events,
     };
+    let client = client.with_cache(settings.reads.cache_bytes);
     let gateway = Gateway::new(client.clone(), DataPath::new(client, data), s3);
     // Whether their secrets can be opened is known before the first request.
     let known = gateway.clone();
@@ -338,6 +339,7 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         cache_bytes: settings.cache,
         ..NodeOptions::default()
     };
+    options.raft.leases = settings.reads.leases;
     options.repair.rate = settings.repair_rate;
     options.repair.lifecycle_day = settings.lifecycle_day;
     Ok(options)

@@ -41,6 +41,10 @@ pub enum Workload {
     Get,
     /// The same by presigned URLs.
     Presigned,
+    /// Whole objects by Zipf's law: the n-th is read 1/n as often as the first.
+    Zipf,
+    /// The same, but 1% of the requests overwrite their object.
+    ZipfMixed,
     /// Ranges of 1 MiB.
     Range,
     /// HeadObject.
@@ -162,13 +166,17 @@ impl Objects {
 
     /// One operation; `None` where nothing is left to do.
     pub async fn step(&self, workload: Workload, connection: &mut Connection) -> Result<Option<Done>> {
-        let any = self.prepared(random_range(0..self.count));
+        let is_skewed = matches!(workload, Workload::Zipf | Workload::ZipfMixed);
+        let any = self.prepared(if is_skewed { zipf(self.count) } else { random_range(0..self.count) });
         let new = || format!("{}new/{:016x}", self.prefix, rand::random::<u64>());
         let mut get = self.ask(Method::GET, &any);
         Ok(Some(match workload {
             Workload::Put => self.put(&new()).await?,
             Workload::Multipart => Box::pin(self.multipart(&new())).await?,
-            Workload::Get => drain(self.store.once(&get).await?, self.size).await?,
+            Workload::ZipfMixed if rand::random_ratio(1, 100) => self.put(&any).await?,
+            Workload::Get | Workload::Zipf | Workload::ZipfMixed => {
+                drain(self.store.once(&get).await?, self.size).await?
+            }
             Workload::Presigned => drain(self.store.presigned(&get).await?, self.size).await?,
             Workload::Range => {
                 let len = self.size.min(PIECE);
@@ -305,6 +313,17 @@ impl Objects {
         };
         *token = texts("<NextContinuationToken>").pop().filter(|token| !token.is_empty());
         Ok(texts("<Key>").into_iter().chain(texts("<CommonPrefixes><Prefix>")).collect())
+    }
+}
+
+/// A number below `count`, by Zipf's law with the exponent 1. Rejection sampling: rank n is drawn in proportion to
+/// ln(1 + 1/n), and kept so that 1/n remains.
+fn zipf(count: u64) -> u64 {
+    loop {
+        let rank = (count as f64 + 1.0).powf(rand::random()).floor();
+        if rand::random::<f64>() * rank * rank.recip().ln_1p() <= std::f64::consts::LN_2 {
+            return (rank as u64).clamp(1, count) - 1;
+        }
     }
 }
 

@@ -69,6 +69,7 @@ pub struct Settings {
     /// Bytes.
     pub max_object_size: u64,
     pub limits: super::limits::RequestLimits,
+    pub reads: super::leases::Reads,
     pub audit: Places,
     pub events: events::Source,
     pub metrics: Option<SocketAddr>,
@@ -145,6 +146,7 @@ impl Given {
             open_uploads: self.open_uploads.or(other.open_uploads),
             max_object_size: self.max_object_size.or(other.max_object_size),
             limits: self.limits.or(other.limits),
+            reads: self.reads.or(other.reads),
             audit_file: self.audit_file.or(other.audit_file),
             audit_max_size: self.audit_max_size.or(other.audit_max_size),
             audit_webhook: self.audit_webhook.or(other.audit_webhook),
@@ -223,6 +225,7 @@ impl Given {
             open_uploads: given.open_uploads.unwrap_or(100_000),
             max_object_size: given.max_object_size.map_or(5 << 40, |size| size.as_u64()),
             limits: given.limits.resolve()?,
+            reads: given.reads.resolve()?,
             audit: Places {
                 file: given.audit_file,
                 max_file_len: given.audit_max_size.map_or(100 << 20, |size| size.as_u64()),

@@ -7,7 +7,7 @@ import pytest
 from conftest import BINARY, Service
 from tools import run
 
-WORKLOADS = "put,multipart,delete,get,presigned,range,head,copy,list,browse,mixed,delete-many"
+WORKLOADS = "put,multipart,delete,get,presigned,zipf,zipf-mixed,range,head,copy,list,browse,mixed,delete-many"
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-//! The clock of one node, which a test can set: libfaketime before the C library. Monotonic time stays as it is.
+//! The clocks of one process, which a test can set, stop or make drift: libfaketime before the C library.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,21 +25,42 @@ fn library() -> Option<PathBuf> {
 
 /// From its next start on the node has a clock that can be set. Whether it can be had here.
 pub fn give(node: &mut Node) -> bool {
-    let Some(library) = library() else { return false };
-    let file = file(node);
-    write(node, 0);
-    node.environment = vec![
+    node.environment = by_file(&file(node));
+    !node.environment.is_empty()
+}
+
+/// The environment of a process whose two clocks run at this rate; empty where that cannot be had.
+pub fn at_rate(rate: f64) -> Vec<(String, PathBuf)> {
+    let Some(library) = library() else { return Vec::new() };
+    vec![
         ("LD_PRELOAD".to_owned(), library),
-        ("FAKETIME_TIMESTAMP_FILE".to_owned(), file),
+        ("FAKETIME".to_owned(), format!("+0 x{rate}").into()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC".to_owned(), "0".into()),
+    ]
+}
+
+/// The same of one whose wall clock obeys the file. Monotonic time stays as it is.
+pub fn by_file(file: &Path) -> Vec<(String, PathBuf)> {
+    let Some(library) = library() else { return Vec::new() };
+    write(file, "+0");
+    vec![
+        ("TZ".to_owned(), "UTC".into()),
+        ("LD_PRELOAD".to_owned(), library),
+        ("FAKETIME_TIMESTAMP_FILE".to_owned(), file.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC".to_owned(), "1".into()),
         ("FAKETIME_CACHE_DURATION".to_owned(), CACHE.as_secs().to_string().into()),
-    ];
-    true
+    ]
+}
+
+/// The wall clock that obeys the file stands still.
+pub fn stop(file: &Path) {
+    let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
+    write(file, now.replace('T', " ").trim_end_matches('Z'));
 }
 
 /// From now on the node's clock is so many seconds ahead, or behind. Waits until it goes by it.
 pub async fn set(node: &Node, seconds: i64) {
-    write(node, seconds);
+    write(&file(node), &format!("{seconds:+}"));
     if seconds <= 0 {
         // The header is not told anew before its time has come again.
         return tokio::time::sleep(CACHE * 2).await;
@@ -59,11 +80,12 @@ async fn date(node: &Node) -> Option<HeaderValue> {
     answer.headers().get("date").cloned()
 }
 
-fn write(node: &Node, seconds: i64) {
-    let (file, fresh) = (file(node), node.directory.with_extension("clock.new"));
-    fs::write(&fresh, format!("{seconds:+}\n")).expect("it is written");
+/// `time` is in libfaketime's notation.
+pub fn write(file: &Path, time: &str) {
+    let fresh = file.with_extension("clock.new");
+    fs::write(&fresh, format!("{time}\n")).expect("it is written");
     // Never seen half written.
-    cairn_storage::durable::rename(&fresh, &file).expect("it is in its place");
+    cairn_storage::durable::rename(&fresh, file).expect("it is in its place");
 }
 
 fn file(node: &Node) -> PathBuf {

@@ -10,6 +10,7 @@ mod clock;
 mod faults;
 mod history;
 mod join;
+mod leases;
 mod linearizable;
 mod old_disk;
 mod power;

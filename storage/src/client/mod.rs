@@ -1,6 +1,7 @@
 //! What a gateway, and every loop of a node, sees of the cluster: metadata groups and disks, wherever they are.
 //! A disk or a replica in the same process is called directly; the code above does not know the difference.
 
+pub(crate) mod cache;
 pub mod mdns;
 pub mod remote;
 
@@ -141,6 +142,14 @@ pub trait Disks: Send + Sync + 'static {
 impl Client {
     pub fn new(meta: Arc<dyn MetaService>, disks: Arc<dyn Disks>) -> Self {
         Self { meta, disks }
+    }
+
+    /// The same client with a cache of hot objects of at most `max_bytes`; 0 is none. Queries stay linearizable.
+    pub fn with_cache(self, max_bytes: usize) -> Self {
+        if max_bytes == 0 {
+            return self;
+        }
+        Self { meta: Arc::new(cache::Cache::new(self.meta, max_bytes)), disks: self.disks }
     }
 
     /// Sends a command under a new operation id.

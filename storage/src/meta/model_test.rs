@@ -7,6 +7,7 @@ use super::super::record::{Attributes, Label, LockMode, Retention};
 use super::super::store::GroupStore;
 use super::super::testing::{START_MS, chunks, create_bucket, dump, etag, fresh_store};
 use super::*;
+use crate::meta::Scope;
 use crate::types::ManifestId;
 
 /// A command in the making: small numbers, that pick among what there is.
@@ -379,7 +380,9 @@ impl Run {
 
     fn send(&mut self, index: u64, envelopes: Vec<Envelope>, expected: Vec<Answer>) {
         let entry = (index, Batch { stamped_ms: self.now, envelopes });
+        let before = self.out_of_scope(&entry.1);
         let answers = self.store.apply(std::slice::from_ref(&entry), &index.to_be_bytes()).unwrap();
+        assert_eq!(self.out_of_scope(&entry.1), before, "{entry:?}");
         for ((answer, expected), envelope) in answers[0].iter().zip(&expected).zip(&entry.1.envelopes) {
             match (answer, expected) {
                 (Ok(Outcome::Progress { .. }), Ok(Outcome::Progress { .. })) => {}
@@ -387,6 +390,26 @@ impl Run {
             }
         }
         self.log.push(entry);
+    }
+
+    /// The answers that the commands say they leave alone.
+    fn out_of_scope(&self, batch: &Batch) -> Vec<super::super::Answer> {
+        let scopes: Vec<_> = batch.envelopes.iter().flat_map(|envelope| envelope.command.scopes()).collect();
+        let places = BUCKETS.into_iter().flat_map(|bucket| KEYS.map(|key| (bucket, key)));
+        places
+            .filter(|_| !batch.envelopes.is_empty())
+            .filter(|(bucket, key)| {
+                !scopes.contains(&Scope::Bucket(*bucket)) && !scopes.contains(&Scope::Key(*bucket, key))
+            })
+            .map(|(bucket, key)| Query::Object {
+                bucket,
+                key: key.to_owned(),
+                which: Which::Current,
+                wanted: Wanted::All,
+                limit: 1000,
+            })
+            .map(|query| self.store.query(&query).unwrap())
+            .collect()
     }
 
     /// Compares all that can be read.

@@ -2,6 +2,7 @@
 //! was asked, because the caller holds a read barrier.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ use super::record::{
 use crate::types::{BucketId, ClusterMap, ManifestId, UnixMillis, UploadId, UserId, VersionId};
 
 /// Which bytes of an object are wanted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wanted {
     /// None: HEAD.
     Nothing,
@@ -222,6 +223,24 @@ pub enum Query {
     UserEpoch {
         known: u64,
     },
+    /// `Answer::LeasedObject` where the leader grants a lease, else `Answer::Object`. The state machine never sees it.
+    LeasedObject(ObjectQuery),
+}
+
+/// The fields of `Query::Object`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ObjectQuery {
+    pub bucket: BucketId,
+    pub key: String,
+    pub which: Which,
+    pub wanted: Wanted,
+    pub limit: u32,
+}
+
+impl From<ObjectQuery> for Query {
+    fn from(ObjectQuery { bucket, key, which, wanted, limit }: ObjectQuery) -> Self {
+        Self::Object { bucket, key, which, wanted, limit }
+    }
 }
 
 impl Query {
@@ -357,6 +376,13 @@ pub enum Answer {
     Bookmark(Option<Bookmark>),
     /// For each cursor the next one, and the events between them; `None` where the feed, or some of these events, are gone.
     Feeds(Vec<Option<(Cursor, Vec<Event>)>>),
+    /// `Object`, which stays true for `lease` from before the query was sent.
+    LeasedObject {
+        settings: u64,
+        object: Option<Box<ObjectAnswer>>,
+        marker: Option<DeleteMarker>,
+        lease: Duration,
+    },
 }
 
 /// A version that says that its key was deleted.

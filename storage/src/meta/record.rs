@@ -198,7 +198,7 @@ impl VersionRecord {
 }
 
 /// Which version of a key is meant.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Which {
     #[default]
     Current,

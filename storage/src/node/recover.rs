@@ -19,7 +19,7 @@ pub use crate::cluster::recovery::Alone;
 use crate::cluster::recovery::Recovery;
 use crate::cluster::{Claim, Founding, Sibling, StartError, claim};
 use crate::raft::{Knowledge, knowledge, make_only_voter};
-use crate::types::{ClusterMap, DiskId, DiskState, GroupId, NodeEntry, NodeId, ROOT_GROUP, ReplicaId};
+use crate::types::{ClusterMap, DiskId, DiskState, GroupId, LEADER_LEASE, NodeEntry, NodeId, ROOT_GROUP, ReplicaId};
 
 /// How long a node that is asked whether it is there may take to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -102,6 +102,8 @@ impl Recovering {
     /// # Errors
     /// A disk cannot be read or written.
     pub async fn go(self) -> Result<(), StartError> {
+        // A leader that is only cut off may hold a lease by the word of a voter here.
+        tokio::time::sleep(LEADER_LEASE).await;
         let result = self.write().await;
         self.close().await;
         result

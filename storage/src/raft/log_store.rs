@@ -17,6 +17,7 @@ use super::codec::{self, FormatError};
 use super::consensus::{Consensus, Entry, LogId, Payload, Vote};
 use super::disk_db::DiskDb;
 use super::keys;
+use super::lease::Leases;
 use super::log_cache::{LogCache, LogSize};
 use super::settings::Settings;
 use super::writer::Change;
@@ -34,6 +35,7 @@ struct Shared {
     replica: ReplicaId,
     append_bytes: u64,
     state: Mutex<State>,
+    leases: Arc<Leases>,
 }
 
 /// What was asked of the log so far, whether it is on the disk already or not.
@@ -121,8 +123,20 @@ impl Log {
             let why = format_args!("{promised} entries were promised, {last} are there");
             return Err(FormatError::new("the log", why).into());
         }
-        let shared = Shared { disk, group, replica, append_bytes: settings.append_bytes, state: Mutex::new(state) };
+        let shared = Shared {
+            disk,
+            group,
+            replica,
+            append_bytes: settings.append_bytes,
+            state: Mutex::new(state),
+            leases: Arc::default(),
+        };
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// They are kept here because every vote and every membership passes the log before anybody hears of it.
+    pub(super) fn leases(&self) -> &Arc<Leases> {
+        &self.shared.leases
     }
 
     /// Whether nothing was ever asked of it: no vote, no entry.
@@ -337,6 +351,7 @@ impl RaftLogStorage<Consensus> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        self.leases().before_vote(!vote.committed && vote.leader_id.node_id != self.shared.replica).await;
         let mut changes = vec![Change::PutState { key: self.state_key(keys::VOTE), value: codec::encode_vote(vote)? }];
         let done = {
             let mut state = self.shared.state.lock();
@@ -373,6 +388,9 @@ impl RaftLogStorage<Consensus> for Log {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+        if encoded.iter().any(|(_, entry)| matches!(entry.payload, Payload::Membership(_))) {
+            self.leases().surrender().await;
+        }
         let mut changes = Vec::with_capacity(encoded.len() + 2);
         let mut state = self.shared.state.lock();
         if next_index(state.last.as_ref()) <= state.first {

@@ -20,6 +20,7 @@ mod disk_db;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
 mod keys;
+mod lease;
 mod log_cache;
 mod log_store;
 mod message;

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 
 use super::consensus::{Consensus, LogId, Snapshot, Vote};
+use super::lease::Leases;
 use super::message::{Address, AppendV1, Body, Message, Reply};
 use super::replica::Replica;
 use super::replicas::Inner;
@@ -61,11 +62,13 @@ pub(super) struct Connections {
     pub(super) group: GroupId,
     /// Of the replica whose connections these are.
     pub(super) disk: DiskId,
+    pub(super) leases: Arc<Leases>,
 }
 
 impl Connections {
     fn to(&self, target: ReplicaId, disk: DiskId, pipelined: bool) -> Connection {
-        Connection { registry: self.registry.clone(), group: self.group, from: self.disk, target, disk, pipelined }
+        let (registry, leases) = (self.registry.clone(), self.leases.clone());
+        Connection { registry, leases, group: self.group, from: self.disk, target, disk, pipelined }
     }
 }
 
@@ -86,6 +89,8 @@ pub struct Connection {
     registry: Weak<Inner>,
     group: GroupId,
     from: DiskId,
+    /// Those of the sender.
+    leases: Arc<Leases>,
     target: ReplicaId,
     disk: DiskId,
     /// Many appends follow each other, rather than a single one.
@@ -261,6 +266,8 @@ impl RaftNetworkV2<Consensus> for Connection {
         request: TransferLeaderRequest<Consensus>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Consensus>, Failure> {
+        // Here, since openraft also begins transfers by itself.
+        self.leases.surrender().await;
         match self.route()? {
             Route::Local(replica) => Ok(replica.raft.handle_transfer_leader(request).await.map_err(unreachable)?),
             Route::Remote(transport, to) => {

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::codec;
 use super::consensus::{Consensus, Proposal, Raft};
+use super::lease::{Leases, Writing};
 use super::log_store::Log;
 use super::settings::Settings;
 use crate::meta::{Batch, Envelope, Outcome, Rejection};
@@ -54,6 +55,7 @@ struct Pending {
     envelope: Envelope,
     encoded: Bytes,
     waiter: Waiter,
+    writing: Writing,
     /// Given back when the command has left the queue.
     _reserved: Reserved,
 }
@@ -81,6 +83,7 @@ impl Drop for Reserved {
 /// The way into a replica's proposer. The task behind it ends when this is dropped.
 pub(super) struct Proposer {
     queue: mpsc::Sender<Pending>,
+    leases: Arc<Leases>,
     bytes: Arc<AtomicUsize>,
     max_bytes: usize,
     statistics: Arc<ProposerStatistics>,
@@ -90,6 +93,7 @@ impl Proposer {
     pub(super) fn start(group: GroupId, raft: Raft, log: Log, settings: &Settings) -> Self {
         let (queue, receiver) = mpsc::channel(settings.queued_commands);
         let statistics = Arc::new(ProposerStatistics::default());
+        let leases = log.leases().clone();
         let task = Task {
             raft,
             log,
@@ -103,7 +107,7 @@ impl Proposer {
             statistics: statistics.clone(),
         };
         tokio::spawn(task.run());
-        Self { queue, bytes: Arc::default(), max_bytes: settings.queued_bytes, statistics }
+        Self { queue, leases, bytes: Arc::default(), max_bytes: settings.queued_bytes, statistics }
     }
 
     /// Has a command committed and applied, in an entry with others. `encoded` is the envelope's encoding.
@@ -113,13 +117,14 @@ impl Proposer {
         encoded: Bytes,
     ) -> Result<Result<Outcome, Rejection>, Missed> {
         let reserved = Reserved::new(&self.bytes, encoded.len(), self.max_bytes).ok_or(Missed::Busy)?;
+        let writing = self.leases.before_write(&envelope.command).await;
         let (waiter, answer) = oneshot::channel();
-        self.queue.try_send(Pending { envelope, encoded, waiter, _reserved: reserved }).map_err(
-            |error| match error {
+        self.queue.try_send(Pending { envelope, encoded, waiter, writing, _reserved: reserved }).map_err(|error| {
+            match error {
                 mpsc::error::TrySendError::Full(_) => Missed::Busy,
                 mpsc::error::TrySendError::Closed(_) => Missed::Unavailable,
-            },
-        )?;
+            }
+        })?;
         answer.await.unwrap_or(Err(Missed::Unavailable))
     }
 
@@ -234,7 +239,10 @@ impl Task {
         let mut waiters = Vec::with_capacity(entry.len());
         let mut envelopes = Vec::with_capacity(entry.len());
         let mut encoded = Vec::with_capacity(entry.len());
+        // Held until the entry is applied, even where nobody waits for it any more.
+        let mut writings = Vec::with_capacity(entry.len());
         for pending in entry {
+            writings.push(pending.writing);
             envelopes.push(pending.envelope);
             encoded.push(pending.encoded);
             waiters.push(pending.waiter);

@@ -3,17 +3,24 @@
 //!
 //! Where a majority of the voters live in this process nobody needs to be sent anything: what a heartbeat would ask them
 //! can be looked up. Otherwise openraft's heartbeats do it, one round for all reads that arrived before it began.
+//! A round also gives a `lease`, under which reads need none. Reads renew it: an idle group sends nothing for it.
 
 use std::sync::Arc;
 
 use openraft::ReadPolicy;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
-use super::consensus::Raft;
+use super::consensus::{Raft, StoredMembership, Vote};
+use super::log_store::Log;
 use super::proposer::Missed;
 use super::replica::Replica;
 use super::settings::Settings;
+use crate::meta::query::ObjectQuery;
+use crate::meta::record::Setting;
+use crate::meta::{Answer, Query};
+use crate::types::ReplicaId;
 
 /// The read index of `leader`, from what the replicas of this process remember; `None` where that does not suffice.
 ///
@@ -25,15 +32,7 @@ use super::settings::Settings;
 ///
 /// The membership by which we count must be the newest in the leader's log: otherwise it may have been replaced already.
 pub(super) fn local_read_index(leader: &Replica, replicas: &[Arc<Replica>]) -> Option<u64> {
-    let standing = leader.log.standing();
-    let vote = standing.elected_vote(leader.id)?;
-    let committed = standing.committed.filter(|id| *id.committed_leader_id() == vote.leader_id)?;
-    let membership = leader.membership();
-    if let Some(newest) = standing.membership
-        && membership.log_id().is_none_or(|id| id.index() != newest)
-    {
-        return None;
-    }
+    let (vote, committed, membership) = established(leader.id, &leader.raft, &leader.log)?;
     let sets = membership.get_joint_config();
     let confirmed = sets.iter().all(|voters| {
         let follows = |replica: &&Arc<Replica>| {
@@ -41,23 +40,77 @@ pub(super) fn local_read_index(leader: &Replica, replicas: &[Arc<Replica>]) -> O
         };
         2 * replicas.iter().filter(follows).count() > voters.len()
     });
-    (confirmed && !sets.is_empty()).then(|| committed.index())
+    (confirmed && !sets.is_empty()).then_some(committed)
+}
+
+/// The vote, the committed index and the newest membership of a leader that has committed an entry of its own term.
+fn established(id: ReplicaId, raft: &Raft, log: &Log) -> Option<(Vote, u64, Arc<StoredMembership>)> {
+    let standing = log.standing();
+    let vote = standing.elected_vote(id)?;
+    let committed = standing.committed.filter(|id| *id.committed_leader_id() == vote.leader_id)?;
+    let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+    if let Some(newest) = standing.membership
+        && membership.log_id().is_none_or(|id| id.index() != newest)
+    {
+        return None;
+    }
+    Some((vote, committed.index(), membership))
+}
+
+/// See points 4 and 5 in `lease`.
+fn may_hold_lease(id: ReplicaId, raft: &Raft, log: &Log) -> bool {
+    established(id, raft, log)
+        .is_some_and(|(.., membership)| matches!(&membership.get_joint_config()[..], [voters] if voters.contains(&id)))
+}
+
+/// Answers `Query::LeasedObject`.
+pub(super) async fn leased_object(leader: &Replica, query: ObjectQuery) -> Result<Answer, Missed> {
+    leader.applied(leader.rounds.read_index().await?).await?;
+    // `Command::scopes` does not cover buckets with listeners. The epoch shows that none has come before the grant.
+    let granted = match leader.query(Query::BucketSettings { bucket: query.bucket }).await? {
+        Answer::BucketSettings { settings: Some(epoch), values }
+            if values.iter().all(|(setting, _)| *setting != Setting::Listened) =>
+        {
+            leader.log.leases().grant(query.bucket, &query.key).map(|lease| (epoch, lease))
+        }
+        _ => None,
+    };
+    // The grant may be of a later term than the read index, with other leaders' entries in between.
+    if let Some(committed) = granted.and(leader.log.standing().committed) {
+        leader.applied(committed.index()).await?;
+    }
+    Ok(match (leader.query(query.into()).await?, granted) {
+        (Answer::Object { settings: Some(settings), object, marker }, Some((epoch, lease))) if settings == epoch => {
+            Answer::LeasedObject { settings, object, marker, lease }
+        }
+        (answer, _) => answer,
+    })
 }
 
 /// The way to a leader's rounds of heartbeats. The task behind it ends when this is dropped.
 pub(super) struct ReadRounds {
     queue: mpsc::Sender<oneshot::Sender<Result<u64, Missed>>>,
+    log: Log,
+    lease_reads: metrics::Counter,
 }
 
 impl ReadRounds {
-    pub(super) fn start(raft: Raft, settings: &Settings) -> Self {
+    pub(super) fn start(id: ReplicaId, raft: Raft, log: Log, settings: &Settings) -> Self {
         let (queue, receiver) = mpsc::channel(settings.queued_queries);
-        tokio::spawn(run(raft, receiver));
-        Self { queue }
+        tokio::spawn(run(id, raft, log.clone(), settings.leases, receiver));
+        Self { queue, log, lease_reads: metrics::counter!("cairn_raft_lease_reads_total") }
     }
 
-    /// The read index, once a majority has confirmed the leader after this call.
+    /// The read index: at once under the lease, else once a majority has confirmed the leader after this call.
     pub(super) async fn read_index(&self) -> Result<u64, Missed> {
+        let renew = || drop(self.queue.try_send(oneshot::channel().0));
+        // In this order: all that was answered while the lease was seen to hold is at or before what is committed then.
+        if self.log.leases().holds(renew)
+            && let Some(committed) = self.log.standing().committed
+        {
+            self.lease_reads.increment(1);
+            return Ok(committed.index());
+        }
         let (waiter, answer) = oneshot::channel();
         self.queue.try_send(waiter).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Missed::Busy,
@@ -67,14 +120,26 @@ impl ReadRounds {
     }
 }
 
-async fn run(raft: Raft, mut queue: mpsc::Receiver<oneshot::Sender<Result<u64, Missed>>>) {
+async fn run(
+    id: ReplicaId,
+    raft: Raft,
+    log: Log,
+    takes_leases: bool,
+    mut queue: mpsc::Receiver<oneshot::Sender<Result<u64, Missed>>>,
+) {
+    let rounds = metrics::counter!("cairn_raft_read_rounds_total");
     let mut waiters = Vec::new();
     while queue.recv_many(&mut waiters, usize::MAX).await > 0 {
+        rounds.increment(1);
+        let round = log.leases().begin_round();
         let result = match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => Err(forward.into()),
             Err(_) => Err(Missed::Unavailable),
         };
+        if takes_leases && result.is_ok() && may_hold_lease(id, &raft, &log) {
+            log.leases().confirm(round);
+        }
         for waiter in waiters.drain(..) {
             // Whoever waited may have gone.
             let _ = waiter.send(result.clone());

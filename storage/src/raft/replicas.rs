@@ -26,7 +26,7 @@ use super::state_machine::StateMachine;
 use super::store::{StoreError, Stores};
 use super::upkeep;
 use super::writer::Change;
-use crate::types::{ClusterId, DiskId, GroupId, ReplicaId};
+use crate::types::{ClusterId, DiskId, GroupId, LEADER_LEASE, ReplicaId};
 
 /// Why a replica was not started. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -145,6 +145,9 @@ impl Replicas {
         settings: Settings,
         stores: Arc<dyn Stores>,
     ) -> Result<Self, String> {
+        if Duration::from_millis(settings.election_min_ms) < LEADER_LEASE {
+            return Err(format!("an election timeout below {LEADER_LEASE:?} would break the leases of other nodes"));
+        }
         let config = Arc::new(consensus::config(&settings).map_err(|error| error.to_string())?);
         let inner = Arc::new(Inner {
             cluster,
@@ -206,8 +209,12 @@ impl Replicas {
         };
         let prepared = tokio::task::spawn_blocking(move || preparation.run()).await;
         let (log, machine, store) = prepared.map_err(|error| failed(error.to_string()))??;
+        if !log.is_empty() {
+            log.leases().note_restart();
+        }
         let (next, installed, broken) = (machine.next(), machine.installed(), machine.broken());
-        let connections = Connections { registry: Arc::downgrade(&self.inner), group, disk: db.disk() };
+        let connections =
+            Connections { registry: Arc::downgrade(&self.inner), group, disk: db.disk(), leases: log.leases().clone() };
         let raft = Raft::new(replica, self.inner.config.clone(), connections, log.clone(), machine).await;
         // What was committed is applied again before it runs.
         let raft = raft.map_err(|error| match broken.get() {
@@ -220,7 +227,7 @@ impl Replicas {
             id: replica,
             disk: db.clone(),
             proposer: Proposer::start(group, raft.clone(), log.clone(), settings),
-            rounds: ReadRounds::start(raft.clone(), settings),
+            rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings),
             raft,
             log,
             store,

@@ -16,7 +16,7 @@ use super::codec;
 use super::consensus::{LogId, SnapshotMeta};
 use super::message::{Address, Body, Message, Reply};
 use super::proposer::Missed;
-use super::read::local_read_index;
+use super::read::{leased_object, local_read_index};
 use super::replica::Replica;
 use super::replicas::{ChangeError, Inner, Replicas};
 use super::transfer::Sent;
@@ -327,6 +327,9 @@ impl From<Missed> for Reply {
 async fn query_here(leader: &Replica, replicas: &[Arc<Replica>], query: Query) -> Result<Answer, Missed> {
     if let Query::UserEpoch { known } = query {
         return Box::pin(watch_users(leader, known)).await;
+    }
+    if let Query::LeasedObject(query) = query {
+        return Box::pin(leased_object(leader, query)).await;
     }
     let index = match local_read_index(leader, replicas) {
         Some(index) => index,

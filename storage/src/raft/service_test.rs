@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::testing::*;
 use super::super::{Origin, RemoteTransport, Settings};
 use super::*;
-use crate::types::ClusterId;
+use crate::types::{BucketId, ClusterId, LEADER_LEASE, MAX_DRIFT};
 
 /// Three processes with a disk and a replica each, and one, like a gateway's, with none.
 struct Network {
@@ -197,6 +197,80 @@ async fn messages_for_somebody_else_are_refused() {
         let reply = process.replicas.handle(Bytes::from_static(garbage)).await;
         assert!(matches!(Reply::decode(&reply).unwrap(), Reply::Refused(_)));
     }
+    process.replicas.shutdown().await;
+}
+
+/// The leader once it grants a lease on a key of bucket 1, and until when a gateway with a slow clock may use that.
+async fn leased(network: &Network) -> (Arc<Replica>, Instant) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        let leader = network.processes[network.leader().await as usize - 1].replicas.inner.replicas(GROUP)[0].clone();
+        drop(leader.rounds.read_index().await);
+        let asked = Instant::now();
+        if let Some(lease) = leader.log.leases().grant(BucketId(1), "key") {
+            return (leader, asked + lease * MAX_DRIFT);
+        }
+        assert!(asked < deadline, "no lease is granted");
+        tokio::time::sleep(FIRST_PAUSE).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
+    let network = Network::formed(settings()).await;
+    let (leader, until) = leased(&network).await;
+    let term = leader.leads();
+    while term.is_some() && leader.leads() == term {
+        let is_overtaken = |process: &Process| Some(process.replicas.status(GROUP).unwrap().term) > term;
+        tokio::select! {
+            () = leader.hand_over(|_| true) => {}
+            () = network.gateway.until("a candidate", |_| network.processes.iter().any(is_overtaken)) => break,
+        }
+    }
+    assert!(Instant::now() >= until, "a transfer");
+
+    let (leader, until) = leased(&network).await;
+    assert!(forced_vote(&leader).await && Instant::now() >= until, "a vote");
+
+    let (_, until) = leased(&network).await;
+    let command = crate::meta::Command::SealBucket { bucket: BucketId(1) };
+    network.gateway.replicas.command(GROUP, Envelope { command, ..envelope(1, 0) }).await.unwrap().unwrap();
+    assert!(Instant::now() >= until, "a write");
+
+    let (leader, until) = leased(&network).await;
+    network.gateway.replicas.change_membership(GROUP, members(&[leader.id.0])).await.unwrap();
+    assert!(Instant::now() >= until, "a membership");
+    network.shutdown().await;
+}
+
+/// Asks for a vote for another, in a way that openraft never refuses.
+async fn forced_vote(voter: &Replica) -> bool {
+    let vote = super::super::consensus::Vote::new(1000, ReplicaId(voter.id.0 % 3 + 1));
+    let mut request = openraft::raft::VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1000)));
+    request.leadership_transfer = true;
+    voter.raft.vote(request).await.unwrap().vote_granted
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_voter_elects_nobody_for_a_full_lease() {
+    let mut process = Process::formed(&[1], settings()).await;
+    process.remove(1).await;
+    let stopped = Instant::now();
+    process.start(1, Origin::Existing).await;
+    assert!(forced_vote(&process.replicas.inner.replicas(GROUP)[0]).await);
+    assert!(stopped.elapsed() >= LEADER_LEASE);
+    process.replicas.shutdown().await;
+    let hasty = Settings { election_min_ms: 299, ..settings() };
+    assert!(Replicas::new(process.cluster, None, hasty, toys()).is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_leases_off_a_round_gives_none() {
+    let process = Process::formed(&[1], Settings { leases: false, ..settings() }).await;
+    process.put(1).await;
+    let leader = process.replicas.inner.replicas(GROUP)[0].clone();
+    leader.rounds.read_index().await.unwrap();
+    assert!(!leader.log.leases().holds(|| ()));
     process.replicas.shutdown().await;
 }
 

@@ -9,8 +9,10 @@ pub struct Settings {
     pub heartbeat_ms: u64,
     /// Lower bound of openraft's election timeout, in milliseconds; see `consensus::config` for what it means.
     pub election_min_ms: u64,
-    /// Upper bound of openraft's election timeout, in milliseconds; also the leader's lease.
+    /// Upper bound of openraft's election timeout, in milliseconds; followers refuse votes for so long after an append.
     pub election_max_ms: u64,
+    /// Whether leaders here take and grant leases. Voters keep their promises either way.
+    pub leases: bool,
     /// How long a command or a query is tried again before it is given up.
     pub retry_for: Duration,
     /// The most commands of one log entry.
@@ -46,6 +48,7 @@ impl Default for Settings {
             heartbeat_ms: 200,
             election_min_ms: 600,
             election_max_ms: 900,
+            leases: true,
             retry_for: Duration::from_secs(5),
             entry_commands: 1024,
             entry_bytes: 1 << 20,

@@ -4,6 +4,7 @@ mod generation;
 mod id;
 mod life;
 mod map;
+mod moment;
 
 pub use generation::{Generation, Recovered, Relation, Stamp};
 pub use id::{
@@ -12,6 +13,7 @@ pub use id::{
 };
 pub use life::Life;
 pub use map::{ClusterMap, ClusterMapV1, ClusterSettings, DiskEntry, DiskState, GroupEntry, Joining, NodeEntry};
+pub(crate) use moment::{KEY_LEASE, LEADER_LEASE, MAX_DRIFT, Moment};
 
 /// Milliseconds since the Unix epoch, UTC.
 pub type UnixMillis = u64;

@@ -1,0 +1,200 @@
+//! A gateway's cache of hot answers to `Query::Object`: an object's metadata, with its bytes where they are inline. An answer
+//! is used only under its key lease (`raft/lease.rs`), so callers cannot tell it from the leader's.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use super::{MetaService, ServiceError};
+use crate::meta::query::ObjectQuery;
+use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use crate::types::{DiskId, GroupId, KEY_LEASE, Moment};
+
+/// A query that comes so often within two generations is worth a lease, which may make a writer wait.
+const HOT: u32 = 3;
+
+/// What an entry and an answer are each charged beyond their keys and encodings, in bytes.
+const OVERHEAD: usize = 512;
+
+type Key = (GroupId, ObjectQuery);
+
+#[derive(Default)]
+struct Entry {
+    misses: u32,
+    /// With when it was asked for, and the length of its lease.
+    answer: Option<(Arc<Answer>, Moment, Duration)>,
+}
+
+pub(crate) enum Found {
+    Hit(Arc<Answer>),
+    /// Ask for a lease.
+    Hot,
+    Cold,
+}
+
+/// Nothing is of use for longer than [`KEY_LEASE`], so nothing is evicted: a generation takes entries for that long, up to
+/// half of the bytes, and is dropped whole after the next. Reads no clock.
+pub(crate) struct Generations {
+    current: HashMap<Key, Entry>,
+    previous: HashMap<Key, Entry>,
+    began: Moment,
+    /// What `current` still takes, in bytes.
+    room: usize,
+    max_bytes: usize,
+}
+
+impl Generations {
+    pub fn new(max_bytes: usize, now: Moment) -> Self {
+        Self { current: HashMap::new(), previous: HashMap::new(), began: now, room: max_bytes / 2, max_bytes }
+    }
+
+    pub fn find(&mut self, key: &Key, now: Moment) -> Found {
+        let age = now.since(self.began);
+        if age >= KEY_LEASE {
+            let ended = std::mem::replace(self, Self::new(self.max_bytes, now));
+            if age < 2 * KEY_LEASE {
+                self.previous = ended.current;
+            }
+        }
+        let mut heat = 1u32;
+        for entry in [&self.current, &self.previous].into_iter().filter_map(|generation| generation.get(key)) {
+            match &entry.answer {
+                Some((answer, asked, lease)) if now.since(*asked) < *lease => return Found::Hit(answer.clone()),
+                Some(_) => heat = HOT,
+                None => heat = heat.saturating_add(entry.misses),
+            }
+        }
+        let Some(entry) = self.entry(key, 0) else { return Found::Cold };
+        entry.misses = entry.misses.saturating_add(1);
+        if heat >= HOT { Found::Hot } else { Found::Cold }
+    }
+
+    /// Keeps an answer if there is room. `asked` is from before the query was sent.
+    pub fn keep(&mut self, key: &Key, answer: Answer, asked: Moment, lease: Duration) {
+        // Of those who missed at the same time the first has done it.
+        if self.current.get(key).is_some_and(|entry| {
+            entry.answer.as_ref().is_some_and(|(_, at, held)| asked.monotonic < at.monotonic + *held)
+        }) {
+            return;
+        }
+        if let Ok(len) = postcard::serialize_with_flavor(&answer, postcard::ser_flavors::Size::default())
+            && let Some(entry) = self.entry(key, OVERHEAD + len)
+        {
+            entry.answer = Some((Arc::new(answer), asked, lease.min(KEY_LEASE)));
+        }
+    }
+
+    /// The key's entry in the current generation, if there is room for it and for `more` bytes.
+    fn entry(&mut self, key: &Key, more: usize) -> Option<&mut Entry> {
+        let own = if self.current.contains_key(key) { 0 } else { OVERHEAD + key.1.key.len() };
+        self.room = self.room.checked_sub(own + more)?;
+        Some(self.current.entry(key.clone()).or_default())
+    }
+}
+
+pub(super) struct Cache {
+    groups: Arc<dyn MetaService>,
+    generations: Mutex<Generations>,
+    hits: metrics::Counter,
+    misses: metrics::Counter,
+}
+
+impl Cache {
+    pub(super) fn new(groups: Arc<dyn MetaService>, max_bytes: usize) -> Self {
+        Self {
+            groups,
+            generations: Mutex::new(Generations::new(max_bytes, Moment::now())),
+            hits: metrics::counter!("cairn_read_cache_hits_total"),
+            misses: metrics::counter!("cairn_read_cache_misses_total"),
+        }
+    }
+
+    async fn object(&self, key: Key) -> Result<Answer, ServiceError> {
+        let (found, asked) = {
+            // Read under the lock, so that times arrive in order.
+            let (mut generations, now) = (self.generations.lock(), Moment::now());
+            (generations.find(&key, now), now)
+        };
+        let query = match found {
+            Found::Hit(answer) => {
+                self.hits.increment(1);
+                return Ok(Answer::clone(&answer));
+            }
+            Found::Hot => Query::LeasedObject(key.1.clone()),
+            Found::Cold => key.1.clone().into(),
+        };
+        self.misses.increment(1);
+        match self.groups.query(key.0, query).await? {
+            Answer::LeasedObject { settings, object, marker, lease } => {
+                let answer = Answer::Object { settings: Some(settings), object, marker };
+                self.generations.lock().keep(&key, answer.clone(), asked, lease);
+                Ok(answer)
+            }
+            answer => Ok(answer),
+        }
+    }
+}
+
+impl MetaService for Cache {
+    fn command(
+        &self,
+        group: GroupId,
+        envelope: Envelope,
+    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+        self.groups.command(group, envelope)
+    }
+
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+        match query {
+            Query::Object { bucket, key, which, wanted, limit } => {
+                self.object((group, ObjectQuery { bucket, key, which, wanted, limit })).boxed()
+            }
+            query => self.groups.query(group, query),
+        }
+    }
+
+    fn leader(&self, group: GroupId) -> Option<DiskId> {
+        self.groups.leader(group)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::meta::query::Wanted;
+    use crate::meta::record::Which;
+    use crate::types::BucketId;
+
+    pub(crate) fn key(number: usize) -> Key {
+        let (bucket, key) = (BucketId(1), number.to_string());
+        (GroupId(1), ObjectQuery { bucket, key, which: Which::Current, wanted: Wanted::All, limit: 1 })
+    }
+
+    #[test]
+    fn only_what_is_asked_often_is_hot() {
+        let start = Moment::now();
+        let mut cache = Generations::new(1 << 20, start);
+        let mut is_hot = |ms| matches!(cache.find(&key(0), start.after(Duration::from_millis(ms))), Found::Hot);
+        assert_eq!([0, 150, 300, 450, 460, 470, 900].map(&mut is_hot), [false, false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn it_holds_no_more_than_its_bytes_and_has_room_again_later() {
+        let mut now = Moment::now();
+        let mut cache = Generations::new(1 << 20, now);
+        for _ in 0..3 {
+            for number in 0..1000 {
+                cache.find(&key(number), now);
+                cache.keep(&key(number), Answer::Referenced(vec![true; 16 << 10]), now, KEY_LEASE);
+            }
+            let hits = (0..1000).filter(|number| matches!(cache.find(&key(*number), now), Found::Hit(_))).count();
+            assert_eq!(hits, 30);
+            assert!(cache.current.len() + cache.previous.len() < 100);
+            now = now.after(KEY_LEASE);
+        }
+    }
+}

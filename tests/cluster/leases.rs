@@ -1,0 +1,265 @@
+//! Reads under leases are linearizable. Writers use the cluster's gateway. Readers have another, with a cache, which stays
+//! with a deposed leader for as long as that answers.
+
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::history::{Action, Event, History, Outcome};
+use super::workload::{attempt, in_the_end, new_value};
+use super::{Cluster, clock, end, linearizable, log, old_disk};
+use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, cairn, eventually, free_port, http, is_well};
+
+const PATIENCE: Duration = Duration::from_secs(180);
+const HITS: &str = "cairn_read_cache_hits_total";
+/// For each key, the rest between its writes in milliseconds. The first is written too often to stay cached.
+const RESTS: [u64; 3] = [30, 2400, 3100];
+
+struct CachingGateway {
+    child: Child,
+    url: String,
+    s3: S3,
+    metrics: String,
+}
+
+fn address() -> String {
+    format!("127.0.0.1:{}", free_port())
+}
+
+impl CachingGateway {
+    async fn start(cluster: &Cluster, environment: Vec<(String, PathBuf)>) -> Self {
+        let (listen, metrics) = (address(), address());
+        let child = cairn()
+            .args(["gateway", "--read-cache", "8MiB", "--listen", &listen, "--metrics", &metrics])
+            .args(["--join", &cluster.addresses().join(",")])
+            .envs(environment)
+            .stdout(Stdio::null())
+            .stderr(log(&cluster.directory.path().join("gateway.log")))
+            .spawn();
+        let url = format!("http://{listen}");
+        let (s3, ready) =
+            (S3::new(url.clone(), ROOT_ACCESS_KEY, ROOT_SECRET_KEY), format!("{url}/_cairn/health/ready"));
+        let gateway = Self { child: child.expect("the gateway starts"), url, s3, metrics };
+        eventually("the gateway is ready", PATIENCE, || is_well(&ready)).await;
+        gateway
+    }
+
+    /// Reads the first key until the cache has answered.
+    async fn warm(&self) {
+        let hits = metric(&self.metrics, HITS).await;
+        eventually("a hit", PATIENCE, async || {
+            let read = async |_| self.s3.try_get("hot", "0").await.and(self.s3.try_get("hot", "0").await);
+            futures::future::join_all((0..4).map(read)).await;
+            metric(&self.metrics, HITS).await > hits
+        })
+        .await;
+    }
+}
+
+impl Drop for CachingGateway {
+    fn drop(&mut self) {
+        end(&mut self.child);
+    }
+}
+
+/// A counter without labels; 0 where the process does not tell it.
+async fn metric(address: &str, name: &str) -> u64 {
+    let Ok(answer) = http().get(format!("http://{address}/metrics")).send().await else { return 0 };
+    let text = answer.text().await.unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0)
+}
+
+/// Notes one read or write of a key; whether it was answered.
+async fn act(s3: &S3, history: &History, key: usize, action: Action) -> bool {
+    let (method, body) = match action {
+        Action::Write(value) => ("PUT", value.to_le_bytes().to_vec()),
+        _ => ("GET", Vec::new()),
+    };
+    let called = history.now();
+    let outcome = match (action, attempt(s3, method, &format!("/hot/{key}"), "", &[], body).await) {
+        (Action::Read, Ok((StatusCode::NOT_FOUND, ..))) => Outcome::Saw(0),
+        (Action::Read, Ok((StatusCode::OK, _, read))) => {
+            Outcome::Saw(u64::from_le_bytes(read.try_into().expect("a value")))
+        }
+        (_, Ok((StatusCode::OK, ..))) => Outcome::Done,
+        (_, Ok((status, ..))) => panic!("{action:?} was answered {status}"),
+        (_, Err(_)) => Outcome::Unknown,
+    };
+    history.note(key, Event { action, outcome, called, returned: history.now() });
+    outcome != Outcome::Unknown
+}
+
+/// The index of the node that leads the metadata group.
+async fn leader(cluster: &Cluster) -> usize {
+    let find = async || {
+        let status = cluster.status().await?;
+        let group = status["groups"].as_array()?.iter().find(|group| group["group"] == 1)?;
+        let disk = status["disks"].as_array()?.iter().find(|disk| disk["id"] == group["leader"]["disk"])?;
+        let id = disk["node"].to_string();
+        cluster.nodes.iter().position(|node| old_disk::node_id(&node.directory.join("disk")) == id)
+    };
+    in_the_end(async || find().await.ok_or_else(|| "no leader".to_owned())).await
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    /// Of the leader, while the wall clock of the caching gateway stands still.
+    Isolation,
+    /// Of the leader and the caching gateway.
+    Pause,
+    /// A leader that is told to end hands over.
+    Transfer,
+    /// One follower is cut off and wants an election; the other forgets its promise.
+    Restart,
+}
+
+/// All faults once, on a new cluster: clocks that drift are too far apart after a while.
+async fn pass(number: usize) {
+    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    cluster.name_nodes();
+    cluster.s3().create_bucket("hot").await;
+    let metrics = [(); 3].map(|()| address());
+    for (node, metrics) in metrics.iter().enumerate() {
+        cluster.kill(node);
+        cluster.nodes[node].arguments.extend(["--metrics".to_owned(), metrics.clone()]);
+        cluster.nodes[node].environment = clock::at_rate([1.0, 1.2, 1.4][(node + number) % 3]);
+        cluster.restart(node);
+    }
+    cluster.wait_until_whole(PATIENCE).await;
+    cluster.restart_gateway().await;
+    let wall_clock = cluster.directory.path().join("gateway.clock");
+    let gateway = CachingGateway::start(&cluster, clock::by_file(&wall_clock)).await;
+
+    let (history, stop, mut clients) = (History::new(RESTS.len()), CancellationToken::new(), JoinSet::new());
+    let written = Arc::new(AtomicU64::new(0));
+    for (key, rest) in RESTS.into_iter().enumerate() {
+        for (s3, writes) in [(cluster.s3(), true), (gateway.s3.clone(), false), (gateway.s3.clone(), false)] {
+            let (history, stop, written) = (history.clone(), stop.clone(), written.clone());
+            clients.spawn(async move {
+                while !stop.is_cancelled() {
+                    let (action, rest) = if writes { (Action::Write(new_value()), rest) } else { (Action::Read, 20) };
+                    let is_answered = act(&s3, &history, key, action).await;
+                    written.fetch_add(u64::from(writes && is_answered), Relaxed);
+                    let rest = Duration::from_millis(if is_answered { rest } else { 500 });
+                    stop.run_until_cancelled(tokio::time::sleep(rest)).await;
+                }
+            });
+        }
+    }
+    let counts = async || {
+        let mut counts = [metric(&gateway.metrics, HITS).await, 0, 0];
+        for node in &metrics {
+            counts[1] += metric(node, "cairn_raft_lease_reads_total").await;
+            counts[2] += metric(node, "cairn_raft_lease_waits_total").await;
+        }
+        counts
+    };
+    let leases_are_used = async || {
+        let before = counts().await;
+        let have_grown = async || counts().await.iter().zip(before).all(|(now, before)| *now > before);
+        eventually("cache hits, lease reads, and a write that waits", PATIENCE, have_grown).await;
+    };
+    let writes_go_on = async || {
+        let before = written.load(Relaxed);
+        eventually("writes go on", PATIENCE, async || written.load(Relaxed) > before + 6).await;
+    };
+    let tell_gateway = |signal| kill_process(Pid::from_child(&gateway.child), signal).expect("it can be told");
+
+    for fault in [Fault::Isolation, Fault::Pause, Fault::Transfer, Fault::Restart] {
+        leases_are_used().await;
+        let leader = leader(&cluster).await;
+        let [one, other] = [1, 2].map(|by| (leader + by) % 3);
+        println!(
+            "pass {number}, {:?}: {fault:?}, led by {leader}; hits, lease reads, waits: {:?}",
+            history.now(),
+            counts().await
+        );
+        match fault {
+            Fault::Isolation => {
+                clock::stop(&wall_clock);
+                cluster.network.cut(leader, one);
+                cluster.network.cut(leader, other);
+                writes_go_on().await;
+                clock::write(&wall_clock, "+0");
+            }
+            Fault::Pause => {
+                tell_gateway(Signal::STOP);
+                cluster.freeze(leader);
+                writes_go_on().await;
+                tell_gateway(Signal::CONT);
+                cluster.thaw(leader);
+            }
+            Fault::Transfer => {
+                cluster.terminate(leader).await;
+                writes_go_on().await;
+                cluster.restart(leader);
+            }
+            Fault::Restart => {
+                cluster.network.cut(leader, one);
+                leases_are_used().await;
+                cluster.kill(other);
+                cluster.network.cut(leader, other);
+                cluster.restart(other);
+                writes_go_on().await;
+            }
+        }
+        cluster.network.heal();
+        cluster.wait_until_whole(PATIENCE).await;
+    }
+    stop.cancel();
+    clients.join_all().await;
+    for (key, events) in history.keys().iter().enumerate() {
+        assert_eq!(linearizable::check(events), Ok(()), "key {key}: {events:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_under_leases_are_linearizable_through_faults() {
+    for number in 0..std::env::var("CAIRN_LEASE_PASSES").map_or(1, |passes| passes.parse().expect("a number")) {
+        pass(number).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_checker_catches_a_lease_that_is_broken_by_a_slow_clock() {
+    let slow = clock::at_rate(0.1);
+    if slow.is_empty() {
+        return eprintln!("left out: it needs libfaketime");
+    }
+    let cluster = Cluster::first(&[]).await;
+    cluster.s3().create_bucket("hot").await;
+    let (gateway, history, begun) = (CachingGateway::start(&cluster, slow).await, History::new(1), Instant::now());
+    while linearizable::check(&history.keys()[0]).is_ok() {
+        assert!(begun.elapsed() < PATIENCE, "no stale read was found");
+        gateway.warm().await;
+        act(&cluster.s3(), &history, 0, Action::Write(new_value())).await;
+        act(&gateway.s3, &history, 0, Action::Read).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_object_is_judged_for_each_request_by_the_newest_policy() {
+    let cluster = Cluster::first(&[]).await;
+    let s3 = cluster.s3();
+    s3.create_bucket("hot").await;
+    s3.put("hot", "0", vec![7]).await;
+    s3.send("DELETE", "/hot", "publicAccessBlock=", Vec::new()).await.expect("an answer");
+    let policy =
+        r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::hot/*"}]}"#;
+    s3.configure("hot", "policy", policy).await;
+    let (gateway, stranger) = (CachingGateway::start(&cluster, Vec::new()).await, http());
+    let read = async || stranger.get(format!("{}/hot/0", gateway.url)).send().await.expect("an answer").status();
+    gateway.warm().await;
+    assert_eq!(read().await, StatusCode::OK);
+    s3.send("DELETE", "/hot", "policy=", Vec::new()).await.expect("an answer");
+    assert_eq!(read().await, StatusCode::FORBIDDEN);
+    gateway.warm().await;
+    assert_eq!(read().await, StatusCode::FORBIDDEN);
+}
