@@ -200,17 +200,22 @@ async fn messages_for_somebody_else_are_refused() {
     process.replicas.shutdown().await;
 }
 
+fn newest_leader(network: &Network) -> Option<Arc<Replica>> {
+    leader_of(&network.processes.iter().flat_map(|process| process.replicas.inner.all()).collect::<Vec<_>>())
+}
+
 /// The leader once it grants a lease on a key of bucket 1, and until when a gateway with a slow clock may use that.
 async fn leased(network: &Network) -> (Arc<Replica>, Instant) {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
-        let leader = network.processes[network.leader().await as usize - 1].replicas.inner.replicas(GROUP)[0].clone();
-        drop(leader.rounds.read_index().await);
-        let asked = Instant::now();
-        if let Some(lease) = leader.log.leases().grant(BucketId(1), "key") {
-            return (leader, asked + lease * MAX_DRIFT);
+        if let Some(leader) = newest_leader(network) {
+            drop(leader.rounds.read_index().await);
+            let asked = Instant::now();
+            if let Some(lease) = leader.log.leases().grant(BucketId(1), "key") {
+                return (leader, asked + lease * MAX_DRIFT);
+            }
         }
-        assert!(asked < deadline, "no lease is granted");
+        assert!(Instant::now() < deadline, "no lease is granted");
         tokio::time::sleep(FIRST_PAUSE).await;
     }
 }
@@ -220,13 +225,8 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
     let network = Network::formed(settings()).await;
     let (leader, until) = leased(&network).await;
     let term = leader.leads();
-    while term.is_some() && leader.leads() == term {
-        let is_overtaken = |process: &Process| Some(process.replicas.status(GROUP).unwrap().term) > term;
-        tokio::select! {
-            () = leader.hand_over(|_| true) => {}
-            () = network.gateway.until("a candidate", |_| network.processes.iter().any(is_overtaken)) => break,
-        }
-    }
+    leader.raft.trigger().transfer_leader(ReplicaId(leader.id.0 % 3 + 1)).await.unwrap();
+    network.gateway.until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.leads() > term)).await;
     assert!(Instant::now() >= until, "a transfer");
 
     let (leader, until) = leased(&network).await;
@@ -245,7 +245,7 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
 
 /// Asks for a vote for another, in a way that openraft never refuses.
 async fn forced_vote(voter: &Replica) -> bool {
-    let vote = super::super::consensus::Vote::new(1000, ReplicaId(voter.id.0 % 3 + 1));
+    let vote = super::super::consensus::Vote::new(1000, ReplicaId(9));
     let mut request = openraft::raft::VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1000)));
     request.leadership_transfer = true;
     voter.raft.vote(request).await.unwrap().vote_granted
