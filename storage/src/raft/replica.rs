@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::WaitError;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -58,6 +59,17 @@ pub(super) struct Replica {
     pub(super) sending: Arc<Sending>,
     pub(super) stopped: AtomicBool,
     pub(super) rooms: Arc<Rooms>,
+}
+
+/// openraft sends a transfer once, and serves nothing afterwards, while its heartbeats prevent any election. Were that message
+/// lost, or its receiver dead, the group would stand still: so each voter in turn is offered the lead until the term ends.
+async fn repeat_transfer(raft: Raft, term: u64, voters: Vec<ReplicaId>) {
+    for voter in voters.into_iter().cycle() {
+        let ended = raft.wait(Some(Duration::from_secs(1))).metrics(|now| now.current_term > term, "a new term").await;
+        if !matches!(ended, Err(WaitError::Timeout(..))) || raft.trigger().transfer_leader(voter).await.is_err() {
+            return;
+        }
+    }
 }
 
 impl Replica {
@@ -250,17 +262,20 @@ impl Replica {
     }
 
     /// If it leads: makes the voter that has most of its log lead, of those that `may`, so that nobody waits for an
-    /// election. Gives up after a moment.
+    /// election. Waits only a moment for that.
     pub(super) async fn hand_over(&self, may: impl Fn(ReplicaId) -> bool) {
         let successor = self.metrics(|metrics| {
             let matched = metrics.replication.as_ref()?;
             let voters = metrics.membership_config.voter_ids().filter(|voter| *voter != self.id && may(*voter));
             voters.max_by_key(|voter| matched.get(voter).copied().flatten())
         });
-        let Some(successor) = successor.filter(|_| self.leads().is_some() && !self.disk.writer().has_failed()) else {
+        let Some((successor, term)) = successor.zip(self.leads()).filter(|_| !self.disk.writer().has_failed()) else {
             return;
         };
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
+            let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
+            others.sort_by_key(|voter| *voter != successor);
+            tokio::spawn(repeat_transfer(self.raft.clone(), term, others));
             let mut looks = 0;
             while self.leads().is_some() && looks < 50 {
                 tokio::time::sleep(Duration::from_millis(10)).await;

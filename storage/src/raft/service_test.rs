@@ -166,11 +166,12 @@ async fn a_leader_that_was_cut_off_answers_no_reads() {
     let brief = Settings { retry_for: Duration::from_secs(5), ..settings() };
     let network = Network::formed(brief).await;
     network.gateway.put(1).await;
-    let old = network.leader().await;
+    let old = leased(&network).await.0.id.0;
     // It still runs and believes that it leads, but hears nobody: the others elect another.
     let ends: Vec<_> = (1..=3).filter_map(|number| network.wires.cut(disk(number)).map(|end| (number, end))).collect();
     let replica = network.processes[old as usize - 1].replicas.inner.replicas(GROUP)[0].clone();
     let query = || Query::Referenced { hashes: vec![[0; 32]] };
+    tokio::time::sleep(LEADER_LEASE).await;
     let read = query_here(&replica, std::slice::from_ref(&replica), query()).await;
     assert!(read.is_err(), "{read:?}");
     for (number, end) in ends {
@@ -225,7 +226,7 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
     let network = Network::formed(settings()).await;
     let (leader, until) = leased(&network).await;
     let term = leader.leads();
-    leader.raft.trigger().transfer_leader(ReplicaId(leader.id.0 % 3 + 1)).await.unwrap();
+    leader.hand_over(|_| true).await;
     network.gateway.until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.leads() > term)).await;
     assert!(Instant::now() >= until, "a transfer");
 
@@ -240,6 +241,17 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
     let (leader, until) = leased(&network).await;
     network.gateway.replicas.change_membership(GROUP, members(&[leader.id.0])).await.unwrap();
     assert!(Instant::now() >= until, "a membership");
+    network.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lead_goes_elsewhere_if_the_chosen_successor_is_gone() {
+    let network = Network::formed(settings()).await;
+    let (leader, _) = leased(&network).await;
+    let (term, gone) = (leader.leads(), leader.id.0 % 3 + 1);
+    network.wires.cut(disk(gone));
+    leader.hand_over(|voter| voter.0 == gone).await;
+    network.gateway.until("a new leader", |_| newest_leader(&network).is_some_and(|new| new.leads() > term)).await;
     network.shutdown().await;
 }
 
