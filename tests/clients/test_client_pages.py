@@ -53,9 +53,11 @@ def home():
 
 
 def test_each_page_says_at_its_top_whether_it_is_run():
-    are_run = {*PLAIN, *LIBRARIES, "pgbackrest", "s3fs"}
+    tops = dict.fromkeys([*PLAIN, *LIBRARIES, "pgbackrest", "s3fs", "spark"], "> The tests run")
+    # See test_client_libraries.py.
+    tops |= dict.fromkeys(["gitlab", "kopia", "loki", "mountpoint", "velero"], "> **Only its S3 library is run.**")
     for name in {path.stem for path in (DOCS / "clients").glob("*.md")} - {"index"}:
-        assert page(name).splitlines()[2].startswith("> The tests run" if name in are_run else "> **Not run.**"), name
+        assert page(name).splitlines()[2].startswith(tops.get(name, "> **Not run.**")), name
         assert f"({name}.md)" in page("index")
 
 
@@ -86,6 +88,14 @@ def test_the_page_of_a_library_works(name, variables, home):
 
 def test_the_page_of_the_aws_cli_works_with_version_2(variables, home):
     follow(page("aws-cli"), home, variables | {"PATH": f"{program('aws', 'aws/bin').parent}:{PATH}"})
+
+
+def test_the_page_of_spark_works(variables, home):
+    spark, jars = program("spark-submit", "spark/bin").parent, program("packages", "s3a").parent
+    # They were downloaded beforehand.
+    text = page("spark").replace('--packages "org.apache.hadoop:hadoop-aws:$HADOOP_VERSION"', f"--driver-class-path '{jars}/*'")
+    options = f"-XX:TieredStopAtLevel=1 -Dspark.ui.enabled=false -Djava.io.tmpdir={home}"
+    follow(text, home, variables | {"PATH": f"{spark}:{PATH}", "SPARK_LOCAL_IP": "127.0.0.1", "SPARK_SUBMIT_OPTS": options})
 
 
 def test_the_page_of_s3fs_works(variables, home):
