@@ -48,7 +48,7 @@ pub enum Command {
     /// Lists what is granted of the own buckets, or of one.
     Grants(Grants),
     /// Takes over the buckets of another S3 store, such as MinIO, which goes on serving meanwhile.
-    Import(Import),
+    Import(Box<crate::import::Import>),
     /// Shows how the cluster is: nodes, disks, groups, and what is under way.
     Status {
         #[command(flatten)]
@@ -229,34 +229,6 @@ pub struct Endpoint {
     /// What was learned of it.
     #[arg(skip)]
     pub learned: Arc<Learned>,
-}
-
-/// The keys of the source are in `CAIRN_SOURCE_ACCESS_KEY` and `CAIRN_SOURCE_SECRET_KEY`.
-#[derive(Debug, Args)]
-pub struct Import {
-    /// Where the other store answers.
-    #[arg(value_name = "URL")]
-    pub url: String,
-    /// All that the keys see, where none is named.
-    #[arg(value_name = "BUCKET")]
-    pub buckets: Vec<String>,
-    /// The region that the other store wants to be signed, where it does not tell.
-    #[arg(long, value_name = "NAME", default_value = "us-east-1")]
-    pub source_region: String,
-    /// How many objects are copied at a time.
-    #[arg(long, value_name = "COUNT", default_value_t = 16)]
-    pub workers: usize,
-    /// Deletes what the source does not have, whoever wrote it here.
-    #[arg(long)]
-    pub delete: bool,
-    /// Replaces what is newer here, and settings that are there.
-    #[arg(long)]
-    pub overwrite: bool,
-    /// Takes over objects alone, into buckets that are there.
-    #[arg(long)]
-    pub without_settings: bool,
-    #[command(flatten)]
-    pub endpoint: Endpoint,
 }
 
 #[derive(Debug, Subcommand)]

@@ -125,7 +125,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Grant(grant) => runtime.block_on(grants::grant(grant)),
         Command::Revoke(revoke) => runtime.block_on(grants::revoke(revoke)),
         Command::Grants(grants) => runtime.block_on(grants::list(grants)),
-        Command::Import(asked) => runtime.block_on(import::run(asked)),
+        Command::Import(asked) => runtime.block_on(import::run(*asked)),
         Command::RebuildIndex(rebuild) => disks::rebuild_index(&rebuild.directory),
         Command::Recover(recover) => runtime.block_on(disks::recover(recover.directories, recover.yes)),
     }?;

@@ -144,7 +144,23 @@ impl Store {
         self.answer(self.client.request(ask.method.clone(), url).headers(headers).timeout(ONCE_WITHIN)).await
     }
 
-    fn credentials(&self) -> Credentials<'_> {
+    /// The same store under other keys, and another region if one is given.
+    pub fn signing_as(&self, access_key: &str, secret_key: &str, region: Option<&str>) -> Self {
+        Self {
+            client: self.client.clone(),
+            base: self.base.clone(),
+            access_key: access_key.to_owned(),
+            secret_key: secret_key.to_owned(),
+            region: RwLock::new(region.map_or_else(|| self.region.read().clone(), str::to_owned)),
+        }
+    }
+
+    /// Its URL, without a password that may be in it.
+    pub fn name(&self) -> String {
+        self.base.origin().ascii_serialization() + self.base.path().trim_end_matches('/')
+    }
+
+    pub fn credentials(&self) -> Credentials<'_> {
         Credentials { access_key: &self.access_key, secret_key: &self.secret_key }
     }
 
@@ -195,7 +211,10 @@ impl Store {
     async fn refusal(&self, answer: Response) -> anyhow::Error {
         let status = answer.status();
         let text = answer.bytes().await.unwrap_or_default();
-        let (mut code, mut message) = (String::new(), String::new());
+        // MinIO's admin API refuses in JSON.
+        let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+        let [mut code, mut message] =
+            ["Code", "Message"].map(|name| json[name].as_str().unwrap_or_default().to_owned());
         let _ = elements(&text, "Error", |name, reader| {
             match name {
                 "Code" => code = reader.text()?,

@@ -47,3 +47,5 @@ mod users;
 mod webhook;
 mod website;
 pub mod xml;
+
+pub use minio::sealed;

@@ -4,15 +4,14 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use cairn_gateway::auth::sign::uri_encode;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use reqwest::{Body, Response};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
 
+use super::attributes::{Place, Retention};
 use super::list::Version;
 use crate::store::{Ask, Store, code_of, elements};
 
@@ -22,20 +21,9 @@ const PARTS_AT_ONCE: usize = 4;
 /// The longest object that S3 takes in one piece, in bytes.
 const MAX_PUT_LEN: u64 = 5 << 30;
 
-/// What is said of an object besides its bytes, and taken over as it is.
-const KEPT: &[&str] = &[
-    "content-type",
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "expires",
-    "x-amz-website-redirect-location",
-];
-
-/// The same where the target's objects can be locked.
-const LOCKS: &[&str] =
-    &["x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold"];
+/// S3 has no way to write a version without the bucket's default retention, which may be irrevocable. So the version gets a
+/// GOVERNANCE retention of this length, which is then removed, or ends by itself if the run is broken off.
+const PLACEHOLDER: Duration = Duration::HOUR;
 
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
@@ -67,11 +55,21 @@ pub struct Way {
     pub target: Arc<Store>,
     pub bucket: String,
     pub has_locks: bool,
+    /// The target has a default retention like the source, whose older versions never got it.
+    pub avoids_default: bool,
     /// The target does by itself.
     pub encrypts: bool,
 }
 
 impl Way {
+    pub fn in_source<'a>(&'a self, key: &'a str, version_id: &'a str) -> Place<'a> {
+        Place { store: &self.source, bucket: &self.bucket, key, version_id }
+    }
+
+    pub fn in_target<'a>(&'a self, key: &'a str, version_id: &'a str) -> Place<'a> {
+        Place { store: &self.target, bucket: &self.bucket, key, version_id }
+    }
+
     /// Copies a version, or deletes the key where it is a delete marker. Answers with the guard of what is there then.
     ///
     /// # Errors
@@ -95,11 +93,14 @@ impl Way {
 
     async fn copy_whole(&self, key: &str, version: &Version, guard: Option<&Guard>) -> Result<Option<Guard>> {
         let answer = self.source.read(&self.read(key, version, &[], None), version.size).await?;
-        let mut headers = self.said(key, version, answer.headers()).await?;
+        let (mut headers, has_placeholder) = self.said(key, version, answer.headers()).await?;
         headers.extend(guard.map(Guard::header));
         let (body, md5) = hashed(answer);
         let ask = Ask { method: Method::PUT, bucket: &self.bucket, key, headers, ..Ask::default() };
         let put = self.target.put(ask, version.size, body).await?;
+        if has_placeholder {
+            self.remove_placeholder(key, put.headers()).await;
+        }
         Ok(Guard::of_etag(check(&put, &md5)?))
     }
 
@@ -113,7 +114,7 @@ impl Way {
         let lengths = self.lengths(key, version, count).await?;
         let head = Ask { method: Method::HEAD, ..self.read(key, version, &[], None) };
         let head = self.source.ask(&head, b"").await?;
-        let headers = self.said(key, version, head.headers()).await?;
+        let (headers, has_placeholder) = self.said(key, version, head.headers()).await?;
         let query = vec![("uploads", String::new())];
         let begin = Ask { method: Method::POST, bucket: &self.bucket, key, query, headers };
         let begun = self.target.ask(&begin, b"").await?.bytes().await?;
@@ -132,7 +133,11 @@ impl Way {
             let abort = Ask { method: Method::DELETE, bucket: &self.bucket, key, query, ..Ask::default() };
             let _ = self.target.ask(&abort, b"").await;
         }
-        copied
+        let (guard, answer) = copied?;
+        if has_placeholder {
+            self.remove_placeholder(key, &answer).await;
+        }
+        Ok(guard)
     }
 
     async fn send_parts(
@@ -142,7 +147,7 @@ impl Way {
         id: &str,
         lengths: &[u64],
         guard: Option<&Guard>,
-    ) -> Result<Option<Guard>> {
+    ) -> Result<(Option<Guard>, HeaderMap)> {
         let mut next = 0;
         let ranges = lengths.iter().zip(1u32..).map(|(len, number)| {
             next += len;
@@ -169,7 +174,8 @@ impl Way {
         let query = vec![("uploadId", id.to_owned())];
         let headers = guard.map(Guard::header).into_iter().collect();
         let complete = Ask { method: Method::POST, bucket: &self.bucket, key, query, headers };
-        let done = self.target.ask(&complete, document.as_bytes()).await?.bytes().await?;
+        let done = self.target.ask(&complete, document.as_bytes()).await?;
+        let (answer, done) = (done.headers().clone(), done.bytes().await?);
         // What takes long is answered with 200 before it is done.
         let mut etag = String::new();
         elements(&done, "CompleteMultipartUploadResult", |name, reader| {
@@ -180,7 +186,7 @@ impl Way {
             }
             Ok(())
         })?;
-        Ok(Guard::of_etag(&etag))
+        Ok((Guard::of_etag(&etag), answer))
     }
 
     /// Whether the target has it by now.
@@ -230,50 +236,30 @@ impl Way {
         Ask { method: Method::GET, bucket: &self.bucket, key, query, headers }
     }
 
-    /// What the source says of the object, as a write says it.
-    async fn said(&self, key: &str, version: &Version, answer: &HeaderMap) -> Result<HeaderMap> {
-        let is_kept = |name: &HeaderName| {
-            KEPT.contains(&name.as_str())
-                || name.as_str().starts_with("x-amz-meta-")
-                || self.has_locks && LOCKS.contains(&name.as_str())
-        };
-        let mut headers: HeaderMap = answer
-            .iter()
-            .filter(|(name, _)| is_kept(name))
-            .map(|(name, value)| (name.clone(), value.clone()))
-            .collect();
+    /// What the source says of the object, as a write says it, and whether its retention is a [`PLACEHOLDER`].
+    async fn said(&self, key: &str, version: &Version, answer: &HeaderMap) -> Result<(HeaderMap, bool)> {
+        let mut attributes = self.in_source(key, &version.id).attributes(answer).await?;
+        let has_placeholder = self.avoids_default && attributes.retention.is_none();
+        if has_placeholder {
+            let until = OffsetDateTime::now_utc().replace_nanosecond(0)? + PLACEHOLDER;
+            attributes.retention = Some(Retention { is_compliance: false, until });
+        }
+        if !self.has_locks {
+            (attributes.retention, attributes.legal_hold) = (None, false);
+        }
+        let mut headers = attributes.into_headers()?;
         // What was encrypted does not come to lie in the clear. The source's named key may not be here.
         if answer.contains_key(ENCRYPTION) && !self.encrypts {
             headers.insert(ENCRYPTION, HeaderValue::from_static("AES256"));
         }
-        // One that has ended is shown still, and taken by nobody.
-        let until = headers.get(LOCKS[1]).and_then(|until| OffsetDateTime::parse(until.to_str().ok()?, &Rfc3339).ok());
-        if until.is_some_and(|until| until <= OffsetDateTime::now_utc()) {
-            headers.remove(LOCKS[0]);
-            headers.remove(LOCKS[1]);
+        Ok((headers, has_placeholder))
+    }
+
+    /// A failure is no reason to copy the version again: the placeholder ends by itself.
+    async fn remove_placeholder(&self, key: &str, answer: &HeaderMap) {
+        if let Some(id) = answer.get("x-amz-version-id").and_then(|id| id.to_str().ok()) {
+            let _ = self.in_target(key, id).retain(None).await;
         }
-        if !answer.contains_key("x-amz-tagging-count") {
-            return Ok(headers);
-        }
-        let ask = self.read(key, version, &[("tagging", String::new())], None);
-        let tagging = match self.source.ask(&ask, b"").await {
-            Err(error) if code_of(&error) == Some("NoSuchTagSet") => return Ok(headers),
-            tagging => tagging?.bytes().await?,
-        };
-        let mut tags = Vec::new();
-        elements(&tagging, "Tagging", |_, reader| {
-            while reader.child()?.is_some() {
-                let (mut name, mut value) = (String::new(), String::new());
-                while let Some(element) = reader.child()? {
-                    let text = if element == "Key" { &mut name } else { &mut value };
-                    *text = reader.text()?;
-                }
-                tags.push(format!("{}={}", uri_encode(&name), uri_encode(&value)));
-            }
-            Ok(())
-        })?;
-        headers.insert("x-amz-tagging", HeaderValue::try_from(tags.join("&"))?);
-        Ok(headers)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use anyhow::{Result, ensure};
+use futures::Stream;
 use http::Method;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -25,7 +26,7 @@ pub struct Version {
 /// A key, and its versions from the oldest on.
 pub type Listed = (String, Vec<Version>);
 
-pub struct Lister<'a> {
+struct Lister<'a> {
     store: &'a Store,
     bucket: &'a str,
     /// Empty for all keys.
@@ -137,7 +138,7 @@ impl<'a> Lister<'a> {
 }
 
 /// The keys of a source, by two lists at once: some stores leave keys out between two pages of versions, and say nothing.
-pub struct Checked<'a> {
+struct Checked<'a> {
     versions: Lister<'a>,
     current: Lister<'a>,
     /// What each has given already, and whose turn is yet to come.
@@ -171,6 +172,27 @@ impl<'a> Checked<'a> {
             _ => Ok(of_versions.take()),
         }
     }
+}
+
+/// Each key that either store has, with its versions in the source and in the target.
+pub fn side_by_side<'a>(
+    source: &'a Store,
+    target: &'a Store,
+    bucket: &'a str,
+) -> impl Stream<Item = Result<(String, Vec<Version>, Vec<Version>)>> {
+    let start = (Checked::new(source, bucket), Lister::new(target, bucket), None::<Listed>, None::<Listed>);
+    futures::stream::try_unfold(start, |(mut source, mut target, mut from, mut to)| async move {
+        if from.is_none() {
+            from = source.next().await?;
+        }
+        if to.is_none() {
+            to = target.next().await?;
+        }
+        let Some(key) = from.iter().chain(&to).map(|(key, _)| key).min().cloned() else { return Ok(None) };
+        let [versions, known] =
+            [&mut from, &mut to].map(|held| held.take_if(|(next, _)| *next == key).unwrap_or_default().1);
+        Ok(Some(((key, versions, known), (source, target, from, to))))
+    })
 }
 
 /// A key as it stands in a list that is asked for as for URLs: a plus is a blank there.

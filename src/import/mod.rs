@@ -1,16 +1,23 @@
 //! `cairn import`: takes over the buckets of another S3 store, which goes on serving meanwhile. It may be broken off and run
-//! again at any time: what is there already is not sent again, and a run that finds nothing to do is the proof that all is.
+//! again at any time: what is there already is not sent again.
 
+mod arguments;
+mod attributes;
 mod copy;
+mod export;
+mod identities;
 mod list;
 mod plan;
+mod report;
 mod settings;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use futures::TryStreamExt;
 use http::Method;
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
@@ -18,11 +25,13 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
+pub use self::arguments::Import;
+use self::arguments::{Kind, Options};
 use self::copy::{Guard, Way};
-use self::list::{Checked, Lister, Version};
-use self::plan::{Plan, plan};
+use self::list::{Version, side_by_side};
+use self::plan::{Plan, copies, is_same, plan};
+use self::report::{Report, Totals};
 use self::settings::Settings;
-use crate::arguments::Import;
 use crate::identities::show;
 use crate::store::{Ask, Refusal, Store, code_of};
 
@@ -38,6 +47,8 @@ struct Counts {
     same: AtomicU64,
     copied: AtomicU64,
     bytes: AtomicU64,
+    updated: AtomicU64,
+    identities: AtomicU64,
     newer: AtomicU64,
     deleted: AtomicU64,
     failed: AtomicU64,
@@ -47,14 +58,19 @@ struct Counts {
 impl Counts {
     fn problem(&self, what: String) {
         let mut problems = self.problems.lock();
-        if problems.len() < TOLD {
-            problems.push(what);
+        match problems.len() {
+            ..TOLD => problems.push(what),
+            TOLD => problems.push("and more".to_owned()),
+            _ => {}
         }
     }
 
+    /// No number of lesser problems hides the first failures.
     fn failed(&self, what: String) {
-        self.failed.fetch_add(1, Relaxed);
-        self.problem(what);
+        match self.failed.fetch_add(1, Relaxed) < TOLD as u64 {
+            true => self.problems.lock().push(what),
+            false => self.problem(what),
+        }
     }
 
     fn to_json(&self) -> Value {
@@ -63,6 +79,8 @@ impl Counts {
             "there_already": self.same.load(Relaxed),
             "versions_copied": self.copied.load(Relaxed),
             "bytes_copied": self.bytes.load(Relaxed),
+            "versions_updated": self.updated.load(Relaxed),
+            "identities_copied": self.identities.load(Relaxed),
             "newer_in_target": self.newer.load(Relaxed),
             "deleted": self.deleted.load(Relaxed),
             "failed": self.failed.load(Relaxed),
@@ -76,64 +94,113 @@ impl Counts {
 /// # Errors
 /// A store does not answer or lets nobody in; at the end, that something could not be taken over.
 pub async fn run(asked: Import) -> Result<()> {
-    let Import { url, buckets, source_region, workers, delete, overwrite, without_settings, endpoint } = asked;
-    ensure!(workers > 0, "--workers must be more than nothing");
+    let (options, is_minio) = match asked.kind {
+        Some(Kind::Minio(options)) => (options, true),
+        Some(Kind::S3(options)) => (options, false),
+        None => (asked.options, false),
+    };
+    let Options { url, buckets, source_region, endpoint, .. } = &options;
+    let url = url.as_ref().context("the URL of the source is missing")?;
+    let report = options.report.as_ref().zip(options.signing_key.as_ref());
+    let report = report.map(|(path, key)| Report::create(path, key, options.read_all)).transpose()?;
     let variable = |name: &str| std::env::var(name).with_context(|| format!("{name} is not set"));
     let keys = (variable("CAIRN_SOURCE_ACCESS_KEY")?, variable("CAIRN_SOURCE_SECRET_KEY")?);
-    let source = Arc::new(Store::new(&url, &endpoint.reach, keys, source_region)?);
+    let source = Arc::new(Store::new(url, &endpoint.reach, keys, source_region.clone())?);
     let region = endpoint.region.clone().unwrap_or_else(|| "us-east-1".to_owned());
     let target = Arc::new(Store::new(&endpoint.endpoint, &endpoint.reach, crate::endpoint::credentials()?, region)?);
     let there = source.greet().await.with_context(|| url.clone())?;
     target.greet().await.with_context(|| endpoint.endpoint.clone())?;
-    for bucket in &buckets {
+    for bucket in buckets {
         ensure!(there.contains(bucket), "{url} has no bucket {bucket}");
     }
     let counts = Arc::new(Counts::default());
     let bar = if endpoint.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
     bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
     bar.enable_steady_tick(Duration::from_millis(200));
-    for bucket in if buckets.is_empty() { there } else { buckets } {
-        let take_over = async {
-            let mut settings = Settings::new(&source, &target, &bucket, overwrite);
-            if !without_settings {
-                settings.begin().await?;
-            }
-            let has_locks = settings::has_locks(&target, &bucket).await?;
-            let is_hidden =
-                settings::hides_etags(&source, &bucket).await? || settings::hides_etags(&target, &bucket).await?;
-            let encrypts = settings::encrypts(&target, &bucket).await?;
-            let way =
-                Way { source: source.clone(), target: target.clone(), bucket: bucket.clone(), has_locks, encrypts };
-            let turns = Arc::new(Semaphore::new(workers));
-            let run = Run { way, counts: counts.clone(), overwrite, delete, is_hidden, turns };
-            let failed = counts.failed.load(Relaxed);
-            let copied = run.objects(&bar).await;
-            if !without_settings {
-                settings.end(copied.is_ok() && counts.failed.load(Relaxed) == failed).await;
-            }
-            settings.problems.iter().for_each(|what| counts.problem(format!("{bucket}: {what}")));
-            copied
-        };
+    // First, as the policies of buckets may name users.
+    if is_minio && let Err(error) = identities::take_over(&source, &target, options.overwrite, &counts).await {
+        counts.failed(format!("identities: {error:#}"));
+    }
+    let (buckets, mut ways) = (if buckets.is_empty() { &there } else { buckets }, Vec::new());
+    for bucket in buckets {
         // One bucket is in no other's way.
-        if let Err(error) = take_over.await {
-            counts.failed(format!("{bucket}: {error:#}"));
+        match take_over(&source, &target, bucket, &options, &counts, &bar).await {
+            Ok(way) => ways.push(way),
+            Err(error) => counts.failed(format!("{bucket}: {error:#}")),
         }
     }
+    let mut compared = None;
+    if let Some(mut report) = report {
+        for way in &ways {
+            if let Err(error) = report.compare(way, options.workers.into(), &counts, &bar).await {
+                counts.failed(format!("{}: {error:#}", way.bucket));
+            }
+        }
+        let summary = json!({ "source": source.name(), "target": target.name(), "buckets": buckets, "with_identities": is_minio });
+        compared = Some(report.sign(summary, &counts)?);
+    }
     bar.finish_and_clear();
-    show(&endpoint, &counts.to_json(), || tell(&counts));
+    let mut told = counts.to_json();
+    told["compared"] = json!(compared);
+    show(endpoint, &told, || tell(&counts, is_minio, compared.as_ref()));
     let failed = counts.failed.load(Relaxed);
-    ensure!(failed == 0, "{failed} keys or buckets could not be taken over; run it again");
+    ensure!(failed == 0, "{failed} keys, settings, buckets or identities could not be taken over");
+    ensure!(compared.is_none_or(|compared| compared.differences == 0), "the stores differ; see the report");
     Ok(())
 }
 
-fn tell(counts: &Counts) {
+/// One bucket, with its settings.
+async fn take_over(
+    source: &Arc<Store>,
+    target: &Arc<Store>,
+    bucket: &str,
+    options: &Options,
+    counts: &Arc<Counts>,
+    bar: &ProgressBar,
+) -> Result<Way> {
+    let Options { workers, delete, overwrite, without_settings, quick, .. } = *options;
+    let mut settings = Settings::new(source, target, bucket, overwrite);
+    if !without_settings {
+        settings.begin().await?;
+    }
+    let way = Way {
+        source: source.clone(),
+        target: target.clone(),
+        bucket: bucket.to_owned(),
+        has_locks: settings::has_locks(target, bucket).await?,
+        avoids_default: !without_settings
+            && settings::has_default_retention(target, bucket).await?
+            && settings::has_default_retention(source, bucket).await?,
+        encrypts: settings::encrypts(target, bucket).await?,
+    };
+    let is_hidden = settings::hides_etags(source, bucket).await? || settings::hides_etags(target, bucket).await?;
+    let turns = Arc::new(Semaphore::new(workers.into()));
+    let run = Run { way, counts: counts.clone(), overwrite, delete, quick, is_hidden, turns };
+    let copied = run.objects(bar).await;
+    if !without_settings {
+        settings.end().await;
+    }
+    settings.problems.iter().for_each(|what| counts.failed(format!("{bucket}: {what}")));
+    settings.notes.iter().for_each(|what| counts.problem(format!("{bucket}: {what}")));
+    copied.map(|()| run.way)
+}
+
+fn tell(counts: &Counts, is_minio: bool, compared: Option<&Totals>) {
     let count = |count: &AtomicU64| HumanCount(count.load(Relaxed));
+    if is_minio {
+        println!("Identities       {} copied", count(&counts.identities));
+    }
     println!("Keys             {}", count(&counts.keys));
     println!("There already    {}", count(&counts.same));
     println!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
+    println!("Updated          {} versions", count(&counts.updated));
     println!("Newer in target  {}", count(&counts.newer));
     println!("Deleted          {}", count(&counts.deleted));
     println!("Failed           {}", count(&counts.failed));
+    if let Some(compared) = compared {
+        println!("Compared         {} versions, {}", HumanCount(compared.versions), HumanBytes(compared.bytes));
+        println!("Differences      {}", HumanCount(compared.differences));
+    }
     for problem in &*counts.problems.lock() {
         println!("  {problem}");
     }
@@ -146,6 +213,7 @@ struct Run {
     counts: Arc<Counts>,
     overwrite: bool,
     delete: bool,
+    quick: bool,
     /// ETags tell nothing.
     is_hidden: bool,
     turns: Arc<Semaphore>,
@@ -171,31 +239,12 @@ impl Run {
 
     async fn walk(&self, bar: &ProgressBar, under_way: &mut JoinSet<()>) -> Result<()> {
         let Way { source, target, bucket, .. } = &self.way;
-        let (mut here, mut there) = (Checked::new(source, bucket), Lister::new(target, bucket));
-        let (mut from, mut to) = (here.next().await?, there.next().await?);
-        loop {
-            let (key, versions, known) = match (from.take(), to.take()) {
-                (None, None) => break,
-                (Some((key, versions)), Some((other, known))) if key == other => {
-                    (from, to) = (here.next().await?, there.next().await?);
-                    (key, versions, known)
-                }
-                (Some((key, versions)), other)
-                    if other.as_ref().is_none_or(|(other, _)| key.as_bytes() < other.as_bytes()) =>
-                {
-                    (from, to) = (here.next().await?, other);
-                    (key, versions, Vec::new())
-                }
-                (mine, Some((key, known))) => {
-                    (from, to) = (mine, there.next().await?);
-                    (key, Vec::new(), known)
-                }
-                (Some(_), None) => break,
-            };
+        let mut listed = pin!(side_by_side(source, target, bucket));
+        while let Some((key, versions, known)) = listed.try_next().await? {
             let turn = self.turns.clone().acquire_owned().await?;
             let run = self.clone();
             under_way.spawn(async move {
-                run.key(&key, &versions, &known).await;
+                Box::pin(run.key(&key, &versions, &known)).await;
                 drop(turn);
             });
             while let Some(ended) = under_way.try_join_next() {
@@ -224,10 +273,11 @@ impl Run {
         counts.keys.fetch_add(1, Relaxed);
         let nameless = |version: &Version| Version { etag: String::new(), ..version.clone() };
         let hidden: Vec<_> = known.iter().filter(|_| self.is_hidden).map(nameless).collect();
-        let first = match plan(versions, if self.is_hidden { &hidden } else { known }, self.overwrite) {
+        let compared = if self.is_hidden { &hidden } else { known };
+        let first = match plan(versions, compared, self.overwrite) {
             Plan::Nothing => {
                 counts.same.fetch_add(1, Relaxed);
-                return;
+                versions.len()
             }
             Plan::IsNewer => {
                 counts.newer.fetch_add(1, Relaxed);
@@ -236,6 +286,14 @@ impl Run {
             }
             Plan::From(first) => first,
         };
+        let here_already = &versions[..if self.quick { 0 } else { first }];
+        for (number, (version, copy)) in (1..).zip(here_already.iter().zip(copies(here_already, compared))) {
+            if let Some(copy) = copy.filter(|copy| !version.is_marker && is_same(version, copy))
+                && let Err(error) = self.update(key, version, copy, number == versions.len()).await
+            {
+                counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
+            }
+        }
         let mut guard = if self.overwrite { None } else { Guard::of(known) };
         for version in versions.iter().skip(first) {
             match self.version(key, version, &mut guard).await {
@@ -247,6 +305,37 @@ impl Run {
                 Err(error) => return counts.failed(format!("{}/{key}: {error:#}", self.way.bucket)),
             }
         }
+    }
+
+    /// Follows changes of metadata, tags and locks. Nothing tells in which store they were made, so it takes `--overwrite`.
+    async fn update(&self, key: &str, version: &Version, copy: &Version, is_newest: bool) -> Result<()> {
+        let place = self.way.in_target(key, &copy.id);
+        let (mut wanted, present) = match self.way.in_source(key, &version.id).beside(place).await {
+            // Deleted since it was listed.
+            Err(error) if matches!(code_of(&error), Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found")) => {
+                return Ok(());
+            }
+            both => both?,
+        };
+        if !self.way.has_locks {
+            (wanted.retention, wanted.legal_hold) = (None, false);
+        }
+        if !self.delete {
+            wanted.keep_locks_of(&present);
+        }
+        let Some(difference) = wanted.difference(&present) else { return Ok(()) };
+        if !self.overwrite {
+            self.counts.problem(format!("{}/{key}: {difference}; see --overwrite", self.way.bucket));
+            return Ok(());
+        }
+        if wanted.has_metadata_of(&present) {
+            place.update(&present, &wanted).await?;
+        } else {
+            ensure!(is_newest, "the metadata of an earlier version differs, and cannot be changed");
+            self.version(key, version, &mut None).await?;
+        }
+        self.counts.updated.fetch_add(1, Relaxed);
+        Ok(())
     }
 
     /// Copies a version and answers its size; `None` where the source has it no more. One that was replaced there while it was

@@ -38,8 +38,26 @@ pub fn plan(source: &[Version], target: &[Version], overwrite: bool) -> Plan {
     }
 }
 
+/// For each version of the source, the one of the target that should be its copy: the newest for the newest, and the others
+/// in their order, each at most once. Whether it is a true copy is for the caller to find out.
+pub fn copies<'a>(source: &[Version], mut target: &'a [Version]) -> Vec<Option<&'a Version>> {
+    let mut found = Vec::new();
+    for here in source.iter().rev() {
+        let is_alike = |there: &Version| here.is_marker == there.is_marker && here.size == there.size;
+        let next = target.len().checked_sub(1);
+        let at = match found.is_empty() {
+            true => next,
+            false => target.iter().rposition(|there| is_same(here, there)).or(next.filter(|at| is_alike(&target[*at]))),
+        };
+        found.push(at.map(|at| &target[at]));
+        target = &target[..at.unwrap_or(target.len())];
+    }
+    found.reverse();
+    found
+}
+
 /// An ETag need not be the same where one of the stores encrypts.
-fn is_same(here: &Version, there: &Version) -> bool {
+pub fn is_same(here: &Version, there: &Version) -> bool {
     match (here.is_marker, there.is_marker) {
         (true, true) => true,
         (false, false) => {

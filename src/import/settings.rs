@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use cairn_gateway::xml::event_name;
 use http::{HeaderMap, HeaderValue, Method};
 
 use crate::store::{Ask, Store, code_of, with_md5};
@@ -22,11 +23,11 @@ const GUARDS: &[Setting] = &[
 /// In force before the first object comes.
 const FIRST: &[Setting] = &[("policy", "{"), ("tagging", "<Tag>"), ("cors", "<CORSRule>")];
 
-/// How new objects are locked: not those that are still to be copied.
-const LOCKS: &[Setting] = &[("object-lock", "<Rule>")];
+const DEFAULT_RETENTION: Setting = ("object-lock", "<Rule>");
 
 /// Of what is written from then on: it is not about copies of what was there.
 const LAST: &[Setting] = &[
+    DEFAULT_RETENTION,
     ("lifecycle", "<Rule>"),
     ("notification", "<Event>"),
     ("website", "<WebsiteConfiguration"),
@@ -44,13 +45,15 @@ pub struct Settings<'a> {
     pub overwrite: bool,
     /// What was not taken over, and why.
     pub problems: Vec<String>,
+    /// What a person should know, though nothing has failed.
+    pub notes: Vec<String>,
     /// How the target's versions are to be kept when all are there.
     versioning: Option<Bytes>,
 }
 
 impl<'a> Settings<'a> {
     pub fn new(source: &'a Store, target: &'a Store, bucket: &'a str, overwrite: bool) -> Self {
-        Self { source, target, bucket, overwrite, problems: Vec::new(), versioning: None }
+        Self { source, target, bucket, overwrite, problems: Vec::new(), notes: Vec::new(), versioning: None }
     }
 
     /// Makes the bucket where it is not there, with the settings that go before objects.
@@ -81,16 +84,10 @@ impl<'a> Settings<'a> {
         Ok(())
     }
 
-    /// Sets what goes after objects. Where some are still to come, they are not to be locked as new ones are.
-    pub async fn end(&mut self, is_whole: bool) {
+    /// Sets what goes after objects.
+    pub async fn end(&mut self) {
         if let Some(document) = self.versioning.take() {
             self.set(VERSIONING.0, &document).await;
-        }
-        if is_whole {
-            self.take_over(LOCKS).await;
-        } else {
-            self.problems
-                .push("object-lock: the default for new objects comes with the run that copies all".to_owned());
         }
         self.take_over(LAST).await;
     }
@@ -110,7 +107,7 @@ impl<'a> Settings<'a> {
             // By a run that was broken off, or by a person.
             match self.overwrite {
                 true => self.versioning = Some(wanted),
-                false => self.problems.push("versioning is on here, and suspended in the source".to_owned()),
+                false => self.notes.push("versioning is on here, and suspended in the source".to_owned()),
             }
         }
         Ok(())
@@ -120,12 +117,19 @@ impl<'a> Settings<'a> {
     async fn take_over(&mut self, settings: &[Setting]) -> bool {
         let mut is_done = true;
         for setting in settings {
-            let there = match self.overwrite {
-                true => Ok(None),
-                false => read(self.target, self.bucket, *setting).await,
-            };
-            match (there, read(self.source, self.bucket, *setting).await) {
-                (Ok(None), Ok(Some(document))) => is_done &= self.set(setting.0, &document).await,
+            match (read(self.target, self.bucket, *setting).await, read(self.source, self.bucket, *setting).await) {
+                (Ok(there), Ok(Some(document))) if there.is_none() || self.overwrite => {
+                    let document = match (setting.0, document.strip_prefix(b"{\"ID\":")) {
+                        ("notification", _) => self.known_events(&document),
+                        // MinIO's spelling.
+                        ("policy", Some(rest)) => [b"{\"Id\":".as_slice(), rest].concat().into(),
+                        _ => document,
+                    };
+                    is_done &= self.set(setting.0, &document).await;
+                }
+                (Ok(Some(_)), Ok(None)) if self.overwrite && !GUARDS.contains(setting) => {
+                    self.notes.push(format!("{}: it is set here, and not in the source", setting.0));
+                }
                 // A cluster that encrypts everything says so of each bucket.
                 (Ok(Some(there)), Ok(Some(here)))
                     if setting.0 == "encryption" && contains(&here, "aws:kms") && !contains(&there, "aws:kms") =>
@@ -140,6 +144,23 @@ impl<'a> Settings<'a> {
             }
         }
         is_done
+    }
+
+    /// Notifications without the events that Cairn never sends, for one of which it would refuse all: `mc event add` asks
+    /// for reads by default. A rule that has no others is left as it is, and refused.
+    fn known_events(&mut self, document: &[u8]) -> Bytes {
+        let mut kept = String::new();
+        for rule in String::from_utf8_lossy(document).split_inclusive("Configuration>") {
+            let events = rule.split("<Event>").filter_map(|rest| Some(rest.split_once("</Event>")?.0));
+            let (known, others): (Vec<_>, Vec<_>) = events.partition(|event| event_name(event).is_ok());
+            let mut rule = rule.to_owned();
+            for event in others.iter().filter(|_| !known.is_empty()) {
+                rule = rule.replace(&format!("<Event>{event}</Event>"), "");
+                self.notes.push(format!("notification: {event} is left out, as Cairn does not send it"));
+            }
+            kept += &rule;
+        }
+        kept.into()
     }
 
     async fn set(&mut self, subresource: &'static str, document: &[u8]) -> bool {
@@ -160,6 +181,14 @@ impl<'a> Settings<'a> {
 /// The store does not tell.
 pub async fn has_locks(store: &Store, bucket: &str) -> Result<bool> {
     Ok(read(store, bucket, ("object-lock", ">Enabled<")).await?.is_some())
+}
+
+/// Whether a bucket locks what does not ask for it.
+///
+/// # Errors
+/// The store does not tell.
+pub async fn has_default_retention(store: &Store, bucket: &str) -> Result<bool> {
+    Ok(read(store, bucket, DEFAULT_RETENTION).await?.is_some())
 }
 
 /// Whether a bucket encrypts what does not ask for it.
@@ -184,6 +213,10 @@ async fn read(store: &Store, bucket: &str, (subresource, sign): Setting) -> Resu
     match store.document(&ask).await {
         Ok(document) => Ok(Some(document).filter(|document| contains(document, sign))),
         Err(error) if code_of(&error).is_some_and(says_none) => Ok(None),
+        // Garage says so without a code.
+        Err(error) if matches!((subresource, code_of(&error)), ("cors" | "lifecycle", Some("404 Not Found"))) => {
+            Ok(None)
+        }
         Err(error) => Err(error.context(format!("{subresource} cannot be read"))),
     }
 }

@@ -1,6 +1,7 @@
 """`cairn import` takes over another store, which goes on serving: what is there afterwards, and what a second run does."""
 
 import datetime
+import hashlib
 import http.server
 import json
 import os
@@ -12,6 +13,7 @@ import time
 import pytest
 import requests
 
+import tools
 from conftest import BINARY
 from test_secrets import Store
 
@@ -75,7 +77,7 @@ def test_everything_is_taken_over_and_a_second_run_proves_it(stores):
     until = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days=1)
     old.put_object(Bucket="kept", Key="w", Body=b"w", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=until)
 
-    told = run(stores)
+    told = run(stores, "plain", "kept")
     assert (told["failed"], told["problems"], told["versions_copied"]) == (0, [], len(keys) + 1 + 5)
     for bucket in ("plain", "kept"):
         assert versions(new, bucket) == versions(old, bucket)
@@ -89,7 +91,7 @@ def test_everything_is_taken_over_and_a_second_run_proves_it(stores):
     assert new.get_bucket_lifecycle_configuration(Bucket="plain")["Rules"][0]["Expiration"] == {"Days": 3}
     assert new.get_object_retention(Bucket="kept", Key="w")["Retention"] == {"Mode": "GOVERNANCE", "RetainUntilDate": until}
 
-    again = run(stores)
+    again = run(stores, "plain", "kept")
     assert (again["versions_copied"], again["there_already"], again["failed"]) == (0, len(keys) + 3, 0)
 
 
@@ -155,3 +157,107 @@ def test_keys_that_a_list_of_versions_leaves_out_are_copied(stores, monkeypatch)
         run(stores, "gaps")
         proxy.shutdown()
     assert len(left_out) == 3 and versions(new, "gaps") == versions(old, "gaps")
+
+
+def tagging(**tags):
+    return {"TagSet": [{"Key": name, "Value": value} for name, value in tags.items()]}
+
+
+def test_changes_of_metadata_and_tags_alone_are_followed(stores):
+    old, new = (store.service.client() for store in stores)
+    old.create_bucket(Bucket="retagged")
+    typed, tagged, untagged = ({"Bucket": "retagged", "Key": key} for key in ("typed", "tagged", "untagged"))
+    for at in (typed, tagged, untagged):
+        old.put_object(**at, Body=b"1", Tagging="a=1")
+    run(stores, "retagged")
+    old.copy_object(**typed, CopySource=typed, MetadataDirective="REPLACE", ContentType="text/new")
+    old.put_object_tagging(**tagged, Tagging=tagging(a="2"))
+    old.delete_object_tagging(**untagged)
+    assert run(stores, "retagged", "--quick", "--overwrite")["versions_updated"] == 0
+    assert len(run(stores, "retagged")["problems"]) == 3
+    assert [run(stores, "retagged", "--overwrite")["versions_updated"] for _ in range(2)] == [3, 0]
+    assert new.head_object(**typed)["ContentType"] == "text/new"
+    assert [new.get_object_tagging(**at)["TagSet"] for at in (tagged, untagged)] == [tagging(a="2")["TagSet"], []]
+
+
+def test_locks_are_followed_and_loosened_only_with_delete(stores):
+    old, new = (store.service.client() for store in stores)
+    old.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
+    at = {"Bucket": "held", "Key": "key"}
+    old.put_object(**at)
+    run(stores, "held")
+
+    def after(*flags):
+        run(stores, "held", "--overwrite", *flags)
+        head = new.head_object(**at)
+        return head.get("ObjectLockLegalHoldStatus") == "ON", head.get("ObjectLockMode")
+
+    until = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
+    old.put_object_legal_hold(**at, LegalHold={"Status": "ON"})
+    old.put_object_retention(**at, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": until})
+    assert after() == (True, "GOVERNANCE")
+    old.put_object_legal_hold(**at, LegalHold={"Status": "OFF"})
+    old.put_object_retention(**at, Retention={}, BypassGovernanceRetention=True)
+    assert after() == (True, "GOVERNANCE")
+    assert after("--delete") == (False, None)
+
+
+def test_the_default_retention_reaches_no_version_that_had_none(stores):
+    old, new = (store.service.client() for store in stores)
+    for s3 in (old, new):
+        s3.create_bucket(Bucket="default", ObjectLockEnabledForBucket=True)
+    old.put_object(Bucket="default", Key="before", Body=b"1")
+    at = {"Bucket": "default", "Key": "parts"}
+    at["UploadId"] = old.create_multipart_upload(**at)["UploadId"]
+    part = {"PartNumber": 1, "ETag": old.upload_part(**at, PartNumber=1, Body=b"1")["ETag"]}
+    old.complete_multipart_upload(**at, MultipartUpload={"Parts": [part]})
+    rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 9}}}
+    for s3 in (old, new):
+        s3.put_object_lock_configuration(Bucket="default", ObjectLockConfiguration=rule)
+    old.put_object(Bucket="default", Key="after", Body=b"1")
+    run(stores, "default")
+    modes = [new.head_object(Bucket="default", Key=key).get("ObjectLockMode") for key in ("before", "parts", "after")]
+    assert modes == [None, None, "COMPLIANCE"]
+
+
+def test_the_report_is_signed_and_names_each_difference(stores, tmp_path):
+    old, new = (store.service.client() for store in stores)
+    key, report = tmp_path / "key.pem", tmp_path / "report"
+    flags = ["proved", "--report", report, "--signing-key", key]
+    old.create_bucket(Bucket="proved")
+    old.put_bucket_versioning(Bucket="proved", VersioningConfiguration={"Status": "Enabled"})
+    for name in ("content", "deleted", "history", "tags"):
+        old.put_object(Bucket="proved", Key=name, Body=b"1")
+    old.put_object(Bucket="proved", Key="history", Body=b"22")
+    key.write_text("no key")
+    assert run(stores, *flags, ok=False) is None and list(tmp_path.iterdir()) == [key]
+    tools.run("openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", key)
+
+    def read(ok=True):
+        tools.run("openssl", "dgst", "-sha256", "-prverify", key, "-signature", f"{report}.sig", report, ok=ok)
+        return map(json.loads, report.read_text().splitlines())
+
+    run(stores, *flags, "--read-all")
+    *lines, summary = read()
+    assert summary["complete"] and summary["compared"] == {"versions": 5, "bytes": 6, "differences": 0, "only_in_target": 0}
+    assert lines[0]["source"]["sha256"] == lines[0]["target"]["sha256"] == hashlib.sha256(b"1").hexdigest()
+
+    # Listings tell times by the second, and only what is newer here is left as it is.
+    time.sleep(1.1)
+    for name in ("content", "extra"):
+        new.put_object(Bucket="proved", Key=name, Body=b"x")
+    new.delete_object(Bucket="proved", Key="deleted")
+    new.delete_object(Bucket="proved", Key="history", VersionId=lines[2]["target"]["version_id"])
+    new.put_object_tagging(Bucket="proved", Key="tags", Tagging=tagging(a="1"))
+    run(stores, *flags, ok=False)
+    *lines, summary = read()
+    assert not summary["complete"]
+    assert {line["key"]: line["difference"] for line in lines if "difference" in line} == {
+        "content": "the content differs",
+        "deleted": "it is deleted in one store only",
+        "extra": "it is not in the source",
+        "history": "a version is not in the target",
+        "tags": "the tags differ",
+    }
+    report.write_text(report.read_text().replace('"complete":false', '"complete":true'))
+    read(ok=False)

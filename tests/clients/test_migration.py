@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import datetime
+import http.server
 import json
 import os
 import random
@@ -9,6 +10,7 @@ import secrets
 import threading
 
 import pytest
+from botocore.exceptions import ClientError
 
 from conftest import BINARY, Keys, Service, free_port
 from pages import answers, follow, program, running, section
@@ -21,10 +23,39 @@ KEYS = ["a b+c%25", "ä/日本", "dir/file", "dir.txt", "dir-2/file", "q?&=#<>"]
 
 
 @pytest.fixture
-def minio(tmp_path):
+def webhook():
+    class Takes(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            server.posted.append(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response_only(200)
+            self.end_headers()
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Takes) as server:
+        server.url, server.posted = f"http://127.0.0.1:{server.server_port}", []
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def mc(minio, tmp_path):
+    alias = minio.url.replace("://", f"://{OLD.access_key}:{OLD.secret_key}@")
+    environment = os.environ | {"MC_HOST_old": alias, "HOME": str(tmp_path)}
+
+    def mc(words, ok=True):
+        return run(program("mc"), *words.split(), env=environment, ok=ok).returncode == 0
+
+    # MinIO loads its identities and its targets of events in the background.
+    eventually(lambda: mc("admin policy info old readonly", ok=None))
+    return mc
+
+
+@pytest.fixture
+def minio(tmp_path, webhook):
     port = free_port()
     variables = {"MINIO_ROOT_USER": OLD.access_key, "MINIO_ROOT_PASSWORD": OLD.secret_key, "HOME": str(tmp_path)}
     variables |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+    variables |= {"MINIO_NOTIFY_WEBHOOK_ENABLE_HOOK": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_HOOK": webhook.url}
     with running(program("minio"), "server", tmp_path / "minio", "--address", f"127.0.0.1:{port}", env=variables):
         eventually(lambda: answers(f"http://127.0.0.1:{port}/minio/health/cluster"), 120)
         yield Service(f"http://127.0.0.1:{port}", port, OLD, None)
@@ -68,12 +99,14 @@ def variables(old, new):
     }
 
 
-def take_over(old, new, *flags, ok=True):
-    return json.loads(run(BINARY, "import", old.url, *flags, "--json", env=os.environ | variables(old, new), ok=ok).stdout)
+def take_over(old, new, *flags, kind="minio", ok=True):
+    done = run(BINARY, "import", kind, old.url, *flags, "--json", env=os.environ | variables(old, new), ok=ok)
+    assert "-secret" not in done.stdout + done.stderr
+    return json.loads(done.stdout)
 
 
-def switch(old, new, directory, flags=""):
-    follow(section("migrate/index.md", "Switch").replace("cairn import", f"cairn import {flags}"), directory, variables(old, new))
+def switch(old, new, directory, kind="minio"):
+    follow(section("migrate/index.md", "Switch").replace("import minio", f"import {kind}"), directory, variables(old, new))
 
 
 def fill(s3, bucket, **more):
@@ -105,7 +138,7 @@ def history(s3, bucket):
     return versions, [(marker["Key"], marker["IsLatest"]) for marker in listed.get("DeleteMarkers", [])]
 
 
-def test_minio_is_taken_over_while_it_is_written_to(minio, new, tmp_path):
+def test_minio_is_taken_over_while_it_is_written_to(minio, mc, new, tmp_path):
     there, here = minio.client(), new.client()
     there.create_bucket(Bucket="plain")
     there.create_bucket(Bucket="kept", ObjectLockEnabledForBucket=True)
@@ -115,7 +148,9 @@ def test_minio_is_taken_over_while_it_is_written_to(minio, new, tmp_path):
     rule = {"ID": "r", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}
     there.put_bucket_lifecycle_configuration(Bucket="plain", LifecycleConfiguration={"Rules": [rule]})
     public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::plain/dir/*"}
-    there.put_bucket_policy(Bucket="plain", Policy=json.dumps({"Version": "2012-10-17", "Statement": [public]}))
+    there.put_bucket_policy(Bucket="plain", Policy=json.dumps({"Version": "2012-10-17", "Id": "a", "Statement": [public]}))
+    (tmp_path / "file").write_text("1")
+    mc(f"cp --attr city=Köln {tmp_path}/file old/plain/")
     stop, chance = threading.Event(), random.Random(1)
 
     def change():
@@ -143,8 +178,14 @@ def test_minio_is_taken_over_while_it_is_written_to(minio, new, tmp_path):
     assert sum(told["versions_copied"] for told in runs) > 2 * len(KEYS), runs
     for _ in range(20):
         change()
+    there.delete_object_tagging(Bucket="plain", Key="dir.txt")
+    there.copy_object(Bucket="plain", Key="dir/file", CopySource="plain/dir/file", MetadataDirective="REPLACE", ContentType="text/z")
+    there.put_object_tagging(Bucket="kept", Key="parts", Tagging={"TagSet": [{"Key": "late", "Value": "1"}]})
 
     switch(minio, new, tmp_path)
+    # The report has taken the two spellings of its metadata for the same.
+    for s3 in (there, here):
+        s3.delete_object(Bucket="plain", Key="file")
     assert objects(here, "plain") == objects(there, "plain")
     assert history(here, "kept") == history(there, "kept")
     assert here.get_bucket_lifecycle_configuration(Bucket="plain")["Rules"] == [rule]
@@ -152,12 +193,114 @@ def test_minio_is_taken_over_while_it_is_written_to(minio, new, tmp_path):
     assert not answers(f"{new.url}/plain/dir.txt")
 
 
+def rights(service, name, secret=None):
+    """Which of the objects `a` and `b` a key reads."""
+    s3, readable = service.client(Keys(name, secret or f"{name}-secret")), ""
+    for key in "ab":
+        try:
+            readable += s3.get_object(Bucket="shared", Key=key)["Body"].read().decode()
+        except ClientError as refusal:
+            assert refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 403
+    return readable
+
+
+@pytest.fixture
+def policy(minio, mc, tmp_path):
+    there = minio.client()
+    there.create_bucket(Bucket="shared")
+    for key in "ab":
+        there.put_object(Bucket="shared", Key=key, Body=key)
+
+    def create(name, effect, key):
+        statement = {"Effect": effect, "Action": ["s3:GetObject", "s3:PutObject"], "Resource": f"arn:aws:s3:::shared/{key}"}
+        (tmp_path / name).write_text(json.dumps({"Version": "2012-10-17", "Id": "a", "Statement": [statement]}))
+        mc(f"admin policy create old {name} {tmp_path / name}")
+        return tmp_path / name
+
+    return create
+
+
+def test_the_keys_of_minio_open_here_what_they_opened_there(minio, mc, policy, new):
+    only_a = policy("only-a", "Allow", "a")
+    policy("not-a", "Deny", "a")
+    policy("readonly", "Allow", "b")
+    for user, attached in {"ann": "readwrite", "bob": "readwrite", "cyd": "readonly", "dan": "readwrite", "off": "readwrite"}.items():
+        mc(f"admin user add old {user} {user}-secret")
+        mc(f"admin policy attach old {attached} --user {user}")
+    for group, member, attached in [("barred", "bob", "not-a"), ("idle", "dan", "only-a")]:
+        mc(f"admin group add old {group} {member}")
+        mc(f"admin policy attach old {attached} --group {group}")
+    ends = f"{datetime.date.today() + datetime.timedelta(days=30)}T12:00:00Z"
+    narrow = f"ann --policy {only_a} --expiry {ends}"
+    for key, of in {"narrow": narrow, "bobs": "bob", "dans": "dan", "roots": OLD.access_key, "dead": "ann"}.items():
+        mc(f"admin user svcacct add old {of} --access-key {key} --secret-key {key}-secret")
+    for words in ("user disable old off", "user svcacct disable old dead", "group disable old idle"):
+        mc(f"admin {words}")
+
+    assert take_over(minio, new)["problems"] == ["user dan: it is taken as disabled, as its group idle is"]
+    expected = {"ann": "ab", "bob": "b", "cyd": "b", "narrow": "a", "bobs": "b", "roots": "ab"}
+    expected |= dict.fromkeys(["dan", "dans", "off", "dead"], "")
+    for service in (minio, new):
+        assert {name: rights(service, name) for name in expected} == expected
+    assert take_over(minio, new)["identities_copied"] == 0
+
+    for words in ("user add old cyd other-secret", "group rm old barred bob", "user svcacct disable old narrow", "user svcacct rm old roots"):
+        mc(f"admin {words}")
+    assert "user cyd: it is here already, and differs; see --overwrite" in take_over(minio, new, ok=False)["problems"]
+    assert rights(new, "cyd") == "b"
+    assert take_over(minio, new, "--overwrite")["problems"][1:] == ["service account roots: it is here, and not in the source"]
+    assert [rights(new, "cyd"), rights(new, "cyd", "other-secret"), rights(new, "bobs"), rights(new, "narrow")] == ["", "b", "ab", ""]
+
+
+def test_nobody_comes_without_a_policy_that_denies(minio, mc, policy, new):
+    # Cairn has no such names.
+    policy("not~a", "Deny", "a")
+    mc("admin user add old bob bob-secret")
+    mc("admin policy attach old readwrite --user bob")
+    mc("admin group add old barred bob")
+    mc("admin policy attach old not~a --group barred")
+    mc("admin user svcacct add old bob --access-key bobs --secret-key bobs-secret")
+    problems = take_over(minio, new, ok=False)["problems"]
+    assert [line.split(":")[0] for line in problems] == ["policy not~a", "group barred", "user bob", "service account bobs"]
+    assert rights(new, "bob") == rights(new, "bobs") == ""
+
+
+def test_notifications_fail_the_import_until_their_target_is_here(minio, mc, webhook, new, store):
+    mc("mb old/watched")
+    eventually(lambda: mc("event add old/watched arn:minio:sqs::HOOK:webhook --suffix .jpg", ok=None))
+    mc("event add old/watched arn:minio:sqs::HOOK:webhook --suffix .png --event delete")
+    told = take_over(minio, new, kind="s3", ok=False)
+    assert told["failed"] == 1 and told["problems"][0].startswith("watched: notification:")
+    new = store.start("--event-webhook", f"HOOK={webhook.url}")
+    take_over(minio, new, kind="s3")
+    new.client().put_object(Bucket="watched", Key="new.jpg")
+    eventually(lambda: b"watched/new.jpg" in b"".join(webhook.posted))
+
+
 def test_garage_is_taken_over(garage, new, tmp_path, monkeypatch):
     monkeypatch.setattr("conftest.REGION", "garage")
     there = garage.client(request_checksum_calculation="when_required")
     there.create_bucket(Bucket="plain")
     fill(there, "plain")
-    take_over(garage, new, "--source-region=garage")
+    assert take_over(garage, new, "--source-region=garage", kind="s3")["problems"] == []
     there.delete_object(Bucket="plain", Key="dir.txt")
-    switch(garage, new, tmp_path, "--source-region=garage")
+    switch(garage, new, tmp_path, "s3 --source-region=garage")
     assert objects(new.client(), "plain") == objects(there, "plain")
+
+
+def test_the_client_and_the_benchmark_work_against_minio(minio, tmp_path):
+    commands = """
+        mkdir up && head -c 17M /dev/urandom > up/large && echo 1 > 'up/a b+ä'
+        cairn mb s3://other --with-versioning
+        cairn sync up s3://other/one
+        cairn mv -r s3://other/one/ s3://other/two
+        cairn rm s3://other/two/large
+        cairn undo s3://other/two/large
+        cairn diff up s3://other/two
+        cairn mirror s3://other/two down
+        diff -r up down
+        curl -fsS "$(cairn share s3://other/two/large)" | cmp - up/large
+        cairn rb --force s3://other
+        cairn bench put get list --duration 1s --objects 10 --connections 2
+    """
+    follow(f"```sh{commands}\n```", tmp_path, variables(minio, minio))

@@ -15,7 +15,7 @@ mod groups;
 mod keys;
 mod policies;
 mod quota;
-pub(crate) mod sealed;
+pub mod sealed;
 mod table;
 mod users;
 

@@ -20,7 +20,7 @@ pub mod update_object_encryption;
 
 pub(super) mod answer;
 mod append;
-pub(super) mod attributes;
+pub mod attributes;
 pub(super) mod conditions;
 pub(super) mod dates;
 pub(crate) mod group;

@@ -1,0 +1,216 @@
+//! Metadata, tags and locks of a version: they can change while its line in a listing stays the same.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use cairn_gateway::auth::sign::uri_encode;
+use cairn_gateway::ops::object::attributes::{from_headers, to_headers};
+use cairn_gateway::xml::Document;
+use http::{HeaderMap, HeaderValue, Method};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::store::{Ask, Store, code_of, elements, with_md5};
+
+/// The metadata besides `x-amz-meta-*`.
+const KEPT: &[&str] = &[
+    "content-type",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "expires",
+    "x-amz-website-redirect-location",
+];
+
+const MODE: &str = "x-amz-object-lock-mode";
+const UNTIL: &str = "x-amz-object-lock-retain-until-date";
+const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+
+type Tags = BTreeMap<String, String>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    pub is_compliance: bool,
+    pub until: OffsetDateTime,
+}
+
+impl Retention {
+    /// `None` also for one that has ended: it is still shown, but no store accepts it.
+    fn of(headers: &HeaderMap) -> Option<Self> {
+        let until = OffsetDateTime::parse(headers.get(UNTIL)?.to_str().ok()?, &Rfc3339).ok()?;
+        // Cairn keeps milliseconds.
+        let until = until.replace_millisecond(until.millisecond()).ok()?;
+        (until > OffsetDateTime::now_utc()).then_some(Self { is_compliance: headers.get(MODE)? == "COMPLIANCE", until })
+    }
+
+    fn mode(self) -> &'static str {
+        if self.is_compliance { "COMPLIANCE" } else { "GOVERNANCE" }
+    }
+}
+
+pub struct Attributes {
+    metadata: HeaderMap,
+    tags: Tags,
+    pub retention: Option<Retention>,
+    pub legal_hold: bool,
+}
+
+impl Attributes {
+    /// The headers of a write that gives a version these.
+    pub fn into_headers(self) -> Result<HeaderMap> {
+        let mut headers = self.metadata;
+        if !self.tags.is_empty() {
+            let tags = self.tags.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value)));
+            headers.insert("x-amz-tagging", tags.collect::<Vec<_>>().join("&").try_into()?);
+        }
+        if let Some(retention) = self.retention {
+            headers.insert(MODE, HeaderValue::from_static(retention.mode()));
+            headers.insert(UNTIL, retention.until.format(&Rfc3339)?.try_into()?);
+        }
+        if self.legal_hold {
+            headers.insert(LEGAL_HOLD, HeaderValue::from_static("ON"));
+        }
+        Ok(headers)
+    }
+
+    /// Whether a copy has this metadata, as it is or as Cairn spells it.
+    pub fn has_metadata_of(&self, copy: &Self) -> bool {
+        self.metadata == copy.metadata
+            || from_headers(&self.metadata).is_ok_and(|stored| {
+                let mut spelled = HeaderMap::new();
+                to_headers(&stored, &mut spelled);
+                spelled == copy.metadata
+            })
+    }
+
+    /// In what a copy differs, in words.
+    pub fn difference(&self, copy: &Self) -> Option<&'static str> {
+        let same = [
+            (self.has_metadata_of(copy), "the metadata differs"),
+            (self.tags == copy.tags, "the tags differ"),
+            (self.retention == copy.retention, "the retention differs"),
+            (self.legal_hold == copy.legal_hold, "the legal hold differs"),
+        ];
+        same.into_iter().find(|(is_same, _)| !is_same).map(|(_, what)| what)
+    }
+
+    /// Raises the locks to those of a copy, so that following them unlocks nothing.
+    pub fn keep_locks_of(&mut self, copy: &Self) {
+        self.legal_hold |= copy.legal_hold;
+        self.retention = match (self.retention, copy.retention) {
+            (Some(own), Some(other)) => Some(Retention {
+                // A long GOVERNANCE must not become a COMPLIANCE that nobody has asked for.
+                is_compliance: other.is_compliance || own.is_compliance && own.until >= other.until,
+                until: if other.is_compliance && !own.is_compliance { other.until } else { own.until.max(other.until) },
+            }),
+            (own, other) => own.or(other),
+        };
+    }
+}
+
+/// A version in a store.
+#[derive(Clone, Copy)]
+pub struct Place<'a> {
+    pub store: &'a Store,
+    pub bucket: &'a str,
+    pub key: &'a str,
+    /// Empty where the store has none.
+    pub version_id: &'a str,
+}
+
+impl<'a> Place<'a> {
+    pub fn request(self, method: Method, subresource: Option<&'a str>) -> Ask<'a> {
+        let mut query = Vec::from_iter(subresource.map(|name| (name, String::new())));
+        if !self.version_id.is_empty() {
+            query.push(("versionId", self.version_id.to_owned()));
+        }
+        Ask { method, bucket: self.bucket, key: self.key, query, headers: HeaderMap::new() }
+    }
+
+    /// From the answer to a GET or HEAD; tags take another request.
+    pub async fn attributes(self, answer: &HeaderMap) -> Result<Attributes> {
+        let is_kept = |name: &str| KEPT.contains(&name) || name.starts_with("x-amz-meta-");
+        let kept = answer.iter().filter(|(name, _)| is_kept(name.as_str()));
+        let metadata = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let tags = if answer.contains_key("x-amz-tagging-count") { self.tags().await? } else { Tags::new() };
+        let legal_hold = answer.get(LEGAL_HOLD).is_some_and(|status| status == "ON");
+        Ok(Attributes { metadata, tags, retention: Retention::of(answer), legal_hold })
+    }
+
+    /// The attributes of this version, and of its copy.
+    pub async fn beside(self, copy: Self) -> Result<(Attributes, Attributes)> {
+        let (mut own, other) = tokio::try_join!(self.head(), copy.head())?;
+        // Not all stores count tags in the answer to a HEAD.
+        if own.tags.is_empty() && !other.tags.is_empty() {
+            own.tags = self.tags().await?;
+        }
+        Ok((own, other))
+    }
+
+    async fn head(self) -> Result<Attributes> {
+        let head = self.store.ask(&self.request(Method::HEAD, None), b"").await?;
+        self.attributes(head.headers()).await
+    }
+
+    async fn tags(self) -> Result<Tags> {
+        let mut tags = Tags::new();
+        let tagging = match self.store.document(&self.request(Method::GET, Some("tagging"))).await {
+            Err(error) if matches!(code_of(&error), Some("NoSuchTagSet" | "NotImplemented")) => return Ok(tags),
+            tagging => tagging?,
+        };
+        elements(&tagging, "Tagging", |_, reader| {
+            while reader.child()?.is_some() {
+                let (mut name, mut value) = (String::new(), String::new());
+                while let Some(element) = reader.child()? {
+                    let text = if element == "Key" { &mut name } else { &mut value };
+                    *text = reader.text()?;
+                }
+                tags.insert(name, value);
+            }
+            Ok(())
+        })?;
+        Ok(tags)
+    }
+
+    /// Changes tags and locks in place. S3 cannot do that with metadata.
+    pub async fn update(self, present: &Attributes, wanted: &Attributes) -> Result<()> {
+        if present.tags != wanted.tags {
+            let mut document = Document::new("Tagging");
+            document.open("TagSet");
+            for (name, value) in &wanted.tags {
+                document.open("Tag").text("Key", name).text("Value", value).close();
+            }
+            document.close();
+            self.put("tagging", document).await?;
+        }
+        if present.legal_hold != wanted.legal_hold {
+            let mut document = Document::new("LegalHold");
+            document.text("Status", if wanted.legal_hold { "ON" } else { "OFF" });
+            self.put("legal-hold", document).await?;
+        }
+        if present.retention != wanted.retention {
+            self.retain(wanted.retention).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets or removes the retention, bypassing GOVERNANCE.
+    pub async fn retain(self, retention: Option<Retention>) -> Result<()> {
+        let mut document = Document::new("Retention");
+        if let Some(retention) = retention {
+            document.text("Mode", retention.mode()).text("RetainUntilDate", &retention.until.format(&Rfc3339)?);
+        }
+        self.put("retention", document).await
+    }
+
+    async fn put(self, subresource: &'a str, document: Document) -> Result<()> {
+        let body = document.finish();
+        let mut headers = with_md5(body.as_bytes())?;
+        if subresource == "retention" {
+            headers.insert("x-amz-bypass-governance-retention", HeaderValue::from_static("true"));
+        }
+        self.store.ask(&Ask { headers, ..self.request(Method::PUT, Some(subresource)) }, body.as_bytes()).await?;
+        Ok(())
+    }
+}

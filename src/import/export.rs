@@ -1,0 +1,124 @@
+//! MinIO's export of its identities (`mc admin cluster iam export`): a zip of JSON files. It holds secret keys, so it stays in
+//! memory, and nothing here is `Debug`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+
+use anyhow::{Context, Result, bail, ensure};
+use flate2::bufread::DeflateDecoder;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// The most bytes of the archive, and of each file in it.
+const MAX_LEN: usize = 64 << 20;
+
+pub struct Export {
+    pub policies: BTreeMap<String, Value>,
+    pub users: BTreeMap<String, User>,
+    pub groups: BTreeMap<String, Group>,
+    pub service_accounts: BTreeMap<String, ServiceAccount>,
+    pub user_mappings: BTreeMap<String, Mapping>,
+    pub group_mappings: BTreeMap<String, Mapping>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct User {
+    pub secret_key: String,
+    pub status: String,
+}
+
+#[derive(Deserialize)]
+pub struct Group {
+    pub status: String,
+    pub members: Option<BTreeSet<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceAccount {
+    pub parent: String,
+    pub secret_key: String,
+    pub status: String,
+    pub session_policy: Option<Value>,
+    pub expiration: Option<String>,
+    #[serde(default)]
+    pub name: String,
+    #[serde(default)]
+    pub description: String,
+}
+
+#[derive(Deserialize)]
+pub struct Mapping {
+    /// Names, with commas.
+    pub policy: String,
+}
+
+impl Export {
+    /// # Errors
+    /// The answer breaks off, is too long, or is no such archive.
+    pub async fn read(mut answer: reqwest::Response) -> Result<Self> {
+        let mut zip = Vec::new();
+        while let Some(bytes) = answer.chunk().await? {
+            zip.extend_from_slice(&bytes);
+            ensure!(zip.len() <= MAX_LEN, "the export is longer than {MAX_LEN} bytes");
+        }
+        Ok(Self {
+            policies: file(&zip, "policies")?,
+            users: file(&zip, "users")?,
+            groups: file(&zip, "groups")?,
+            service_accounts: file(&zip, "svcaccts")?,
+            user_mappings: file(&zip, "user_mappings")?,
+            group_mappings: file(&zip, "group_mappings")?,
+        })
+    }
+}
+
+fn file<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
+    let path = format!("iam-assets/{name}.json");
+    let archive = rawzip::ZipArchive::from_slice(zip)?;
+    let mut entries = archive.entries();
+    while let Some(entry) = entries.next_entry()? {
+        if entry.file_path().as_ref() == path.as_bytes() {
+            let (entry, mut text) = (archive.get_entry(entry.wayfinder())?, Vec::new());
+            entry.verifying_reader(DeflateDecoder::new(entry.data())).take(MAX_LEN as u64).read_to_end(&mut text)?;
+            // The parser's message could quote a secret.
+            return serde_json::from_slice(&text).ok().with_context(|| format!("{path} is not understood"));
+        }
+    }
+    bail!("the export has no {path}")
+}
+
+/// What a policy says, whatever its order and spelling: MinIO shuffles actions and resources each time it is asked.
+pub fn meaning(policy: &Value) -> BTreeSet<String> {
+    let mut rules = BTreeSet::new();
+    for statement in items(&policy["Statement"]) {
+        let mut rest = statement.as_object().cloned().unwrap_or_default();
+        rest.remove("Sid");
+        for action in items(&statement["Action"]) {
+            let mut rule = rest.clone();
+            if action.as_str().is_some_and(|action| action.starts_with("admin:") || action == "kms:*") {
+                rule.retain(|name, value| {
+                    name != "Resource" || !matches!(&*sorted(value), "\"*\"" | "\"arn:aws:s3:::*\"")
+                });
+            }
+            rule.insert("Action".to_owned(), action.clone());
+            rules.insert(sorted(&rule.into()));
+        }
+    }
+    rules
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn sorted(value: &Value) -> String {
+    let parts: BTreeSet<String> = match value {
+        Value::Array(values) => values.iter().map(sorted).collect(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| format!("{name:?}({})", sorted(value))).collect(),
+        _ => return value.to_string(),
+    };
+    Vec::from_iter(parts).join(",")
+}

@@ -1,0 +1,303 @@
+//! MinIO's policies, groups, users and service accounts, made in Cairn by the same admin API that `mc` uses.
+//!
+//! A policy may deny. So a user is enabled only when all of its policies and groups are in place, and a service account is made
+//! only for such a user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+
+use anyhow::{Context, Result, ensure};
+use cairn_gateway::policy::builtin;
+use cairn_gateway::sealed;
+use http::Method;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::Counts;
+use super::export::{Export, Group, Mapping, ServiceAccount, User, meaning};
+use crate::admin::{array, text};
+use crate::store::{Ask, Store, code_of};
+
+/// MinIO's admin API of a store.
+struct Admin(Store);
+
+impl Admin {
+    fn of(store: &Store) -> Self {
+        Self(store.signing_as(store.credentials().access_key, store.credentials().secret_key, Some("")))
+    }
+
+    async fn call(&self, method: Method, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<reqwest::Response> {
+        let key = format!("admin/v3/{call}");
+        let query = query.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        self.0.ask(&Ask { method, bucket: "minio", key: &key, query, ..Ask::default() }, body).await
+    }
+
+    /// `None` where there is no such thing.
+    async fn get(&self, call: &str, query: &[(&str, &str)]) -> Result<Option<Value>> {
+        let is_missing = |code: &str| code.starts_with("XMinioAdminNoSuch") || code == "XMinioInvalidIAMCredentials";
+        let body = match self.call(Method::GET, call, query, b"").await {
+            Err(error) if code_of(&error).is_some_and(is_missing) => return Ok(None),
+            answer => answer?.bytes().await?,
+        };
+        let opened = || serde_json::from_slice(&sealed::open(self.0.credentials().secret_key, &body)?).ok();
+        serde_json::from_slice(&body).ok().or_else(opened).map(Some).context("the answer is not understood")
+    }
+
+    async fn put(&self, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
+        self.call(Method::PUT, call, query, body).await.map(drop)
+    }
+
+    async fn put_sealed(&self, call: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
+        let body = sealed::seal(self.0.credentials().secret_key, body.to_string().as_bytes());
+        self.put(call, query, &body.context("the request cannot be encrypted")?).await
+    }
+
+    async fn attach(&self, name: &str, is_group: bool, policies: &BTreeSet<&str>) -> Result<()> {
+        let (is_group, policies) = (is_group.to_string(), Vec::from_iter(policies.iter().copied()).join(","));
+        let query = [("isGroup", &*is_group), ("policyName", &policies), ("userOrGroup", name)];
+        self.put("set-user-or-group-policy", &query, b"").await
+    }
+
+    async fn set_members(&self, group: &str, members: &[&str], is_remove: bool) -> Result<()> {
+        let body = json!({ "group": group, "members": members, "isRemove": is_remove });
+        self.put("update-group-members", &[], body.to_string().as_bytes()).await
+    }
+}
+
+struct Identities<'a> {
+    export: &'a Export,
+    target: &'a Store,
+    admin: Admin,
+    overwrite: bool,
+    counts: &'a Counts,
+    /// What is here as it is in the source; policies with the names that they have here.
+    policies: BTreeMap<&'a str, String>,
+    groups: BTreeSet<&'a str>,
+    users: BTreeSet<&'a str>,
+}
+
+/// Takes over all identities. One that fails is counted, and stops only those that depend on it.
+///
+/// # Errors
+/// The source gives no export, or the target no list of its keys.
+pub(super) async fn take_over(source: &Store, target: &Store, overwrite: bool, counts: &Counts) -> Result<()> {
+    let answer = Admin::of(source).call(Method::GET, "export-iam", &[], b"").await;
+    let mut export = Export::read(answer.context("the export needs MinIO, and its root's keys")?).await?;
+    // MinIO denies everything to the members of a disabled group; Cairn only ignores the group's policies.
+    for (name, group) in export.groups.iter().filter(|(_, group)| group.status != "enabled") {
+        for member in group.members.iter().flatten() {
+            if let Some(user) = export.users.get_mut(member).filter(|user| user.status == "enabled") {
+                "disabled".clone_into(&mut user.status);
+                counts.problem(format!("user {member}: it is taken as disabled, as its group {name} is"));
+            }
+        }
+    }
+    // MinIO's spelling of `Id`, which means nothing.
+    let narrowing = export.service_accounts.values_mut().filter_map(|account| account.session_policy.as_mut());
+    for policy in export.policies.values_mut().chain(narrowing).filter_map(Value::as_object_mut) {
+        policy.remove("ID");
+    }
+    let export = &export;
+    let (policies, groups, users) = Default::default();
+    let mut all = Identities { export, target, admin: Admin::of(target), overwrite, counts, policies, groups, users };
+    for (name, policy) in &export.policies {
+        // Those that are built in cannot be replaced.
+        let built_in = builtin::find(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let is_taken = built_in.is_some_and(|built_in| meaning(&built_in) != meaning(policy));
+        let mut here = name.clone();
+        while is_taken && export.policies.contains_key(&here) {
+            here.insert_str(0, "minio-");
+        }
+        if all.count("policy", name, all.policy(&here, policy).await) {
+            all.policies.insert(name, here);
+        }
+    }
+    for (name, group) in &export.groups {
+        if all.count("group", name, all.group(name, group).await) {
+            all.groups.insert(name);
+        }
+    }
+    for (name, user) in &export.users {
+        if all.count("user", name, all.user(name, user).await) {
+            all.users.insert(name);
+        }
+    }
+    for (name, account) in &export.service_accounts {
+        let is_roots = account.parent == source.credentials().access_key && !export.users.contains_key(&account.parent);
+        all.count("service account", name, all.service_account(name, account, is_roots).await);
+    }
+    all.name_the_others().await
+}
+
+/// Each of the methods for one identity answers whether it has changed anything.
+impl Identities<'_> {
+    /// Whether it is here now.
+    fn count(&self, kind: &str, name: &str, done: Result<bool>) -> bool {
+        match &done {
+            Ok(is_changed) => {
+                self.counts.identities.fetch_add(u64::from(*is_changed), Relaxed);
+            }
+            Err(error) => self.counts.failed(format!("{kind} {name}: {error:#}")),
+        }
+        done.is_ok()
+    }
+
+    fn may_replace(&self) -> Result<()> {
+        ensure!(self.overwrite, "it is here already, and differs; see --overwrite");
+        Ok(())
+    }
+
+    async fn policy(&self, name: &str, policy: &Value) -> Result<bool> {
+        match self.admin.get("info-canned-policy", &[("name", name)]).await? {
+            Some(present) if meaning(&present) == meaning(policy) => return Ok(false),
+            Some(_) => self.may_replace()?,
+            None => {}
+        }
+        self.admin.put("add-canned-policy", &[("name", name)], policy.to_string().as_bytes()).await?;
+        Ok(true)
+    }
+
+    /// The names that the policies of a mapping have here. Like MinIO, it passes over those that do not exist.
+    fn attached(&self, mapping: Option<&Mapping>) -> Result<BTreeSet<&str>> {
+        let all = names(mapping.map_or("", |mapping| &mapping.policy)).into_iter();
+        all.filter(|name| self.export.policies.contains_key(*name))
+            .map(|name| {
+                self.policies
+                    .get(name)
+                    .map(String::as_str)
+                    .with_context(|| format!("its policy {name} was not taken over"))
+            })
+            .collect()
+    }
+
+    async fn group(&self, name: &str, group: &Group) -> Result<bool> {
+        let policies = self.attached(self.export.group_mappings.get(name))?;
+        match self.admin.get("group", &[("group", name)]).await? {
+            Some(present) if present["status"] == group.status && names(text(&present, "policy")) == policies => {
+                return Ok(false);
+            }
+            Some(_) => self.may_replace()?,
+            None => self.admin.set_members(name, &[], false).await?,
+        }
+        self.admin.attach(name, true, &policies).await?;
+        self.admin.put("set-group-status", &[("group", name), ("status", &group.status)], b"").await?;
+        Ok(true)
+    }
+
+    async fn user(&self, name: &str, user: &User) -> Result<bool> {
+        let policies = self.attached(self.export.user_mappings.get(name))?;
+        let mut groups = BTreeSet::new();
+        for (group, Group { members, .. }) in &self.export.groups {
+            if members.as_ref().is_some_and(|members| members.contains(name)) {
+                ensure!(self.groups.contains(group.as_str()), "its group {group} was not taken over");
+                groups.insert(group.as_str());
+            }
+        }
+        let present = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
+        let member_of: BTreeSet<&str> = array(&present, "memberOf").filter_map(Value::as_str).collect();
+        if !present.is_null() {
+            if present["status"] == user.status
+                && names(text(&present, "policyName")) == policies
+                && member_of == groups
+                && self.has_secret(name, &user.secret_key, user.status == "enabled").await?
+            {
+                return Ok(false);
+            }
+            self.may_replace()?;
+        }
+        let disabled = json!({ "secretKey": user.secret_key, "status": "disabled" });
+        self.admin.put_sealed("add-user", &[("accessKey", name)], disabled).await?;
+        self.admin.attach(name, false, &policies).await?;
+        for group in groups.symmetric_difference(&member_of) {
+            self.admin.set_members(group, &[name], !groups.contains(group)).await?;
+        }
+        self.admin.put("set-user-status", &[("accessKey", name), ("status", &user.status)], b"").await?;
+        Ok(true)
+    }
+
+    async fn service_account(&self, name: &str, account: &ServiceAccount, is_roots: bool) -> Result<bool> {
+        let ServiceAccount { parent, secret_key, status, .. } = account;
+        let expires = expiry(account.expiration.as_deref())?;
+        let has_expired = expires.is_some_and(|at| at <= OffsetDateTime::now_utc().unix_timestamp());
+        let present = self.admin.get("info-service-account", &[("accessKey", name)]).await?;
+        if has_expired && present.is_none() {
+            return Ok(false);
+        }
+        ensure!(is_roots || self.users.contains(parent.as_str()), "its user {parent} was not taken over");
+        // To MinIO, a policy without version and statements is none.
+        let policy = account.session_policy.as_ref();
+        let policy = policy.filter(|policy| policy["Version"] != "" || !policy["Statement"].is_null());
+        if let Some(present) = present {
+            let narrowed =
+                serde_json::from_str(text(&present, "policy")).ok().filter(|_| present["impliedPolicy"] == false);
+            let is_enabled = self.export.users.get(parent).is_none_or(|user| user.status == "enabled");
+            if present["accountStatus"] == *status
+                && (is_roots || present["parentUser"] == *parent)
+                && narrowed.as_ref().map(meaning) == policy.map(meaning)
+                && expiry(present["expiration"].as_str())? == expires
+                && self.has_secret(name, secret_key, is_enabled && status == "on" && !has_expired).await?
+            {
+                return Ok(false);
+            }
+            self.may_replace()?;
+            ensure!(name != self.target.credentials().access_key, "the import itself signs with it");
+            self.admin.call(Method::DELETE, "delete-service-account", &[("accessKey", name)], b"").await?;
+        }
+        if !has_expired {
+            let wanted = json!({
+                "targetUser": if is_roots { "" } else { parent },
+                "accessKey": name,
+                "secretKey": secret_key,
+                "status": status,
+                "policy": policy,
+                "expiration": account.expiration,
+                "name": account.name,
+                "description": account.description,
+            });
+            self.admin.put_sealed("add-service-account", &[], wanted).await?;
+        }
+        Ok(true)
+    }
+
+    /// Cairn shows no secret, so it is tried. That of a key that is off cannot be: `--overwrite` sets it in any case.
+    async fn has_secret(&self, access_key: &str, secret_key: &str, is_on: bool) -> Result<bool> {
+        if !is_on {
+            return Ok(!self.overwrite);
+        }
+        let Err(error) = self.target.signing_as(access_key, secret_key, None).greet().await else { return Ok(true) };
+        match code_of(&error) {
+            Some("AccessDenied") => Ok(true),
+            Some("SignatureDoesNotMatch" | "InvalidAccessKeyId") => Ok(false),
+            _ => Err(error),
+        }
+    }
+
+    /// A key that was revoked in the source since an earlier run looks like one that was made here, so a person must decide.
+    async fn name_the_others(&self) -> Result<()> {
+        let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
+        for (name, _) in users.as_object().into_iter().flatten() {
+            if !self.export.users.contains_key(name) {
+                self.counts.problem(format!("user {name}: it is here, and not in the source"));
+            }
+        }
+        let keys = self.admin.get("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
+        for key in keys.as_object().into_iter().flatten().flat_map(|(_, user)| array(user, "serviceAccounts")) {
+            let name = text(key, "accessKey");
+            if !self.export.service_accounts.contains_key(name) {
+                self.counts.problem(format!("service account {name}: it is here, and not in the source"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn names(list: &str) -> BTreeSet<&str> {
+    list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect()
+}
+
+/// Seconds since 1970; that moment, and any before it, stands for never.
+fn expiry(text: Option<&str>) -> Result<Option<i64>> {
+    let at = text.map(|text| OffsetDateTime::parse(text, &Rfc3339)).transpose()?;
+    Ok(at.map(OffsetDateTime::unix_timestamp).filter(|seconds| *seconds > 0))
+}

@@ -1,0 +1,191 @@
+//! The proof of an import: both stores are listed anew and compared version by version. Nothing is written to either.
+//!
+//! The report is JSON, one value a line, and its signature is the one that `openssl dgst -sha256 -verify` checks.
+
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::SystemTime;
+
+use anyhow::{Context, Result, bail, ensure};
+use aws_lc_rs::digest::{self, SHA256};
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use futures::TryStreamExt;
+use http::Method;
+use indicatif::{HumanCount, ProgressBar};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+
+use super::Counts;
+use super::attributes::Place;
+use super::copy::Way;
+use super::list::{Version, side_by_side};
+use super::plan::copies;
+
+#[derive(Default, Serialize)]
+pub struct Totals {
+    /// Of the source, with its delete markers.
+    pub versions: u64,
+    pub bytes: u64,
+    pub differences: u64,
+    /// Versions of the target that the source does not have, or no more.
+    only_in_target: u64,
+}
+
+pub struct Report {
+    path: PathBuf,
+    key: EcdsaKeyPair,
+    file: BufWriter<NamedTempFile>,
+    signature: NamedTempFile,
+    hash: digest::Context,
+    read_all: bool,
+    totals: Totals,
+}
+
+impl Report {
+    /// # Errors
+    /// The key is not one of P-256, or no file can be made beside `path`.
+    pub fn create(path: &Path, key: &Path, read_all: bool) -> Result<Self> {
+        let pem = std::fs::read(key).with_context(|| format!("cannot read {}", key.display()))?;
+        let key = PrivateKeyDer::from_pem_slice(&pem)
+            .ok()
+            .and_then(|der| EcdsaKeyPair::from_private_key_der(&ECDSA_P256_SHA256_ASN1_SIGNING, der.secret_der()).ok())
+            .with_context(|| format!("{} is no unencrypted ECDSA P-256 key in PEM", key.display()))?;
+        let path = std::path::absolute(path)?;
+        let directory = path.parent().filter(|_| !path.is_dir()).context("--report names a directory")?;
+        let (file, signature) = (BufWriter::new(NamedTempFile::new_in(directory)?), NamedTempFile::new_in(directory)?);
+        Ok(Self {
+            path,
+            key,
+            file,
+            signature,
+            hash: digest::Context::new(&SHA256),
+            read_all,
+            totals: Totals::default(),
+        })
+    }
+
+    fn write(&mut self, line: &Value) -> Result<()> {
+        let line = format!("{line}\n");
+        self.hash.update(line.as_bytes());
+        self.file.write_all(line.as_bytes()).context("the report cannot be written")
+    }
+
+    /// Adds a line for each version of a bucket. What cannot be read counts as a difference.
+    ///
+    /// # Errors
+    /// A listing fails, or the report cannot be written.
+    pub(super) async fn compare(
+        &mut self,
+        way: &Way,
+        workers: usize,
+        counts: &Counts,
+        bar: &ProgressBar,
+    ) -> Result<()> {
+        let read_all = self.read_all;
+        let keys = side_by_side(&way.source, &way.target, &way.bucket);
+        // Tasks, so that hashing takes all cores.
+        let keys = keys.map_ok(|(key, versions, known)| {
+            let way = way.clone();
+            async move { anyhow::Ok(tokio::spawn(lines(way, key, versions, known, read_all)).await?) }
+        });
+        let mut keys = pin!(keys.try_buffered(workers));
+        while let Some((lines, totals)) = keys.try_next().await? {
+            self.totals.versions += totals.versions;
+            self.totals.bytes = self.totals.bytes.saturating_add(totals.bytes);
+            self.totals.only_in_target += totals.only_in_target;
+            for line in lines {
+                if let (Some(key), Some(difference)) = (line["key"].as_str(), line["difference"].as_str()) {
+                    self.totals.differences += 1;
+                    counts.problem(format!("{}/{key}: {difference}", way.bucket));
+                }
+                self.write(&line)?;
+            }
+            bar.set_message(format!("{}: {} versions compared", way.bucket, HumanCount(self.totals.versions)));
+        }
+        Ok(())
+    }
+
+    /// Ends the report with `summary` and the verdict, signs it, and gives both files their names.
+    pub(super) fn sign(mut self, mut summary: Value, counts: &Counts) -> Result<Totals> {
+        summary["time"] = json!(humantime::format_rfc3339_seconds(SystemTime::now()).to_string());
+        summary["read_all"] = json!(self.read_all);
+        summary["import"] = counts.to_json();
+        summary["compared"] = json!(self.totals);
+        summary["complete"] = json!(self.totals.differences == 0 && summary["import"]["failed"] == 0);
+        self.write(&summary)?;
+        let signature = self.key.sign_digest(&self.hash.finish()).ok().context("the key does not sign")?;
+        self.signature.write_all(signature.as_ref())?;
+        self.file.into_inner()?.persist(&self.path)?;
+        self.signature.persist(self.path.with_added_extension("sig"))?;
+        Ok(self.totals)
+    }
+}
+
+/// The lines of one key, and its totals but for the differences.
+async fn lines(
+    way: Way,
+    key: String,
+    versions: Vec<Version>,
+    known: Vec<Version>,
+    read_all: bool,
+) -> (Vec<Value>, Totals) {
+    let line = |version: Option<&Version>, copy: Option<&Version>| json!({ "bucket": way.bucket, "key": key, "source": version.map(shown), "target": copy.map(shown) });
+    let mut totals = Totals { only_in_target: known.len() as u64, ..Totals::default() };
+    let mut lines = Vec::new();
+    if let Some(current) = known.last().filter(|newest| versions.is_empty() && !newest.is_marker) {
+        let mut line = line(None, Some(current));
+        line["difference"] = json!("it is not in the source");
+        lines.push(line);
+    }
+    for (version, copy) in versions.iter().zip(copies(&versions, &known)) {
+        totals.versions += 1;
+        totals.bytes = totals.bytes.saturating_add(version.size);
+        totals.only_in_target -= u64::from(copy.is_some());
+        let mut line = line(Some(version), copy);
+        let check = async {
+            let copy = copy.context("a version is not in the target")?;
+            ensure!(version.is_marker == copy.is_marker, "it is deleted in one store only");
+            if version.is_marker {
+                return Ok(());
+            }
+            ensure!(version.size == copy.size, "the size differs");
+            let (from, to) = (way.in_source(&key, &version.id), way.in_target(&key, &copy.id));
+            if read_all || version.etag != copy.etag {
+                let (one, other) = tokio::try_join!(sha256(from, version.size), sha256(to, copy.size))?;
+                line["source"]["sha256"] = json!(one);
+                line["target"]["sha256"] = json!(other);
+                ensure!(one == other, "the content differs");
+            }
+            let (wanted, present) = from.beside(to).await?;
+            match wanted.difference(&present) {
+                Some(difference) => bail!(difference),
+                None => Ok(()),
+            }
+        };
+        if let Err(error) = check.await {
+            line["difference"] = json!(format!("{error:#}"));
+        }
+        lines.push(line);
+    }
+    (lines, totals)
+}
+
+fn shown(version: &Version) -> Value {
+    match version.is_marker {
+        true => json!({ "version_id": version.id, "delete_marker": true }),
+        false => json!({ "version_id": version.id, "size": version.size, "etag": version.etag }),
+    }
+}
+
+async fn sha256(place: Place<'_>, size: u64) -> Result<String> {
+    let mut answer = place.store.read(&place.request(Method::GET, None), size).await?;
+    let mut hash = digest::Context::new(&SHA256);
+    while let Some(bytes) = answer.chunk().await? {
+        hash.update(&bytes);
+    }
+    Ok(hex::encode(hash.finish()))
+}
