@@ -172,7 +172,7 @@ def test_a_walk_goes_on_where_it_was_after_a_crash_and_a_change_of_other_setting
     environment = {"CAIRN_ROOT_ACCESS_KEY": root.access_key, "CAIRN_ROOT_SECRET_KEY": root.secret_key}
     arguments = ["server", tmp_path / "disk", "--listen", f"127.0.0.1:{port}", "--rpc", f"127.0.0.1:{free_port()}"]
     # No day ends during the test.
-    start = lambda: Process([*arguments, "--reserve=64MiB", "--lifecycle-day=100000d"], environment, port, tmp_path / "log")
+    start = lambda day="100000d": Process([*arguments, "--reserve=64MiB", f"--lifecycle-day={day}"], environment, port, tmp_path / "log")
     process = start()
     try:
         s3 = Service(process.url, port, root, None).client()
@@ -188,6 +188,13 @@ def test_a_walk_goes_on_where_it_was_after_a_crash_and_a_change_of_other_setting
         process = start()
         until(lambda: "z" not in keys())
         assert keys() == ["a, passed already"]
+        # On another day it starts from there, too, and comes round to what it had passed.
+        s3.put_object(Bucket="walked", Key="z")
+        process.child.kill(), process.child.wait()
+        (tmp_path / "log").write_text("")
+        process = start("10000d")
+        until(lambda: not keys())
+        until(lambda: "goes on where it was left" in (tmp_path / "log").read_text())
     finally:
         process.stop()
 

@@ -129,17 +129,29 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Ends versions, from where this walk was left. False where the settings have changed meanwhile.
-    async fn versions(&self, versioning: Versioning, of: (u64, u64)) -> Result<bool, ServiceError> {
+    /// Ends versions, from where the last walk by these rules was left. False where the settings have changed meanwhile.
+    async fn versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
+        let left = match self.world.client().query(self.group, Query::Bookmark { bucket: self.bucket }).await? {
+            Answer::Bookmark(Some(left)) if left.of.1 == today.1 => left,
+            _ => return self.stretch(versioning, today, ListFrom::Start, None).await,
+        };
+        tracing::info!(bucket = %self.bucket, "a lifecycle goes on where it was left");
+        // On a new day the keys before the bookmark are due again. They come second, or walks that are broken off daily would
+        // never reach the last keys. Until then bookmarks keep the old day, which says that these keys are still owed.
+        Ok(self.stretch(versioning, left.of, ListFrom::AfterKey(left.after.clone()), None).await?
+            && (left.of == today || self.stretch(versioning, today, ListFrom::Start, Some(&left.after)).await?))
+    }
+
+    /// The same up to the last key, or to the page that finishes the key `until`. Its bookmarks carry `of`.
+    async fn stretch(
+        &self,
+        versioning: Versioning,
+        of: (u64, u64),
+        mut from: ListFrom,
+        until: Option<&str>,
+    ) -> Result<bool, ServiceError> {
         let Some(prefix) = lifecycle::common_prefix(self.rules) else { return Ok(true) };
         let mut walk = Walk::new(self.rules, versioning, self.calendar);
-        let mut from = match self.world.client().query(self.group, Query::Bookmark { bucket: self.bucket }).await? {
-            Answer::Bookmark(Some(bookmark)) if bookmark.of == of => {
-                tracing::info!(bucket = %self.bucket, "a lifecycle goes on where it was left");
-                ListFrom::AfterKey(bookmark.after)
-            }
-            _ => ListFrom::Start,
-        };
         let mut after = None;
         // It is known of a version only with the next one whether it is the last of its key.
         let mut held: Option<(String, Box<VersionRecord>, bool)> = None;
@@ -193,6 +205,9 @@ impl Pass<'_> {
                 && !self.send(Command::SetBookmark { bucket, bookmark: Bookmark { of, after } }).await?
             {
                 return Ok(false);
+            }
+            if until.is_some_and(|until| *key > *until) {
+                return Ok(true);
             }
             (from, after) = (ListFrom::AfterKey(key), Some(Which::Id(version)));
             tokio::time::sleep(PAUSE).await;
