@@ -410,3 +410,28 @@ def test_of_names_that_differ_in_case_one_is_made_however_many_ask_at_once(iam):
             end = unique("")
             assert sum(map(len, pool.map(create, [name + end for name in ("bob", "Bob", "bOb", "BOB")]))) == 1
             iam.delete_user(UserName="bob" + end)
+
+
+def test_a_simulation_holds_conditions_against_its_context_entries(iam, someone):
+    name, _ = someone
+    condition = {
+        "IpAddress": {"aws:SourceIp": "192.0.2.0/24"},
+        "DateLessThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"},
+        "ForAllValues:StringEquals": {"aws:TagKeys": ["a", "b"]},
+    }
+    statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Condition": condition}
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=json.dumps({"Statement": [statement]}))
+
+    def ask(*entries):
+        return iam.simulate_principal_policy(
+            PolicySourceArn=f"arn:aws:iam::{ACCOUNT}:user/{name}",
+            ActionNames=["s3:GetObject"],
+            ContextEntries=[{"ContextKeyName": key, "ContextKeyType": kind, "ContextKeyValues": rest} for key, kind, *rest in entries],
+        )["EvaluationResults"][0]["EvalDecision"]
+
+    here, then = ("aws:SourceIp", "ip", "192.0.2.7"), ("aws:CurrentTime", "date", "2019-01-01T00:00:00Z")
+    assert ask(here, then, ("aws:TagKeys", "stringList", "a", "b")) == "allowed"
+    assert {ask(), ask(here), ask(then), ask(here, then, ("aws:TagKeys", "stringList", "a", "c"))} == {"implicitDeny"}
+    for wrong in ([here, here], [(*here, "192.0.2.8")], [("aws:SourceIp", "ip", "x")], [("aws:TagKeys", "stringList", *"a" * 300)]):
+        with error("ValidationError", 400):
+            ask(*wrong)

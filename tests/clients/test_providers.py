@@ -151,7 +151,20 @@ def test_no_role_is_for_all_of_github(iam):
     principal = {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{github}"}
     with error("MalformedPolicyDocument", 400):
         new_role(iam, trust(principal, [ASSUME], StringEquals={f"{github}:aud": "s3"}), OWN_TEAM)
-    new_role(iam, trust(principal, [ASSUME], StringLike={f"{github}:sub": "repo:ours/app:*"}), OWN_TEAM)
+    subject = f"{github}:sub"
+    good, bare = trust(principal, [ASSUME], StringLike={subject: "repo:ours/app:*"}), trust(principal, [ASSUME])
+    for wide in [
+        *(trust(principal, [ASSUME], StringLike={subject: ["repo:ours/app:*", any]}) for any in ("*", "repo:*", "repo:*/*:*")),
+        trust(principal, [ASSUME], StringNotEquals={subject: "repo:theirs/app:pull_request"}),
+        trust(principal, [ASSUME], Null={subject: "false"}),
+        trust(principal, [ASSUME], StringEquals={f"{github}:aud": subject}),
+        bare.replace("/", "\\/"),
+        json.dumps({"Statement": json.loads(good)["Statement"] + json.loads(bare)["Statement"]}),
+    ]:
+        with error("MalformedPolicyDocument", 400) as caught:
+            new_role(iam, wide, OWN_TEAM)
+        assert "narrows" in str(caught.value)
+    new_role(iam, good, OWN_TEAM)
 
 
 def test_a_token_brings_session_tags(near, iam, site):

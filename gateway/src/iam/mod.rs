@@ -69,9 +69,10 @@ const TABLE_TIME: Duration = Duration::from_secs(5);
 
 /// The parameters that are lists: `NAME.member.1` and so on, of tags with `.Key` and `.Value`. The name alone, without a
 /// value, is the empty list.
-const LISTS: [&str; 8] = [
+const LISTS: [&str; 9] = [
     "ActionNames",
     "ClientIDList",
+    "ContextEntries",
     "PolicyArns",
     "ResourceArns",
     "TagKeys",
@@ -161,9 +162,13 @@ pub(crate) fn find(api: &'static Api, form: &str) -> Result<Call, S3Error> {
             let fields: &[&str] = match list {
                 "Tags" => &[".Key", ".Value"],
                 "PolicyArns" => &[".arn"],
+                "ContextEntries" => &[".ContextKeyName", ".ContextKeyType", ".ContextKeyValues.member."],
                 _ => &[""],
             };
             let field = member.trim_start_matches(|digit: char| digit.is_ascii_digit());
+            // The members of a list within a member are numbered, too.
+            let inner = field.trim_end_matches(|digit: char| digit.is_ascii_digit());
+            let field = if inner.ends_with(".member.") { inner } else { field };
             LISTS.contains(&list) && row.takes.contains(&list) && fields.contains(&field)
         }
     };

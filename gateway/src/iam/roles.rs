@@ -10,7 +10,7 @@ use super::details::{self, description};
 use super::{Change, show};
 use crate::admin::identities::{checked, good_policy};
 use crate::error::{Code, S3Error};
-use crate::policy::Kind;
+use crate::policy::{Kind, Policy};
 use crate::xml::Document;
 
 /// The longest that somebody may act as a role at a time, in seconds: what can be set, and what is where nothing is.
@@ -102,8 +102,11 @@ fn trust(ask: &Ask<'_>, parameter: &str) -> Result<String, S3Error> {
     // Anybody can get its tokens, for any audience.
     const GITHUB: &str = "token.actions.githubusercontent.com";
     let text = good_policy(ask.text(parameter)?.as_bytes(), Kind::Trust)?;
-    if text.contains(&format!("oidc-provider/{GITHUB}\"")) && !text.contains(&format!("{GITHUB}:sub")) {
-        let problem = format!("A role that trusts {GITHUB} needs a condition on {GITHUB}:sub.");
+    // A subject that nobody can have matches only by wildcards in the place of the owner.
+    let strangers = ["repo:\0/\0:ref:refs/heads/main", "repo:\0/\0:pull_request"];
+    let is_narrow = |policy: Policy| policy.keeps_out(GITHUB, &strangers);
+    if !Policy::parse(text.as_bytes(), Kind::Trust).is_ok_and(is_narrow) {
+        let problem = format!("Each statement that trusts {GITHUB} needs a condition that narrows {GITHUB}:sub.");
         return Err(S3Error::with(Code::MalformedPolicyDocument, problem));
     }
     Ok(text)

@@ -1,19 +1,24 @@
 //! `SimulatePrincipalPolicy`: what the policies of a user and of its groups say by themselves, without the ownership of
-//! buckets, their policies, and conditions on a request. `cairn explain access` says what a request would be told.
+//! buckets and their policies. Conditions see the `ContextEntries`. `cairn explain access` says what a request would be told.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use cairn_storage::meta::RootCommand;
 use cairn_storage::types::now_ms;
 
 use super::ask::{Ask, identity, invalid, no_such};
 use crate::error::S3Error;
 use crate::gate::{Said, would};
-use crate::policy::{Context, Value};
+use crate::policy::{Context, Value, parse_date_ms};
 use crate::xml::Document;
 
 /// How many answers there are at most to one question.
 const MAX_ANSWERS: usize = 100;
 
-/// The longest action or resource that is asked about, in bytes.
+/// The most parameters of all `ContextEntries`: names, types and values.
+const MAX_CONTEXT: usize = 300;
+
+/// The longest action, resource or value that is asked about, in bytes.
 const MAX_LEN: usize = 1_024;
 
 /// The most bytes of policies, for each question, together.
@@ -36,13 +41,13 @@ pub(super) fn simulate(ask: &Ask<'_>, document: &mut Document) -> Result<Option<
     if actions.len() * resources.len() > MAX_ANSWERS || actions.iter().chain(&resources).any(too_long) {
         return Err(invalid(format!("There are more than {MAX_ANSWERS} questions, or one is too long.")));
     }
+    let (context, values) = context(ask)?;
     // Each pattern of each policy is held against each text.
     let policies = caller.rights().user.iter().chain(&caller.rights().groups);
     let len: usize = policies.map(|policy| policy.text().len()).sum();
-    if len.saturating_mul(actions.len() * resources.len()) > MAX_WORK {
+    if len.saturating_mul(actions.len() * resources.len() * values) > MAX_WORK {
         return Err(invalid("The user has too many policies for so many questions at once."));
     }
-    let context = Context::new().with("aws:currenttime", Value::Time(now_ms()));
     document.open("EvaluationResults");
     for action in actions {
         for resource in &resources {
@@ -57,4 +62,50 @@ pub(super) fn simulate(ask: &Ask<'_>, document: &mut Document) -> Result<Option<
     }
     document.close().text("IsTruncated", "false");
     Ok(None)
+}
+
+/// The `ContextEntries`, with the present time where they name none; and the most values that one key has.
+fn context<'a>(ask: &Ask<'a>) -> Result<(Context<'a>, usize), S3Error> {
+    let mut left = ask.members("ContextEntries.member.").len();
+    if left > MAX_CONTEXT {
+        return Err(invalid("There are too many ContextEntries."));
+    }
+    let (mut context, mut keys, mut most) = (Context::new(), Vec::new(), 1);
+    while left > 0 {
+        let entry = format!("ContextEntries.member.{}.ContextKey", keys.len() + 1);
+        let key = ask.text(&format!("{entry}Name"))?.to_ascii_lowercase();
+        let kind = ask.text(&format!("{entry}Type"))?;
+        let texts = ask.members(&format!("{entry}Values.member."));
+        let of_list = kind.strip_suffix("List");
+        if key.len() > MAX_LEN || keys.contains(&key) || texts.is_empty() || of_list.is_none() && texts.len() > 1 {
+            return Err(invalid(format!("{entry}Name must be unique, with one value, or more in a list.")));
+        }
+        for text in &texts {
+            let unfit = || invalid(format!("One of {entry}Values is too long, or not of its type."));
+            context.push(key.clone(), value(of_list.unwrap_or(kind), text).ok_or_else(unfit)?);
+        }
+        (left, most) = (left.saturating_sub(2 + texts.len()), most.max(texts.len()));
+        keys.push(key);
+    }
+    for key in ["aws:currenttime", "aws:epochtime"] {
+        if !keys.iter().any(|given| given == key) {
+            context.push(key, Value::Time(now_ms()));
+        }
+    }
+    Ok((context, most))
+}
+
+/// A value of a `ContextKeyType`. Conditions read all types out of texts.
+fn value<'a>(kind: &str, text: &'a str) -> Option<Value<'a>> {
+    let fits = match kind {
+        _ if text.len() > MAX_LEN => false,
+        "string" => true,
+        "numeric" => text.parse().is_ok_and(f64::is_finite),
+        "boolean" => text.to_ascii_lowercase().parse::<bool>().is_ok(),
+        "ip" => text.parse::<std::net::IpAddr>().is_ok(),
+        "date" => parse_date_ms(text).is_some(),
+        "binary" => return String::from_utf8(STANDARD.decode(text).ok()?).ok().map(Value::from),
+        _ => false,
+    };
+    fits.then(|| text.into())
 }

@@ -162,7 +162,7 @@ rows! {
     IAM ListPolicyVersions Policy ("PolicyArn" "Marker" "MaxItems") Shows(versions::list);
     IAM SetDefaultPolicyVersion Policy ("PolicyArn" "VersionId") Does(versions::set_default);
     IAM DeletePolicyVersion Policy ("PolicyArn" "VersionId") Does(versions::delete);
-    IAM SimulatePrincipalPolicy Source ("PolicySourceArn" "ActionNames" "ResourceArns") Shows(simulate::simulate);
+    IAM SimulatePrincipalPolicy Source ("PolicySourceArn" "ActionNames" "ResourceArns" "ContextEntries") Shows(simulate::simulate);
 
     IAM TagUser User ("UserName" "Tags") Does(details::tag);
     IAM UntagUser User ("UserName" "TagKeys") Does(details::tag);

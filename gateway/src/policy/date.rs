@@ -4,7 +4,7 @@ use time::{Date, Month};
 
 /// Milliseconds since 1970. `2024`, `2024-05`, `2024-05-06`, `2024-05-06T07:08Z`, `2024-05-06T07:08:09.5+02:00`, or
 /// seconds since 1970. Four digits are a year.
-pub(super) fn parse_ms(text: &str) -> Option<i64> {
+pub(crate) fn parse_ms(text: &str) -> Option<i64> {
     if text.len() > 4 && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse::<i64>().ok()?.checked_mul(1_000);
     }

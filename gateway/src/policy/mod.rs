@@ -26,10 +26,12 @@ mod pattern;
 mod principal;
 mod public;
 mod statement;
+mod trust;
 
 use std::fmt;
 
 pub use context::{Asked, Context, Lookup, Value};
+pub(crate) use date::parse_ms as parse_date_ms;
 pub use decide::{Because, Decision, Grounds, Owner, Source, decide};
 pub use network::Network;
 pub use principal::{Grantee, Identity, Principal, Session};
