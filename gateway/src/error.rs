@@ -71,7 +71,6 @@ codes! {
     InvalidEncryptionAlgorithmError 400 "The encryption request that you specified is not valid. The valid value is AES256.";
     InvalidLocationConstraint 400 "The specified location-constraint is not valid";
     InvalidPart 400 "One or more of the specified parts could not be found.  The part may not have been uploaded, or the specified entity tag may not match the part's entity tag.";
-    InvalidPartNumber 416 "The requested partnumber is not satisfiable";
     InvalidPartOrder 400 "The list of parts was not in ascending order. Parts must be ordered by part number.";
     InvalidPolicyDocument 400 "The content of the form does not meet the conditions specified in the policy document.";
     InvalidPrefix 400 "The annotation prefix you provided is invalid.";
@@ -306,7 +305,6 @@ mod tests {
             Code::EntityTooSmall,
             Code::IncompleteBody,
             Code::InvalidLocationConstraint,
-            Code::InvalidPartNumber,
             Code::InvalidRange,
             Code::InvalidStorageClass,
             Code::KeyTooLongError,

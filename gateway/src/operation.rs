@@ -65,7 +65,7 @@ operations! {
     DeleteBucketWebsite GetBucketWebsite PutBucketWebsite DeleteObjectAnnotation GetObjectAnnotation
     ListObjectAnnotations PutObjectAnnotation UpdateObjectEncryption GetObjectLegalHold PutObjectLegalHold
     RenameObject RestoreObject GetObjectRetention PutObjectRetention SelectObjectContent DeleteObjectTagging
-    GetObjectTagging PutObjectTagging GetObjectTorrent
+    GetObjectTagging PutObjectTagging GetObjectTorrent GetPart GetBucketDefaultStorageClass PutBucketDefaultStorageClass
 
     TagResource UntagResource ListTagsForResource
 

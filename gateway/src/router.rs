@@ -39,7 +39,7 @@ pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'
 
 /// The error of an operation that is not built.
 pub fn is_not_built(row: &Row) -> S3Error {
-    not_built(row.subresource)
+    not_built(if let Mark::Parameter(name) = row.mark { name } else { row.subresource })
 }
 
 impl Mark {

@@ -82,8 +82,13 @@ fn every_request_finds_its_operation() {
 fn what_is_not_built_is_said_and_never_taken_for_something_else() {
     for row in ROWS.iter().filter(|row| !row.is_built() && !row.subresource.is_empty()) {
         let key = if row.level == Level::Object { "k" } else { "" };
-        let line = format!("{} /b/{key}?{}&x=1", row.method, row.subresource);
+        let mark = if let Mark::Parameter(name) = row.mark { name } else { "x" };
+        let line = format!("{} /b/{key}?{}&{mark}=1", row.method, row.subresource);
         assert_eq!(ask(&line), Err(Code::NotImplemented), "{line}");
+        if row.mark != Mark::Nothing {
+            // Without the mark the subresource is that of other rows.
+            continue;
+        }
         // Nor with a method that S3 has not for it.
         for method in ["GET", "PUT", "DELETE", "POST"] {
             let line = format!("{method} /b/{key}?{}", row.subresource);

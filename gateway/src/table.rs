@@ -374,6 +374,7 @@ pub static ROWS: &[Row] = &[
         .takes(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize]).by(patient!(multipart::complete::handle)),
     Row::new(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs(&["s3:AbortMultipartUpload"])
         .by(bucket!(multipart::abort::handle)),
+    Row::new(O::GetPart, "GET", Object, "uploadId").told_by(Mark::Parameter("part")),
     Row::new(O::ListParts, "GET", Object, "uploadId").needs(&["s3:ListMultipartUploadParts"])
         .takes(&[P::CustomerKey]).by(bucket!(multipart::list_parts::handle)),
 
@@ -411,6 +412,12 @@ pub static ROWS: &[Row] = &[
         .by(bucket!(object::refused::closed)),
 
     // What no bucket can have yet.
+    Row::new(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs(&["s3:PutAccelerateConfiguration"])
+        .reads(16 << 10).by(bucket!(bucket::not_there::put_acceleration)),
+    Row::new(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs(&["s3:PutBucketRequestPayment"])
+        .reads(16 << 10).by(bucket!(bucket::not_there::put_payer)),
+    Row::new(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering")
+        .needs(&["s3:PutIntelligentTieringConfiguration"]).by(not_there!(|access| missing(access, Code::NoSuchConfiguration))),
     Row::new(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"])
         .by(not_there!(|access| empty(access, "AccelerateConfiguration"))),
     Row::new(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"])
@@ -423,8 +430,8 @@ pub static ROWS: &[Row] = &[
         .by(not_there!(|access| empty_list(access, "ListBucketIntelligentTieringConfigurationsOutput"))),
 
     // Not built yet.
-    Row::new(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate"),
-    Row::new(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering"),
+    Row::new(O::GetBucketDefaultStorageClass, "GET", Bucket, "default-storage-class"),
+    Row::new(O::PutBucketDefaultStorageClass, "PUT", Bucket, "default-storage-class"),
     Row::new(O::PutBucketIntelligentTieringConfiguration, "PUT", Bucket, "intelligent-tiering"),
     Row::new(O::UpdateBucketMetadataAnnotationTableConfiguration, "PUT", Bucket, "metadataAnnotationTable"),
     Row::new(O::DeleteBucketMetadataConfiguration, "DELETE", Bucket, "metadataConfiguration"),
@@ -437,7 +444,6 @@ pub static ROWS: &[Row] = &[
     Row::new(O::CreateBucketMetadataTableConfiguration, "POST", Bucket, "metadataTable"),
     Row::new(O::DeleteBucketReplication, "DELETE", Bucket, "replication"),
     Row::new(O::PutBucketReplication, "PUT", Bucket, "replication"),
-    Row::new(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment"),
     Row::new(O::CreateSession, "GET", Bucket, "session"),
 ];
 

@@ -69,11 +69,13 @@ fn the_readme_names_what_is_built_and_nothing_else() {
 
 /// What there is to say of an operation, besides that it is there.
 const NOTES: &[(Operation, &str)] = &[
-    (O::CopyObject, "within a metadata group no byte moves; up to 5 GiB"),
+    (O::CopyObject, "within a metadata group no byte moves (if encrypted: within a bucket); up to 5 GiB"),
     (O::CreateBucket, "of any region, unless one was chosen; no directory buckets"),
     (O::GetObjectAcl, "where the bucket has ACLs"),
     (O::ListTagsForResource, "as TagResource"),
     (O::PostObject, "forms signed by version 4 or 2"),
+    (O::PutBucketAccelerateConfiguration, "only `Suspended`, which is not kept"),
+    (O::PutBucketRequestPayment, "only `BucketOwner`"),
     (O::PutBucketAcl, "where the bucket has ACLs; grantees are users by id, everybody, and whoever signs"),
     (O::PutBucketAnalyticsConfiguration, "kept and given back; nothing is analysed"),
     (O::PutBucketInventoryConfiguration, "reports in CSV and Parquet, not ORC"),
@@ -114,6 +116,7 @@ fn page() -> String {
     let mut page = "# The operations of S3\n\n\
         Each that S3 has, and what Cairn does with it. This page is made from the table by which requests are routed \
         (`gateway/src/table.rs`); a test fails when it says something else.\n\n\
+        [Ceph's S3 tests](ceph-s3-tests.md) lists every case of that suite that fails, with the reason.\n\n\
         | operation | request | Cairn |\n| --- | --- | --- |\n"
         .to_owned();
     let mut rows: Vec<&Row> = ROWS.iter().collect();
@@ -137,8 +140,22 @@ fn page() -> String {
         };
         page.push_str(&format!("| {} | {} | {said} |\n", row.operation.as_str(), request(row)));
     }
-    page
+    page + WITHOUT_ROWS
 }
+
+/// The operations of botocore's model whose requests need no row.
+const WITHOUT_ROWS: &str = "
+These are older names of the same requests, or are signed for another service:
+
+| operation | Cairn |
+| --- | --- |
+| GetBucketLifecycle | as GetBucketLifecycleConfiguration |
+| GetBucketNotification | as GetBucketNotificationConfiguration |
+| ListDirectoryBuckets | `AccessDenied`: nobody may use `s3express` |
+| PutBucketLifecycle | as PutBucketLifecycleConfiguration |
+| PutBucketNotification | as PutBucketNotificationConfiguration |
+| WriteGetObjectResponse | `AccessDenied`: nobody may use `s3-object-lambda` |
+";
 
 #[test]
 fn the_page_of_operations_says_what_the_table_says() {

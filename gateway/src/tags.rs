@@ -28,14 +28,14 @@ pub struct Tags(Vec<(String, String)>);
 
 impl Tags {
     /// # Errors
-    /// `InvalidTag` for one that can be none and for two with one key, `BadRequest` for too many.
+    /// `InvalidTag` for one that can be none, for two with one key, and for too many.
     pub fn new(of: Of, mut pairs: Vec<(String, String)>) -> Result<Self, S3Error> {
         let (max, too_many) = match of {
             Of::Object => (10, "Object tags cannot be greater than 10"),
             Of::Bucket => (50, "Bucket tag count cannot be greater than 50"),
         };
         if pairs.len() > max {
-            return Err(S3Error::with(Code::BadRequest, too_many));
+            return Err(S3Error::with(Code::InvalidTag, too_many));
         }
         for (key, value) in &pairs {
             let problem = if key.is_empty() || !is_text(key, MAX_KEY_LEN) {
@@ -180,8 +180,8 @@ mod tests {
             let pairs: Vec<(&str, &str)> = keys[..count].iter().map(|key| (key.as_str(), "")).collect();
             tags(of, &pairs).map(|tags| tags.len())
         };
-        assert_eq!((ask(Of::Object, 10), ask(Of::Object, 11)), (Ok(10), Err(Code::BadRequest)));
-        assert_eq!((ask(Of::Bucket, 50), ask(Of::Bucket, 51)), (Ok(50), Err(Code::BadRequest)));
+        assert_eq!((ask(Of::Object, 10), ask(Of::Object, 11)), (Ok(10), Err(Code::InvalidTag)));
+        assert_eq!((ask(Of::Bucket, 50), ask(Of::Bucket, 51)), (Ok(50), Err(Code::InvalidTag)));
     }
 
     #[test]

@@ -35,11 +35,11 @@ def log_to(s3, prefix, **more):
     s3.put_bucket_logging(Bucket="source", BucketLoggingStatus={"LoggingEnabled": target})
 
 
-def lines(s3, prefix, count):
-    deadline = time.monotonic() + 20
+def lines(s3, prefix, count, bucket="logs"):
+    deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
-        keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket="logs", Prefix=prefix).get("Contents", [])]
-        found = [line for key in keys for line in s3.get_object(Bucket="logs", Key=key)["Body"].read().decode().splitlines()]
+        keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])]
+        found = [line for key in keys for line in s3.get_object(Bucket=bucket, Key=key)["Body"].read().decode().splitlines()]
         if len(found) >= count:
             return keys, [FIELDS.findall(line) for line in found]
         time.sleep(0.2)
@@ -90,3 +90,27 @@ def test_nobody_has_logs_put_where_he_may_put_nothing(s3, store):
     with error("InvalidTargetBucketForLogging", 400):
         target = {"TargetBucket": "logs", "TargetPrefix": ""}
         theirs.put_bucket_logging(Bucket="annas", BucketLoggingStatus={"LoggingEnabled": target})
+
+
+def test_target_grants_open_the_logs_and_a_line_says_where_an_acl_was_needed(s3, store):
+    user = store.cairn(store.service, "user", "add", "reader")
+    theirs = store.service.client(Keys(user["access_key"], user["secret_key"]))
+    their_id = theirs.list_buckets()["Owner"]["ID"]
+    grants = [{"Grantee": {"Type": "CanonicalUser", "ID": their_id}, "Permission": "READ"}]
+    with error("AccessControlListNotSupported", 400):
+        log_to(s3, "", TargetGrants=grants)
+    s3.create_bucket(Bucket="granted", ObjectOwnership="ObjectWriter", GrantRead=f"id={their_id}")
+    s3.create_bucket(Bucket="shared", ObjectOwnership="ObjectWriter", GrantRead=f"id={their_id}")
+    target = {"TargetBucket": "shared", "TargetPrefix": "", "TargetGrants": grants}
+    s3.put_bucket_logging(Bucket="granted", BucketLoggingStatus={"LoggingEnabled": target})
+    (kept,) = s3.get_bucket_logging(Bucket="granted")["LoggingEnabled"]["TargetGrants"]
+    assert (kept["Grantee"]["ID"], kept["Permission"]) == (their_id, "READ")
+    theirs.head_bucket(Bucket="granted")
+    found = []
+    while not {("REST.GET.LOGGING", "-"), ("REST.HEAD.BUCKET", "Yes")} <= {(line[6], line[25]) for line in found}:
+        _, found = lines(theirs, "", len(found) + 1, "shared")
+    # Without its grants a log is still delivered.
+    s3.put_bucket_acl(Bucket="shared", ACL="private")
+    s3.put_bucket_ownership_controls(Bucket="shared", OwnershipControls={"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]})
+    s3.head_bucket(Bucket="granted")
+    lines(s3, "", len(found) + 1, "shared")

@@ -377,3 +377,14 @@ def test_a_bucket_that_is_there_is_made_again_only_as_it_is(s3):
     with error("BucketAlreadyOwnedByYou", 409):
         s3.create_bucket(Bucket=bucket, ObjectOwnership="BucketOwnerEnforced")
     assert (ALL_USERS, "READ") in grants(s3.get_bucket_acl(Bucket=bucket))
+
+
+def test_a_grant_to_everybody_is_shown_first_and_makes_the_status_public(service, s3):
+    bucket = make(s3)
+    is_public = lambda: s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"]
+    assert not is_public()
+    s3.put_bucket_acl(Bucket=bucket, GrantRead=f"id={service.keys.user_id},uri={ALL_USERS}")
+    assert [grant["Grantee"]["Type"] for grant in s3.get_bucket_acl(Bucket=bucket)["Grants"]] == ["Group", "CanonicalUser"]
+    assert is_public()
+    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
+    assert not is_public()

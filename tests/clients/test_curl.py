@@ -31,14 +31,15 @@ def test_put_get_head_list_and_delete(curl, service, bucket, tmp_path):
     assert "<Code>NoSuchKey</Code>" in curl(url).stdout
 
 
-def test_an_upload_from_a_pipe_without_a_length_is_told_what_is_missing(curl, service, bucket):
+def test_an_upload_from_a_pipe_without_a_length_is_stored(curl, service, bucket):
     url = f"{service.url}/{bucket}/piped"
     answer = run(
         "sh", "-c",
         f"echo data | curl -sS --aws-sigv4 aws:amz:us-east-1:s3 --user '{service.keys.access_key}:"
         f"{service.keys.secret_key}' -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -T - {url}",
     ).stdout
-    assert "<Code>MissingContentLength</Code>" in answer
+    assert (answer, curl("--fail", url).stdout) == ("", "data\n")
+    assert "<Code>MissingContentLength</Code>" in curl(*UNSIGNED, "-X", "PUT", url).stdout, "neither a length nor chunks"
 
 
 def test_presigned_get_and_put(service, bucket, s3, tmp_path):

@@ -344,3 +344,20 @@ def test_annotations_are_on_no_disk_and_follow_the_key_of_their_object(store, s3
         Object(s3, bucket, "own").put("n")
     with error("InvalidRequest", 400):
         s3.copy_object(Bucket=bucket, Key="own", CopySource=f"{bucket}/kms", **customer(1))
+
+
+def test_a_copy_into_another_bucket_has_a_key_of_its_own(s3, bucket):
+    """The ETag of SSE-KMS is keyed by the data key. Of so many buckets some are in the source's metadata group."""
+    body = os.urandom(100_000)
+    etag = s3.put_object(Bucket=bucket, Key="a", Body=body, **KINDS["kms"])["ETag"]
+    for other in (f"{bucket}-{number}" for number in range(8)):
+        s3.create_bucket(Bucket=other)
+        assert s3.copy_object(Bucket=other, Key="a", CopySource=f"{bucket}/a", **KINDS["kms"])["CopyObjectResult"]["ETag"] != etag
+        assert s3.get_object(Bucket=other, Key="a")["Body"].read() == body
+
+
+def test_a_part_that_is_not_there_is_missed_before_the_customers_key(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=b"x", **customer(1))
+    for number, code in ((1, "InvalidRequest"), (2, "InvalidPart")):
+        with error(code, 400):
+            s3.get_object(Bucket=bucket, Key="a", PartNumber=number)

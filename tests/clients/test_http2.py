@@ -53,12 +53,13 @@ def test_curl_is_told_to_continue_and_reads_its_refusals(server, tmp_path):
         assert said.startswith("HTTP/2 404") and "<Code>NoSuchBucket</Code>" in said, said
 
 
-def test_a_body_without_a_length_is_good_for_a_document_and_not_for_an_object(server):
+def test_a_body_without_a_length_is_good_for_a_document_and_for_an_object(server):
     def put(path, body):
         command = [*curl(server), "-T", "-", f"{server.url}/{path}"]
         return subprocess.run(command, input=body, capture_output=True, text=True, check=True).stdout
 
-    assert "<Code>MissingContentLength</Code>" in put("bucket/unknown", "body")
+    assert put("bucket/unknown", "body") == "2 200"
+    assert run(*curl(server), f"{server.url}/bucket/unknown").stdout == "body2 200"
     put("bucket?tagging=", "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>")
     assert "<Key>a</Key>" in run(*curl(server), f"{server.url}/bucket?tagging=").stdout
 

@@ -3,13 +3,14 @@
 import socket
 
 import pytest
+import requests
 
 from conftest import Process, Service, free_port
 from expect import error
 from test_hostile import lines_of, send, signed
 
 FLAGS = """--max-headers 20 --max-header-size 4KiB --max-url-length 1KiB --max-xml-size 1KiB --max-xml-depth 4
-    --max-parts 2 --open-uploads-per-user 2 --header-timeout 3s --body-timeout 3s""".split()
+    --max-parts 2 --open-uploads-per-user 2 --header-timeout 3s --body-timeout 3s --max-object-size 12MiB""".split()
 
 
 @pytest.fixture(scope="module")
@@ -83,3 +84,21 @@ def test_a_head_and_a_body_that_stand_still(service, bucket):
         body.sendall(f"PUT /{bucket}/k HTTP/1.1\r\n{lines_of(headers)}\r\na".encode())
         assert head.makefile("rb").read() == b""
         assert b"<Code>RequestTimeout</Code>" in body.makefile("rb").read()
+
+
+def test_a_body_of_unknown_length_is_bounded_and_checked(service, s3, bucket):
+    def put(body, said=None):
+        target = f"/{bucket}/k"
+        headers = signed(service, "PUT", target, body=said or body)
+        return requests.put(service.url + target, data=iter([body]), headers=headers, timeout=120)
+
+    most = bytes(range(256)) * (12 << 12)
+    assert put(b"").ok and put(most).ok
+    assert "EntityTooLarge" in put(most + b"x").text
+    assert "XAmzContentSHA256Mismatch" in put(b"sent", b"signed").text
+    with socket.create_connection(("127.0.0.1", service.port), timeout=60) as cut:
+        headers = lines_of(signed(service, "PUT", f"/{bucket}/k", body=b"cut"))
+        cut.sendall(f"PUT /{bucket}/k HTTP/1.1\r\n{headers}Transfer-Encoding: chunked\r\n\r\n3\r\ncut\r\n".encode())
+        cut.shutdown(socket.SHUT_WR)
+        assert not cut.recv(100).startswith(b"HTTP/1.1 200")
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == most

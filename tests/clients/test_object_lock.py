@@ -2,11 +2,14 @@
 
 import datetime
 import json
+import os
 import time
 import uuid
 
 import pytest
+from conftest import BINARY, Cluster, Service
 from expect import error
+from tools import run
 
 LOCKED = "Access Denied because object protected by object lock."
 
@@ -162,3 +165,19 @@ def test_a_policy_bounds_the_locks_that_are_asked_for(s3, lockable):
         lock(allowed)
         with error("AccessDenied", 403):
             lock(denied)
+
+
+def test_neither_a_policy_nor_a_repair_takes_a_locked_version(tmp_path, request):
+    own = Cluster(tmp_path, disks=1)
+    request.addfinalizer(own.stop)
+    s3, body = Service(own.server.url, None, own.root, own).client(), os.urandom(100_000)
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    place = {"Bucket": "locked", "Key": "k"}
+    put = s3.put_object(**place, Body=body, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon(86_400))
+    s3.delete_object(**place)
+    everything = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::locked/*"}
+    s3.put_bucket_policy(Bucket="locked", Policy=json.dumps({"Statement": [everything]}))
+    with error("AccessDenied", 403):
+        s3.delete_object(**place, VersionId=put["VersionId"], BypassGovernanceRetention=True)
+    run(BINARY, "fsck", "--repair", "--endpoint", own.server.url, env=os.environ | own.environment)
+    assert s3.get_object(**place, VersionId=put["VersionId"])["Body"].read() == body

@@ -47,8 +47,7 @@ def test_a_policy_comes_back_as_it_was_put(s3, bucket):
     assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"] is True
     s3.delete_bucket_policy(Bucket=bucket)
     s3.delete_bucket_policy(Bucket=bucket)
-    with error("NoSuchBucketPolicy", 404):
-        s3.get_bucket_policy_status(Bucket=bucket)
+    assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"] is False
 
 
 @pytest.mark.parametrize(
@@ -316,3 +315,26 @@ def test_it_is_explained_which_statement_says_so(cluster, service, s3, bucket, o
     assert verdict["allowed"] is True
     assert "NoSuchUser" in explain("nobody-of-this-name", "s3:GetObject", bucket, ok=False)
     assert "NoSuchBucket" in explain(name, "s3:GetObject", "no-bucket-of-this-name/a", ok=False)
+
+
+def test_an_etag_in_if_none_match_neither_probes_nor_overwrites_what_a_policy_protects(service, s3, bucket, other):
+    theirs, place = service.client(other[1]), {"Bucket": bucket, "Key": "k"}
+    put(s3, bucket, statement(bucket, "Allow", "*", "s3:PutObject", "/*"))
+    with error("AccessDenied", 403):
+        theirs.put_object(**place, IfNoneMatch="guess")
+    put(s3, bucket, statement(bucket, "Deny", "*", "s3:PutObject", "/*", Condition={"Null": {"s3:if-none-match": "true"}}))
+    s3.put_object(**place, IfNoneMatch="*")
+    with error("AccessDenied", 403):
+        s3.put_object(**place, IfNoneMatch="other")
+
+
+def test_without_acls_the_public_cannot_ask_for_private(service, s3, bucket, other):
+    theirs, private = service.client(other[1]), {"Bucket": bucket, "Key": "k", "ACL": "private"}
+    public = statement(bucket, "Allow", "*", "s3:*", "", "/*")
+    put(s3, bucket, public)
+    s3.put_object(**private)
+    for call in (theirs.put_object, theirs.put_object_acl, theirs.create_multipart_upload, stranger(service).put_object):
+        with error("AccessControlListNotSupported", 400):
+            call(**private)
+    put(s3, bucket, public, public | {"Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{other[0]}"}})
+    theirs.put_object(**private)

@@ -210,3 +210,25 @@ def test_a_configuration_that_s3_would_not_take_is_refused(s3, bucket):
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
     with pytest.raises(botocore.exceptions.ClientError):
         s3.get_object(Bucket=bucket, Key="k", VersionId="null")
+
+
+def test_if_none_match_with_an_etag_is_held_against_the_current_version(s3, versioned):
+    place = {"Bucket": versioned, "Key": "k"}
+    first = s3.put_object(**place, Body=b"1", IfNoneMatch="none")["ETag"]
+    with error("PreconditionFailed", 412):
+        s3.put_object(**place, Body=b"2", IfNoneMatch=first)
+    with error("NotImplemented", 501):
+        s3.put_object(**place, Body=b"2", IfNoneMatch='"*"')
+    s3.put_object(**place, Body=b"2")
+    s3.put_object(**place, Body=b"3", IfNoneMatch=first)
+
+
+def test_a_conditional_delete_fails_at_a_delete_marker(s3, versioned):
+    place = {"Bucket": versioned, "Key": "k"}
+    with error("NoSuchKey", 404):
+        s3.delete_object(**place, IfMatch="*")
+    etag = s3.put_object(**place)["ETag"]
+    s3.delete_object(**place, IfMatch=etag)
+    for condition in ("*", etag):
+        with error("PreconditionFailed", 412):
+            s3.delete_object(**place, IfMatch=condition)

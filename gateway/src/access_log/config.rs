@@ -4,13 +4,15 @@
 
 use bytes::Bytes;
 use cairn_storage::meta::record::DirectoryEntry;
+use cairn_storage::types::UserId;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use crate::acl::Acl;
 use crate::error::{Code, S3Error};
 use crate::gate::ACCOUNT;
-use crate::xml::{Document, Reader, malformed, once, trim};
+use crate::xml::{Document, Reader, malformed, once, read_grants, trim, write_grants};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -33,6 +35,9 @@ pub struct Logging {
     pub bucket: String,
     pub prefix: String,
     format: Format,
+    /// `TargetGrants`; never empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    grants: Option<Acl>,
 }
 
 impl Logging {
@@ -50,7 +55,7 @@ impl Logging {
     /// From the body of PutBucketLogging; `None` ends them.
     ///
     /// # Errors
-    /// `MalformedXML`; `NotImplemented` for grants, which buckets without lists do not have in S3 either.
+    /// `MalformedXML`; `InvalidArgument` for who cannot be a grantee.
     pub fn parse(document: &[u8]) -> Result<Option<Self>, S3Error> {
         let mut reader = Reader::of_setting(document, "BucketLoggingStatus")?;
         let Some(name) = reader.child()? else {
@@ -60,14 +65,13 @@ impl Logging {
         if name != "LoggingEnabled" {
             return Err(malformed());
         }
-        let (mut bucket, mut prefix, mut format) = (None, None, None);
+        let (mut bucket, mut prefix, mut format, mut grants) = (None, None, None, None);
         while let Some(name) = reader.child()? {
             match name.as_str() {
                 "TargetBucket" => once(&mut bucket, trim(&reader.text()?).to_owned())?,
                 "TargetPrefix" => once(&mut prefix, reader.text()?)?,
                 "TargetObjectKeyFormat" => once(&mut format, Format::read(&mut reader)?)?,
-                "TargetGrants" if reader.child()?.is_none() => {}
-                "TargetGrants" => return Err(Code::NotImplemented.into()),
+                "TargetGrants" => once(&mut grants, read_grants(&mut reader)?)?,
                 _ => return Err(malformed()),
             }
         }
@@ -79,14 +83,24 @@ impl Logging {
         if prefix.len() > MAX_PREFIX_LEN {
             return Err(Code::KeyTooLongError.into());
         }
-        Ok(Some(Self { bucket, prefix, format: format.unwrap_or_default() }))
+        let grants = grants.filter(|grants| !grants.0.is_empty());
+        Ok(Some(Self { bucket, prefix, format: format.unwrap_or_default(), grants }))
+    }
+
+    /// The list of the log objects, where it grants anything to others than their owner.
+    pub fn acl(&self, owner: UserId) -> Option<Acl> {
+        self.grants.as_ref().map(|grants| Acl([&grants.0[..], &Acl::of_owner(owner).0].concat()))
     }
 
     /// The answer to GetBucketLogging.
     pub fn write(logging: Option<&Self>) -> Document {
         let mut document = Document::new("BucketLoggingStatus");
-        if let Some(Self { bucket, prefix, format }) = logging {
+        if let Some(Self { bucket, prefix, format, grants }) = logging {
             document.open("LoggingEnabled").text("TargetBucket", bucket).text("TargetPrefix", prefix);
+            if let Some(grants) = grants {
+                write_grants(document.open("TargetGrants"), grants, |_| String::new());
+                document.close();
+            }
             document.open("TargetObjectKeyFormat");
             let source = match format {
                 Format::Simple => None,
@@ -147,8 +161,6 @@ impl Format {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage::types::UserId;
-
     use super::*;
     use crate::gate::Bucket;
 
@@ -162,7 +174,7 @@ mod tests {
         assert_eq!(parse(""), Ok(None));
         assert_eq!(Logging::parse(Logging::write(None).finish().as_bytes()).unwrap(), None);
         for format in [Format::Simple, Format::ByEventTime, Format::ByDeliveryTime] {
-            let logging = Logging { bucket: "logs".to_owned(), prefix: "a/".to_owned(), format };
+            let logging = Logging { bucket: "logs".to_owned(), prefix: "a/".to_owned(), format, grants: None };
             assert_eq!(
                 Logging::parse(Logging::write(Some(&logging)).finish().as_bytes()).unwrap(),
                 Some(logging.clone())
@@ -183,7 +195,7 @@ mod tests {
     fn keys_name_the_time_and_where_it_is_asked_for_the_bucket_and_its_day() {
         let source = Bucket::of_user(UserId::default(), None, None).entry.clone();
         let key = |format, at_ms| {
-            let logging = Logging { bucket: "logs".to_owned(), prefix: "p/".to_owned(), format };
+            let logging = Logging { bucket: "logs".to_owned(), prefix: "p/".to_owned(), format, grants: None };
             logging.key(&source, logging.day(at_ms), 1_549_411_238_000, "X")
         };
         let yesterday = 1_549_411_238_000 - DAY_MS;

@@ -73,6 +73,8 @@ pub struct Ended {
     pub total_ms: u64,
     pub turn_around_ms: u64,
     pub version: Option<String>,
+    /// Only an ACL allowed it.
+    pub by_acl: bool,
 }
 
 /// With its line feed.
@@ -104,7 +106,7 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
     let mut line = String::with_capacity(512);
     let _ = write!(
         line,
-        "{owner} {} [{at}] {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {version} - {auth} {} {} - -",
+        "{owner} {} [{at}] {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {version} - {auth} {} {} - {}",
         seen.bucket,
         seen.origin.map_or_else(|| "-".to_owned(), |origin| origin.address.to_string()),
         requester.unwrap_or("-"),
@@ -124,6 +126,7 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
         ended.host_id,
         unquoted(seen.host.as_ref().and_then(|host| host.to_str().ok())),
         if seen.origin.is_some_and(|origin| origin.secure) { "TLS" } else { "-" },
+        if ended.by_acl || matches!(seen.row.operation, O::PutBucketAcl | O::PutObjectAcl) { "Yes" } else { "-" },
     );
     line.push('\n');
     line.into_bytes()

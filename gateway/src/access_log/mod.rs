@@ -13,13 +13,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage::types::now_ms;
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderValue, header};
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio::time::{sleep, timeout};
 
 pub use self::config::Logging;
 pub use self::line::{Ended, Seen};
+use crate::acl::Acl;
 use crate::gate::{Bucket, owner};
 use crate::gateway::Gateway;
 
@@ -89,6 +90,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let Some(bucket) = self.bucket.take().or_else(|| self.gateway.known_bucket(&self.seen.bucket)) else { return };
         if let Some(logging) = &bucket.logging {
+            self.ended.by_acl &= bucket.ownership.has_acls();
             let line = line::write(&self.seen, &self.ended, &bucket.owner);
             self.gateway.0.access_logs.push(&self.gateway, &bucket, logging, self.ended.at_ms, &line);
         }
@@ -167,11 +169,14 @@ async fn deliver(gateway: Gateway, day: Option<u64>, batch: Batch) {
     let name = format!("{:016X}", rand::rng().random::<u64>());
     let key = logging.key(&bucket.entry, day, now_ms(), &name);
     let lines = Bytes::from(lines);
+    let mut acl = logging.acl(bucket.entry.owner);
     for attempt in 1..=ATTEMPTS {
-        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
+        let mut headers = acl.as_ref().map(Acl::headers).unwrap_or_default();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         let put = owner::put(&gateway, bucket.entry.owner, (&logging.bucket, &key), headers, lines.clone());
         let Err(error) = put.await else { break };
-        let is_over = attempt == ATTEMPTS || error.code.status().is_client_error();
+        // A grantee may be gone, or the target take no lists any more: the owner still gets the log.
+        let is_over = attempt == ATTEMPTS || error.code.status().is_client_error() && acl.take().is_none();
         tracing::warn!(bucket = bucket.entry.name, target = logging.bucket, %error, is_over, "an access log");
         if is_over {
             let lost = lines.iter().filter(|byte| **byte == b'\n').count();

@@ -1,6 +1,6 @@
 //! What a request asks for in its headers: a list by name, or one grant after the other.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{Acl, Canned, Grantee, MAX_GRANTS, Permission};
 use crate::error::{Code, S3Error};
@@ -64,6 +64,22 @@ impl Asked {
     /// Whether it says no more than what holds where there are no lists: that all is the bucket's owner's.
     pub fn is_owners(&self) -> bool {
         matches!(self, Self::Nothing | Self::Canned(Canned::Private | Canned::BucketOwnerFullControl))
+    }
+}
+
+impl Acl {
+    /// The headers that ask for this list.
+    pub fn headers(&self) -> HeaderMap {
+        let header = |(name, wanted): (&'static str, Permission)| {
+            let granted = self.0.iter().filter(|(_, permission)| *permission == wanted);
+            let named = granted.map(|(grantee, _)| match grantee {
+                Grantee::User(user) => format!("id={user}"),
+                group => format!("uri={}", group.uri().unwrap_or_default()),
+            });
+            let value = HeaderValue::try_from(named.collect::<Vec<_>>().join(",")).ok()?;
+            (!value.is_empty()).then(|| (HeaderName::from_static(name), value))
+        };
+        GRANTS.into_iter().filter_map(header).collect()
     }
 }
 

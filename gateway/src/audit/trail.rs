@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -16,14 +17,15 @@ use crate::error::Code;
 use crate::gate::Identity;
 use crate::operation::Target;
 use crate::origin::Origin;
-use crate::policy::Decision;
+use crate::policy::{Because, Decision};
 
 /// The longest text of a client that is kept, in bytes: a key fits.
 const MAX_TEXT_LEN: usize = 1_024;
 
-/// Nothing where no log is wanted. Cheap to clone.
+/// What is noted for the audit log, and for an access log whether an ACL has decided. Nothing where no log is wanted. Cheap to
+/// clone.
 #[derive(Clone, Default)]
-pub struct Trail(Option<Arc<Mutex<Noted>>>);
+pub struct Trail(Option<Arc<Mutex<Noted>>>, Option<Arc<AtomicBool>>);
 
 struct Noted {
     log: Arc<Inner>,
@@ -108,7 +110,7 @@ impl Trail {
             source: text(headers.get("x-amz-copy-source").or_else(|| headers.get("x-amz-rename-source"))),
             ..Entry::default()
         };
-        Self(Some(Arc::new(Mutex::new(Noted { log, started: Instant::now(), entry, is_forgotten: false }))))
+        Self(Some(Arc::new(Mutex::new(Noted { log, started: Instant::now(), entry, is_forgotten: false }))), None)
     }
 
     fn note(&self, note: impl FnOnce(&mut Entry)) {
@@ -149,8 +151,21 @@ impl Trail {
         });
     }
 
+    /// Makes this trail, and later clones of it, keep what [`Self::is_by_acl`] tells.
+    pub(crate) fn watch_acls(&mut self) {
+        self.1 = Some(Arc::default());
+    }
+
+    /// Whether what was allowed last needed an ACL.
+    pub(crate) fn is_by_acl(&self) -> bool {
+        self.1.as_ref().is_some_and(|by_acl| by_acl.load(Ordering::Relaxed))
+    }
+
     /// What the gate said, and why.
     pub(crate) fn judged(&self, action: &str, decision: &Decision<'_>) {
+        if let Some(by_acl) = self.1.as_ref().filter(|_| decision.allowed) {
+            by_acl.store(decision.because == Because::Acl, Ordering::Relaxed);
+        }
         self.note(|entry| {
             action.clone_into(&mut entry.action);
             entry.allowed = Some(decision.allowed);
@@ -207,7 +222,7 @@ impl Trail {
         entry.action.clear();
         entry.because.clear();
         let further = Noted { log: noted.log.clone(), started: Instant::now(), entry, is_forgotten: false };
-        Self(Some(Arc::new(Mutex::new(further))))
+        Self(Some(Arc::new(Mutex::new(further))), None)
     }
 
     /// Leaves no line: whoever asks for health does so every second.

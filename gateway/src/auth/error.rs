@@ -45,6 +45,8 @@ pub enum AuthError {
     WrongRegion { place: Place, given: String, expected: String },
     #[error("AWS authentication requires a valid Date or x-amz-date header")]
     NoDate,
+    #[error("Access Denied: there are no directory buckets and no Object Lambda access points here")]
+    ClosedService,
     #[error("The difference between the request time and the current time is too large.")]
     TimeTooSkewed { request_ms: u64, now_ms: u64 },
     #[error("Request is not yet valid")]
@@ -114,6 +116,7 @@ impl AuthError {
             Self::UnsupportedMechanism | Self::NoContentSha256 | Self::MalformedChunk(_) => Code::InvalidRequest,
             Self::Malformed { place, .. } | Self::WrongRegion { place, .. } => place_code(*place),
             Self::NoDate
+            | Self::ClosedService
             | Self::NotYetValid { .. }
             | Self::Expired { .. }
             | Self::IncompleteVersion2

@@ -373,6 +373,9 @@ pub(super) fn parse_credential(credential: &str, place: Place, rules: &Rules) ->
         return Err(malformed(format!("incorrect terminal \"{terminator}\". This endpoint uses \"{TERMINATOR}\".")));
     }
     if service != rules.service {
+        if matches!(service, "s3express" | "s3-object-lambda") {
+            return Err(AuthError::ClosedService);
+        }
         let expected = &rules.service;
         return Err(malformed(format!("incorrect service \"{service}\". This endpoint belongs to \"{expected}\".")));
     }

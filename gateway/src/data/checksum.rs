@@ -178,7 +178,7 @@ impl Asked {
 
     /// Reads the headers of a request with a body.
     ///
-    /// `InvalidRequest` for a malformed checksum, for more than one, for one of an algorithm that is not known, and
+    /// `BadDigest` for a malformed checksum; `InvalidRequest` for more than one, for one of an algorithm that is not known, and
     /// where the headers contradict each other.
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
         let mut asked = Self::default();
@@ -237,7 +237,7 @@ impl Asked {
     }
 
     /// Judges what was computed. `BadDigest` where it is not what was announced; `InvalidRequest` where the trailer
-    /// that should say so is missing or malformed.
+    /// that should say so is missing.
     pub(crate) fn check(&self, computed: Option<&Checksum>, trailers: &HeaderMap) -> Result<(), S3Error> {
         let Some(computed) = computed else { return Ok(()) };
         let expected = match &self.expected {
@@ -259,11 +259,11 @@ impl Asked {
     }
 }
 
-/// A checksum out of a header or a trailer; what cannot be one is `InvalidRequest`, as S3 has it.
+/// A checksum out of a header or a trailer; what cannot be one matches no body: `BadDigest`.
 fn parse(algorithm: ChecksumAlgorithm, value: &HeaderValue) -> Result<Bytes, S3Error> {
     value.to_str().ok().and_then(|text| decode(algorithm, text.trim())).ok_or_else(|| {
         let message = format!("Value for {} header is invalid.", header(algorithm));
-        S3Error::with(Code::InvalidRequest, message)
+        S3Error::with(Code::BadDigest, message)
     })
 }
 

@@ -79,6 +79,7 @@ proptest! {
 
 async fn store(path: &DataPath, text: &[u8], key: &DataKey) -> Stored {
     let intake = Intake {
+        limit: None,
         body: Body::from(text.to_vec()),
         payload: Payload::Unsigned,
         length: text.len() as u64,

@@ -6,7 +6,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body_util::BodyExt;
 
 use super::checksum::{self, Asked};
@@ -25,6 +25,8 @@ pub struct Intake {
     pub payload: Payload,
     /// Of the decoded body, in bytes; with [`Payload::UpTo`] at most.
     pub length: u64,
+    /// Of a body that announces no length, and has 0 there: the most bytes that are taken.
+    pub limit: Option<u64>,
     pub content_md5: Option<[u8; 16]>,
     pub checksum: Asked,
     /// Whether a body of at most `inline_max` bytes may travel in the metadata command itself.
@@ -49,10 +51,26 @@ impl Intake {
             .ok()
             .and_then(|text| text.trim().parse().ok())
             .ok_or_else(|| S3Error::with(Code::InvalidRequest, "The length of the body is not a number."))?;
+        Self::new(headers, payload, body, length)
+    }
+
+    /// The same, but a body in HTTP's chunked transfer coding needs no length: past `limit` bytes it is `EntityTooLarge`.
+    pub fn up_to(limit: u64, headers: &HeaderMap, payload: Payload, body: Body) -> Result<Self, S3Error> {
+        let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
+        let codings = headers.get_all(header::TRANSFER_ENCODING);
+        let is_plain = matches!(payload, Payload::Unsigned | Payload::Sha256(_));
+        if is_plain && !headers.contains_key(header::CONTENT_LENGTH) && codings.iter().map(is_chunked).eq([true]) {
+            return Ok(Self { limit: Some(limit), ..Self::new(headers, payload, body, 0)? });
+        }
+        Self::from_headers(headers, payload, body)
+    }
+
+    fn new(headers: &HeaderMap, payload: Payload, body: Body, length: u64) -> Result<Self, S3Error> {
         Ok(Self {
             body,
             payload,
             length,
+            limit: None,
             content_md5: checksum::content_md5(headers)?,
             checksum: Asked::from_headers(headers)?,
             may_inline: true,
@@ -63,8 +81,9 @@ impl Intake {
 
 impl Intake {
     pub(super) fn split(self) -> (Source, Terms) {
-        let Self { body, payload, length, content_md5, checksum, may_inline, key } = self;
-        let is_exact = !matches!(payload, Payload::UpTo);
+        let Self { body, payload, length, limit, content_md5, checksum, may_inline, key } = self;
+        let is_exact = limit.is_none() && !matches!(payload, Payload::UpTo);
+        let length = limit.unwrap_or(length);
         let (sha256, source) = match payload {
             Payload::Unsigned | Payload::UpTo => (None, Source::Plain(body)),
             Payload::Sha256(hash) => (Some(hash), Source::Plain(body)),

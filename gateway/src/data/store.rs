@@ -105,7 +105,7 @@ async fn whole(
     let read = async {
         while let Some(piece) = source.next().await? {
             if bytes.len() + piece.len() > expected {
-                return Err(too_long());
+                return Err(too_long(terms.is_exact));
             }
             bytes.extend_from_slice(&piece);
         }
@@ -123,7 +123,10 @@ async fn whole(
     Ok((digests.finish(), bytes))
 }
 
-fn too_long() -> S3Error {
+fn too_long(is_exact: bool) -> S3Error {
+    if !is_exact {
+        return Code::EntityTooLarge.into();
+    }
     S3Error::with(Code::IncompleteBody, "The body is longer than its headers said.")
 }
 
@@ -194,7 +197,7 @@ impl Cutter {
     async fn take_all(&mut self, source: &mut Source, is_exact: bool) -> Result<(), S3Error> {
         while let Some(mut piece) = self.next_piece(source).await? {
             if piece.len() as u64 > self.length - self.taken {
-                return Err(too_long());
+                return Err(too_long(is_exact));
             }
             while !piece.is_empty() {
                 self.fill(&mut piece).await?;

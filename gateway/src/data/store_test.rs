@@ -32,6 +32,7 @@ fn noise(length: usize, seed: u64) -> Vec<u8> {
 fn intake(bytes: &[u8], length: usize) -> Intake {
     let pieces: Vec<_> = bytes.chunks(7_000).map(|piece| Ok::<_, S3Error>(Bytes::copy_from_slice(piece))).collect();
     Intake {
+        limit: None,
         body: Body::from_stream(futures::stream::iter(pieces)),
         payload: Payload::Unsigned,
         length: length as u64,

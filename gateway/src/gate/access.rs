@@ -286,7 +286,7 @@ impl Access {
             false => Err(Code::AccessDenied.into()),
         };
         if let Some(asked) = self.acl.get() {
-            found.check_acl(asked)?;
+            judge::check_acl(&self.caller, self.actions, found, (&self.key, asked), || self.context())?;
             if found.ownership.has_acls() && !asked.is_owners() {
                 judge("s3:PutObjectAcl")?;
             }

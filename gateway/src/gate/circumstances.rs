@@ -338,7 +338,8 @@ impl Circumstances {
         // A request has few of these: its own names are gone through, rather than each looked up.
         let tell = |context: &mut Context<'static>, headers: &HeaderMap, known: &[(&str, &'static str)]| {
             for (name, key) in headers.keys().filter_map(|own| known.iter().find(|(name, _)| *name == own.as_str())) {
-                if let Some(value) = text(headers, name) {
+                // A policy that demands `s3:if-none-match` forbids overwriting, which an ETag there does not prevent.
+                if let Some(value) = text(headers, name).filter(|value| *name != "if-none-match" || value == "*") {
                     context.push(*key, value);
                 }
             }

@@ -8,7 +8,7 @@ use crate::testing::request_of;
 /// A request with all that gives keys values.
 fn full() -> Request {
     let mut request = request_of(Identity::anonymous());
-    let headers = HEADERS.iter().map(|(name, _)| (*name, "value"));
+    let headers = HEADERS.iter().map(|(name, _)| (*name, "*"));
     let headers =
         headers.chain([("x-amz-copy-source", "/bucket/a%20b?versionId=null"), ("x-amz-content-sha256", "a header")]);
     let pair = |(name, value): (&str, &str)| (name.parse::<http::HeaderName>().unwrap(), value.parse().unwrap());

@@ -9,9 +9,10 @@ use super::bucket::Bucket;
 use super::grants::Of as Granted;
 use super::identity::ACCOUNT;
 use super::{Identity, abac};
-use crate::acl::{Acl, Permission};
+use crate::acl::{self, Acl, Canned, Permission};
 use crate::audit::Trail;
-use crate::policy::{Asked, Because, Context, Decision, Grounds, Owner, Policy, Source, decide};
+use crate::error::{Code, S3Error};
+use crate::policy::{Asked, Because, Context, Decision, Grantee, Grounds, Owner, Policy, Source, decide};
 use crate::tags::Tags;
 
 /// The action on keys of an operation that names none before its body is read, DeleteObjects; and what it comes to where
@@ -140,6 +141,37 @@ pub fn of_new<'c>(
     context: impl FnOnce() -> &'c Context<'c>,
 ) -> bool {
     about_bucket(caller, action, found, (key, Object::New, None), context, |decision, _| decision.allowed)
+}
+
+/// Whether the caller may ask for this list. In a bucket without lists `private` means "the account's" from its users, many of
+/// whose tools always send it. From who is let in only as one of the public it means "mine alone", which cannot be.
+///
+/// # Errors
+/// Those of [`Bucket::check_acl`].
+pub fn check_acl<'c>(
+    caller: &Identity,
+    actions: &[&str],
+    found: &Bucket,
+    (key, asked): (&str, &acl::Asked),
+    context: impl Fn() -> &'c Context<'c>,
+) -> Result<(), S3Error> {
+    let as_public = |action: &&str| {
+        about_bucket(
+            caller,
+            action,
+            found,
+            (key, Object::New, None),
+            &context,
+            |decision, _| matches!(decision.because, Because::Allows(Source::Bucket, by) if by.grantee == Grantee::Everyone),
+        )
+    };
+    let is_private = *asked == acl::Asked::Canned(Canned::Private);
+    // Of a session the decision names the bucket's policy even where its own policies allow it, too.
+    let may_be_public = found.is_public && caller.session().is_none();
+    if is_private && may_be_public && !found.ownership.has_acls() && actions.iter().any(as_public) {
+        return Err(Code::AccessControlListNotSupported.into());
+    }
+    found.check_acl(asked)
 }
 
 /// Judges an action on an object, of which `of_bucket` said that the object decides.

@@ -252,6 +252,7 @@ impl Service {
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
             entry.ended.error = failed;
+            entry.ended.by_acl = failed != Some(Code::AccessDenied) && progress.trail.is_by_acl();
             outbound::note(entry, response.status(), response.headers(), home.received(), started.elapsed());
         }
         let account = Account {
@@ -320,6 +321,9 @@ impl Service {
         if let Ok(row) = router::route(&head.method, &target, &head.headers) {
             progress.operation = row.operation.as_str();
             progress.entry = self.entry(row, &head, &target, &progress.id);
+            if progress.entry.is_some() {
+                progress.trail.watch_acls();
+            }
             if post::is_one(row, &head, &target) {
                 return Box::pin(post::answer(&self.0, row, head, target, body, progress)).await;
             }

@@ -117,6 +117,14 @@ pub(super) fn shape(operation: Operation) -> Shape {
             let body = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
             ("PUT", true, "encryption", &[], body)
         }
+        O::PutBucketAccelerateConfiguration => {
+            let body = "<AccelerateConfiguration><Status>Suspended</Status></AccelerateConfiguration>";
+            ("PUT", true, "accelerate", &[], body)
+        }
+        O::PutBucketRequestPayment => {
+            let body = "<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>";
+            ("PUT", true, "requestPayment", &[], body)
+        }
         O::PutBucketLogging => ("PUT", true, "logging", &[], "<BucketLoggingStatus/>"),
         O::DeleteBucketEncryption => ("DELETE", true, "encryption", &[], ""),
         O::UpdateObjectEncryption => {

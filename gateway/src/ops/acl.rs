@@ -49,13 +49,17 @@ pub fn resolve((asked, named): (&Asked, Option<&str>), owner: UserId, bucket_own
 ///
 /// # Errors
 /// `AccessControlListNotSupported`.
-pub fn check_owners((asked, named): (&Asked, Option<&str>), bucket_owner: UserId) -> Result<(), S3Error> {
+pub async fn check_owners(access: &Access, (asked, named): (&Asked, Option<&str>)) -> Result<(), S3Error> {
+    let bucket_owner = access.found().entry.owner;
     let says_so = match asked {
         Asked::Grants(list) => {
             let own = &Acl::of_owner(bucket_owner).0[0];
             !list.0.is_empty() && list.0.iter().all(|grant| grant == own)
         }
-        Asked::Nothing | Asked::Canned(_) => asked.is_owners(),
+        Asked::Nothing | Asked::Canned(_) => {
+            access.admit_acl(asked).await?;
+            asked.is_owners()
+        }
     };
     if says_so && named.is_none_or(|named| named == bucket_owner.to_string()) {
         Ok(())
@@ -64,7 +68,7 @@ pub fn check_owners((asked, named): (&Asked, Option<&str>), bucket_owner: UserId
     }
 }
 
-/// The answer that shows a list.
+/// The answer that shows a list: groups first, as in the canned ones.
 pub async fn show(gateway: &Gateway, owner: UserId, list: &Acl) -> Reply {
     let mut names = HashMap::from([(owner, gateway.display_name(owner).await?)]);
     for (grantee, _) in &list.0 {
@@ -74,5 +78,7 @@ pub async fn show(gateway: &Gateway, owner: UserId, list: &Acl) -> Reply {
             names.insert(*user, gateway.display_name(*user).await?);
         }
     }
-    Ok(write_acl(owner, list, |user| names.get(&user).cloned().unwrap_or_default()).reply())
+    let mut list = list.clone();
+    list.0.sort_by_key(|(grantee, _)| matches!(grantee, Grantee::User(_)));
+    Ok(write_acl(owner, &list, |user| names.get(&user).cloned().unwrap_or_default()).reply())
 }

@@ -34,21 +34,12 @@ impl AccessControlPolicy {
         while let Some(name) = reader.child()? {
             match name.as_str() {
                 "Owner" => once(&mut owner, read_owner(&mut reader)?)?,
-                "AccessControlList" => {
-                    let mut list = Vec::new();
-                    while let Some(name) = reader.child()? {
-                        if name != "Grant" || list.len() == MAX_GRANTS {
-                            return Err(malformed());
-                        }
-                        list.push(read_grant(&mut reader)?);
-                    }
-                    once(&mut grants, list)?;
-                }
+                "AccessControlList" => once(&mut grants, read_grants(&mut reader)?)?,
                 _ => return Err(malformed()),
             }
         }
         reader.finish()?;
-        Ok(Self { owner: owner.flatten(), list: Acl(grants.ok_or_else(malformed)?) })
+        Ok(Self { owner: owner.flatten(), list: grants.ok_or_else(malformed)? })
     }
 }
 
@@ -61,6 +52,21 @@ fn read_owner(reader: &mut Reader<'_>) -> Result<Option<String>, S3Error> {
         }
     }
     Ok(id)
+}
+
+/// The `Grant`s of the element that was entered, which is left by this.
+///
+/// # Errors
+/// As [`AccessControlPolicy::parse`], with `MalformedXML`.
+pub fn read_grants(reader: &mut Reader<'_>) -> Result<Acl, S3Error> {
+    let mut list = Vec::new();
+    while let Some(name) = reader.child()? {
+        if name != "Grant" || list.len() == MAX_GRANTS {
+            return Err(malformed());
+        }
+        list.push(read_grant(reader)?);
+    }
+    Ok(Acl(list))
 }
 
 fn read_grant(reader: &mut Reader<'_>) -> Result<(Grantee, Permission), S3Error> {
@@ -104,7 +110,13 @@ fn read_grantee(reader: &mut Reader<'_>) -> Result<Grantee, S3Error> {
 pub fn write_acl(owner: UserId, list: &Acl, name: impl Fn(UserId) -> String) -> Document {
     let mut document = Document::new("AccessControlPolicy");
     document.open("Owner").display("ID", owner).text("DisplayName", &name(owner)).close();
-    document.open("AccessControlList");
+    write_grants(document.open("AccessControlList"), list, name);
+    document.close();
+    document
+}
+
+/// The inverse of [`read_grants`].
+pub fn write_grants(document: &mut Document, list: &Acl, name: impl Fn(UserId) -> String) {
     for (grantee, permission) in &list.0 {
         document.open("Grant");
         match grantee {
@@ -119,8 +131,6 @@ pub fn write_acl(owner: UserId, list: &Acl, name: impl Fn(UserId) -> String) -> 
         }
         document.text("Permission", permission.name()).close();
     }
-    document.close();
-    document
 }
 
 #[cfg(test)]

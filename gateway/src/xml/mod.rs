@@ -19,7 +19,7 @@ mod website;
 mod well_formed;
 mod write;
 
-pub use acl::{AccessControlPolicy, write_acl};
+pub use acl::{AccessControlPolicy, read_grants, write_acl, write_grants};
 pub use cors::{read_cors, write_cors};
 pub use input::{
     CompleteMultipartUpload, CompletedPart, CreateBucketConfiguration, DeleteRequest, MAX_DELETE_KEYS,

@@ -79,6 +79,8 @@ pub enum WriteCondition {
     Exists,
     /// `If-Match: "etag"`. A missing key is `Rejection::NoSuchKey`, another ETag `Rejection::PreconditionFailed`.
     ETag(ETag),
+    /// `If-None-Match: "etag"`: there is no current version with it. Otherwise `Rejection::PreconditionFailed`.
+    NotETag(ETag),
 }
 
 impl WriteCondition {
@@ -92,7 +94,8 @@ impl WriteCondition {
             (Self::Absent, Some(_)) => Err(Rejection::PreconditionFailed),
             (Self::Exists | Self::ETag(_), None) => Err(Rejection::NoSuchKey),
             (Self::ETag(etag), Some(current)) if etag == current => Ok(()),
-            (Self::ETag(_), Some(_)) => Err(Rejection::PreconditionFailed),
+            (Self::NotETag(etag), current) if Some(etag) != current => Ok(()),
+            (Self::ETag(_) | Self::NotETag(_), _) => Err(Rejection::PreconditionFailed),
         }
     }
 }
@@ -104,7 +107,8 @@ pub struct NamedPart {
     pub id: ManifestId,
 }
 
-/// A key to delete, if its condition holds. `Absent` is not a condition of a delete.
+/// A key to delete, if its condition holds. `Absent` and `NotETag` are no conditions of a delete. One that a delete marker
+/// hides fails `Exists` and `ETag` with `Rejection::PreconditionFailed`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTarget {
     pub key: String,

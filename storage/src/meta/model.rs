@@ -147,7 +147,9 @@ impl Model {
         let at = (bucket, target.key);
         let found = self.find(&at, which).map(|(record, _)| record.clone());
         let object = found.as_ref().filter(|record| !record.is_delete_marker());
-        judge(object.map(|record| record.etag), &target.condition)?;
+        let has_versions = which == Which::Current && self.versions.get(&at).is_some_and(|all| !all.is_empty());
+        judge(object.map(|record| record.etag), &target.condition)
+            .map_err(|rejection| if has_versions { Rejection::PreconditionFailed } else { rejection })?;
         if which == Which::Current && self.versioning(bucket) != Versioning::Unversioned {
             let marker = VersionRecord {
                 version: place,
@@ -436,6 +438,7 @@ fn judge(current: Option<ETag>, condition: &WriteCondition) -> Result<(), Reject
         (WriteCondition::Always, _) | (WriteCondition::Absent, None) | (WriteCondition::Exists, Some(_)) => Ok(()),
         (WriteCondition::Exists | WriteCondition::ETag(_), None) => Err(Rejection::NoSuchKey),
         (WriteCondition::ETag(etag), Some(current)) if *etag == current => Ok(()),
+        (WriteCondition::NotETag(etag), current) if Some(*etag) != current => Ok(()),
         _ => Err(Rejection::PreconditionFailed),
     }
 }

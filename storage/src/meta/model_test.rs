@@ -110,6 +110,8 @@ impl Run {
                 None => WriteCondition::ETag(etag(0)),
             },
             60..70 => WriteCondition::ETag(etag(u64::MAX)),
+            70..75 => WriteCondition::NotETag(self.model.current(place).map_or(etag(0), |(record, _)| record.etag)),
+            75..80 => WriteCondition::NotETag(etag(u64::MAX)),
             _ => WriteCondition::Always,
         }
     }
@@ -232,7 +234,7 @@ impl Run {
                 let target = |place: &u8| {
                     let key = place_of(*place).1;
                     let condition = match self.condition(condition, &(bucket, key.clone())) {
-                        WriteCondition::Absent => WriteCondition::Always,
+                        WriteCondition::Absent | WriteCondition::NotETag(_) => WriteCondition::Always,
                         other => other,
                     };
                     let which = self.which(which, &(bucket, key.clone()));

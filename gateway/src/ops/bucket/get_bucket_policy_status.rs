@@ -1,6 +1,5 @@
-//! GetBucketPolicyStatus: whether the policy allows anything to the public.
+//! GetBucketPolicyStatus: whether the bucket is public, by its policy or its ACL (S3 User Guide, "The meaning of public").
 
-use crate::error::Code;
 use crate::gate::Access;
 use crate::request::{Reply, Request};
 use crate::xml::Document;
@@ -8,10 +7,9 @@ use crate::xml::Document;
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketPolicyStatus.html>
 pub async fn handle(access: Access, _: Request) -> Reply {
     let bucket = access.settings().await?;
-    if bucket.policy.is_none() {
-        return Err(Code::NoSuchBucketPolicy.into());
-    }
+    let is_ignored = bucket.block.is_some_and(|block| block.ignore_public_acls);
+    let by_acl = bucket.ownership.has_acls() && !is_ignored && bucket.acl.is_public();
     let mut document = Document::new("PolicyStatus");
-    document.display("IsPublic", bucket.is_public);
+    document.display("IsPublic", bucket.is_public || by_acl);
     Ok(document.reply())
 }

@@ -15,7 +15,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     let found = access.settings().await?;
     let owner = found.entry.owner;
     if !found.ownership.has_acls() {
-        acl::check_owners((&asked, named.as_deref()), owner)?;
+        acl::check_owners(&access, (&asked, named.as_deref())).await?;
         return Ok(Response::new(Body::empty()));
     }
     let list = acl::resolve((&asked, named.as_deref()), owner, owner)?;

@@ -41,7 +41,7 @@ impl Expected {
     /// Takes the checksum out of the headers: it is the object's, and must not be held for that of the document.
     ///
     /// # Errors
-    /// `InvalidRequest` for several checksums, for one that can be none of its algorithm, and for a size that is none.
+    /// `InvalidRequest` for several checksums and for a size that is none; `BadDigest` for a malformed checksum.
     pub fn take_from(headers: &mut HeaderMap) -> Result<Self, S3Error> {
         let mut expected = Self { kind: kind(headers)?, ..Self::default() };
         for algorithm in checksum::ALGORITHMS {
@@ -50,7 +50,7 @@ impl Expected {
             // A composite checksum is known with and without the number of its parts; base64 has no `-`.
             if checksum::decode(algorithm, text.split('-').next().unwrap_or_default()).is_none() {
                 let message = format!("Value for {} header is invalid.", checksum::header(algorithm));
-                return Err(S3Error::with(Code::InvalidRequest, message));
+                return Err(S3Error::with(Code::BadDigest, message));
             }
             if expected.checksum.replace((algorithm, text)).is_some() {
                 return Err(S3Error::with(

@@ -9,7 +9,7 @@ use super::{checksum, open_upload, upload_id};
 use crate::data::Intake;
 use crate::gate::Access;
 use crate::ops::object::answer::{insert_checksum_value, insert_etag, part_number_within};
-use crate::ops::object::{check_put_length, group};
+use crate::ops::object::{check_put_length, group, max_put_length};
 use crate::request::{Reply, Request};
 use crate::sse;
 
@@ -20,7 +20,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let gateway = access.gateway();
     let number = part_number_within(&request.query, access.gateway().settings().bounds.parts)?;
     let Request { query, headers, payload, body, .. } = request;
-    let mut intake = Intake::from_headers(&headers, payload, body.into_body())?;
+    let mut intake = Intake::up_to(max_put_length(&access), &headers, payload, body.into_body())?;
     check_put_length(&access, intake.length)?;
     let id = upload_id(&query)?;
     let (opened, upload) = open_upload(&access, id).await?;

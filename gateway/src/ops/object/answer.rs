@@ -58,9 +58,7 @@ impl Asked {
     pub fn unsatisfiable(self, request: &Request, record: &VersionRecord) -> S3Error {
         let size = record.size;
         match self {
-            Self::Part(number) => S3Error::from(Code::InvalidPartNumber)
-                .detail("PartNumberRequested", number.to_string())
-                .detail("ActualPartCount", record.etag.parts.unwrap_or(1).to_string()),
+            Self::Part(number) => no_such_part(number, record),
             Self::Whole | Self::Range(_) => {
                 let range = request.headers.get(RANGE).and_then(|range| range.to_str().ok()).unwrap_or_default();
                 let error = S3Error::from(Code::InvalidRange)
@@ -222,6 +220,13 @@ pub fn write_checksum(document: &mut Document, checksum: &Checksum, parts: Optio
     if with_kind {
         document.text("ChecksumType", kind_name(checksum.kind));
     }
+}
+
+/// The error for a `partNumber` that an object does not have.
+pub fn no_such_part(number: u16, record: &VersionRecord) -> S3Error {
+    S3Error::with(Code::InvalidPart, "The requested partnumber is not satisfiable")
+        .detail("PartNumberRequested", number.to_string())
+        .detail("ActualPartCount", record.etag.parts.unwrap_or(1).to_string())
 }
 
 #[cfg(test)]

@@ -39,10 +39,11 @@ pub fn quoted(etag: &ETag) -> String {
     format!("\"{etag}\"")
 }
 
-/// The condition of a PutObject, CompleteMultipartUpload or CopyObject.
+/// The condition of a PutObject, CompleteMultipartUpload or CopyObject. `If-Match: *` and `If-None-Match` with an ETag,
+/// which S3 does not implement, mean what RFC 9110 says.
 ///
 /// # Errors
-/// `NotImplemented` for what S3 does not take on a write: both headers, a list, `If-None-Match` with an ETag.
+/// `NotImplemented` for both headers, a list, and an `If-None-Match` that cannot be an ETag.
 pub fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
     let not_implemented = |name: &str| {
         let more = format!("We don't accept the provided value of {name} header for this API");
@@ -53,6 +54,9 @@ pub fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
         (None, Some(text)) if is_any(text) => Ok(WriteCondition::Absent),
         (Some(text), None) if is_any(text) => Ok(WriteCondition::Exists),
         (Some(text), None) if !text.contains(',') => Ok(WriteCondition::ETag(etag_or_nobodys(text))),
+        (None, Some(text)) if is_word(unquote(trim(text))) && headers.get_all(IF_NONE_MATCH).iter().count() == 1 => {
+            Ok(WriteCondition::NotETag(etag_or_nobodys(text)))
+        }
         (Some(_), None) => Err(not_implemented("If-Match")),
         (None, Some(_)) => Err(not_implemented("If-None-Match")),
         (Some(_), Some(_)) => Err(S3Error::from(Code::NotImplemented)
@@ -67,7 +71,7 @@ pub fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
 /// `NotImplemented` for a list and for `If-None-Match`.
 pub fn delete_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
     match write_condition(headers)? {
-        WriteCondition::Absent => Err(Code::NotImplemented.into()),
+        WriteCondition::Absent | WriteCondition::NotETag(_) => Err(Code::NotImplemented.into()),
         condition => Ok(condition),
     }
 }
@@ -240,6 +244,11 @@ fn value(headers: &HeaderMap, name: impl http::header::AsHeaderName) -> Option<&
 
 fn is_any(text: &str) -> bool {
     trim(text) == "*"
+}
+
+/// Who sends `"*"`, or nothing, as `If-None-Match` does not mean to overwrite whatever is there.
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 /// Without a weakness mark and without the quotes.

@@ -188,7 +188,10 @@ fn write_conditions_are_taken_from_the_headers() {
     assert_eq!(condition(&[("if-match", "*")]), Ok(WriteCondition::Exists));
     assert_eq!(condition(&[("if-match", HEX)]), Ok(WriteCondition::ETag(etag())));
     assert_eq!(condition(&[("if-match", "badetag")]), Ok(WriteCondition::ETag(NOBODYS_ETAG)));
-    assert_eq!(condition(&[("if-none-match", HEX)]), Err(Code::NotImplemented));
+    assert_eq!(condition(&[("if-none-match", HEX)]), Ok(WriteCondition::NotETag(etag())));
+    for unclear in ["", "\"*\"", "a, b"] {
+        assert_eq!(condition(&[("if-none-match", unclear)]), Err(Code::NotImplemented));
+    }
     assert_eq!(condition(&[("if-none-match", "*"), ("if-match", HEX)]), Err(Code::NotImplemented));
     assert_eq!(condition(&[("if-match", "\"a\", \"b\"")]), Err(Code::NotImplemented));
 }

@@ -80,7 +80,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         };
         let sealing = asked.as_ref().or(own.as_ref());
         let same_key = match (&object.key, sealing) {
-            (Some(key), Some(sealing)) => sealing.takes(key),
+            // No data key and no encrypted chunk belongs to two buckets.
+            (Some(key), Some(sealing)) => from.id == access.entry().id && sealing.takes(key),
             (key, sealing) => key.is_none() && sealing.is_none(),
         };
         let shares = same_key

@@ -75,8 +75,7 @@ async fn ranges_give_their_bytes() {
     assert_eq!(cluster.fail("GET", "/bucket/empty", &[("range", "bytes=0-1")], "").await, "InvalidRange");
 }
 
-/// And of a part that is not there: 416 InvalidPartNumber, as LocalStack (which models it on answers of S3) and the peers
-/// have it. The API Reference names no error for it; Ceph's `test_non_multipart_get_part` wants 400 InvalidPart.
+/// And of a part that is not there: `InvalidPart`, the only code for it in the API Reference.
 #[tokio::test]
 async fn an_object_in_one_piece_is_its_own_part() {
     let cluster = Cluster::new().await;
@@ -87,12 +86,12 @@ async fn an_object_in_one_piece_is_its_own_part() {
         assert_eq!(seen.body, body);
         let head = cluster.send("HEAD", "/bucket/key?partNumber=1", &[], "").await.unwrap();
         assert_eq!((head.status, head.headers), (seen.status, seen.headers));
-        assert_eq!(cluster.fail("GET", "/bucket/key?partNumber=2", &[], "").await, "InvalidPartNumber");
-        assert_eq!(cluster.fail("HEAD", "/bucket/key?partNumber=2", &[], "").await, "InvalidPartNumber");
+        assert_eq!(cluster.fail("GET", "/bucket/key?partNumber=2", &[], "").await, "InvalidPart");
+        assert_eq!(cluster.fail("HEAD", "/bucket/key?partNumber=2", &[], "").await, "InvalidPart");
         let error = cluster.send("GET", "/bucket/key?partNumber=2", &[], "").await.unwrap_err();
         assert_eq!(
             (error.code.status(), error.message()),
-            (StatusCode::RANGE_NOT_SATISFIABLE, "The requested partnumber is not satisfiable")
+            (StatusCode::BAD_REQUEST, "The requested partnumber is not satisfiable")
         );
         assert_eq!(error.details, [("PartNumberRequested", "2".to_owned()), ("ActualPartCount", "1".to_owned())]);
     }
@@ -372,7 +371,7 @@ async fn errors_say_what_s3_says() {
         (
             "PUT",
             "/bucket/key",
-            vec![("if-none-match", "x")],
+            vec![("if-none-match", "x, y")],
             "A header you provided implies functionality that is not implemented",
         ),
         (

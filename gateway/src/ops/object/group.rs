@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use cairn_storage::meta::command::{NewBody, WriteCondition};
-use cairn_storage::meta::query::{ObjectAnswer, UploadState, Wanted};
+use cairn_storage::meta::query::{ObjectAnswer, UploadState, Wanted, WantedBytes};
 use cairn_storage::meta::record::{AnnotationSet, DirectoryEntry, ETag, Usage, Versioning, Which, growth};
 use cairn_storage::meta::{Answer, Command, Outcome, Query, Rejection};
 use cairn_storage::types::{BucketId, UploadId, now_ms};
 use http::HeaderMap;
 
+use super::answer::no_such_part;
 use super::version;
 use crate::data::{Since, aged};
 use crate::error::{Code, S3Error};
@@ -38,13 +39,17 @@ pub async fn get(access: &Access, wanted: Wanted) -> Result<(Arc<DirectoryEntry>
 /// The same, opened: with all that its client has said of it, as far as it is encrypted by the key that the request gives.
 ///
 /// # Errors
-/// `InvalidRequest` for another key, for none where one is needed, and for one where none is.
+/// `InvalidRequest` for another key, for none where one is needed, and for one where none is; `InvalidPart`.
 pub async fn open(
     access: &Access,
     wanted: Wanted,
     customer: Option<&Customer>,
 ) -> Result<(Arc<DirectoryEntry>, Opened), S3Error> {
     let (entry, object) = get(access, wanted).await?;
+    if let (Wanted::Part(number) | Wanted::PartHead(number), WantedBytes::Unsatisfiable) = (wanted, &object.bytes) {
+        // No key is needed to say so: the ETag in any list tells how many parts there are.
+        return Err(no_such_part(number, &object.record));
+    }
     Ok((entry, sse::open(access, object, customer).await?))
 }
 
@@ -76,7 +81,9 @@ pub async fn upload(access: &Access, upload: UploadId) -> Result<(Arc<DirectoryE
 pub async fn admit_condition(access: &Access, condition: &WriteCondition) -> Result<(), S3Error> {
     match condition {
         WriteCondition::Always | WriteCondition::Absent => Ok(()),
-        WriteCondition::Exists | WriteCondition::ETag(_) => access.admit_to_read(access.key()).await,
+        WriteCondition::Exists | WriteCondition::ETag(_) | WriteCondition::NotETag(_) => {
+            access.admit_to_read(access.key()).await
+        }
     }
 }
 

@@ -41,7 +41,12 @@ pub(super) const MAX_PUT_LEN: u64 = 5 << 30;
 
 /// Checks the announced length of a body before its first byte is read.
 pub(super) fn check_put_length(access: &Access, length: u64) -> Result<(), S3Error> {
-    check_length(length, MAX_PUT_LEN.min(access.gateway().settings().max_object_len))
+    check_length(length, max_put_length(access))
+}
+
+/// The longest body, in bytes.
+pub(super) fn max_put_length(access: &Access) -> u64 {
+    MAX_PUT_LEN.min(access.gateway().settings().max_object_len)
 }
 
 /// Checks the length of an object that is made of parts.

@@ -8,7 +8,7 @@ use cairn_storage::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
 
 use super::answer::{insert_checksum, insert_etag, insert_expiration};
-use super::{append, attributes, check_put_length, conditions, group, version};
+use super::{append, attributes, check_put_length, conditions, group, max_put_length, version};
 use crate::acl::Asked;
 use crate::data::{Intake, checksum};
 use crate::error::{Code, S3Error};
@@ -44,7 +44,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     let tags = Tags::from_headers(&headers)?.encode();
     let class = storage_class::wanted(&headers, access.gateway().settings())?;
     let condition = conditions::write_condition(&headers)?;
-    let mut intake = Intake::from_headers(&headers, payload, body.into_body())?;
+    let mut intake = Intake::up_to(max_put_length(&access), &headers, payload, body.into_body())?;
     check_put_length(&access, intake.length)?;
     access.admit_acl(&acl).await?;
     if tags.is_some() {

@@ -23,7 +23,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let (_, object) = group::get(&access, Wanted::Nothing).await?;
         let found = access.found();
         if !found.ownership.has_acls() {
-            acl::check_owners((&asked, named.as_deref()), found.entry.owner)?;
+            acl::check_owners(&access, (&asked, named.as_deref())).await?;
             return Ok(Response::new(Body::empty()));
         }
         let (owner, version) = (object.record.owner, object.record.version);

@@ -69,6 +69,14 @@ impl Applier<'_> {
             Some(slot) => self.overlay.load(slot)?,
             None => None,
         };
+        if which == Which::Current
+            && old.is_none()
+            && matches!(target.condition, WriteCondition::Exists | WriteCondition::ETag(_))
+            && !self.overlay.scan(&self.keys.versions_to(bucket, place.1.as_bytes()), 1)?.is_empty()
+        {
+            // A delete marker hides it. Source: S3 User Guide, "How to perform conditional deletes".
+            return Err(Rejection::PreconditionFailed.into());
+        }
         judge(target, old.as_ref().filter(|old| !old.is_delete_marker()))?;
         if let (Some(tags), Some(slot)) = (tags, &slot) {
             let record: Option<VersionRecord> = self.overlay.load(slot)?;
@@ -259,7 +267,7 @@ impl Applier<'_> {
 
 /// Whether what is there may be deleted.
 fn judge(target: &DeleteTarget, old: Option<&VersionHead>) -> Result<(), Rejection> {
-    demand(target.condition != WriteCondition::Absent)?;
+    demand(!matches!(target.condition, WriteCondition::Absent | WriteCondition::NotETag(_)))?;
     target.condition.judge(old.map(|old| &old.etag))?;
     let Some(old) = old else {
         let bound = target.modified_ms.is_some() || target.size.is_some();
