@@ -27,13 +27,16 @@ test-clients: deps-build deps-test
 	CAIRN_BINARY=$(CAIRN) PATH="$(VENV)/bin:$$PATH" $(VENV)/bin/python -m pytest -q tests/clients
 
 # See docs/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
-.PHONY: bench bench-compare bench-micro
+.PHONY: bench bench-compare bench-limits bench-micro
 SERVERS ?= server cluster
 bench: build
 	scripts/bench $(CAIRN) $(SERVERS) $(BENCH)
 
 bench-compare: build
 	scripts/bench-compare "$(BASE)" $(BENCH)
+
+bench-limits: build
+	scripts/bench-limits $(CAIRN) $(LIMITS)
 
 bench-micro: deps-build
 	$(CARGO) bench --workspace --locked --bench micro -- --warm-up-time 0.5 --measurement-time 2 --sample-size 20
