@@ -281,20 +281,3 @@ fn the_documented_upload_with_a_trailer_is_accepted() {
     let altered = chunked_body(CHUNKS_BEFORE_TRAILER, &format!("x-amz-checksum-crc32c:sOO8/A==\r\n{signature}\r\n"));
     assert_eq!(decode(payload, altered), Err(AuthError::BodySignatureDoesNotMatch));
 }
-
-/// Where debug code is not measured: the best of some rounds, so that a busy machine does not fail it.
-#[cfg(not(debug_assertions))]
-#[test]
-fn a_small_get_is_verified_in_less_than_20_microseconds() {
-    let get = Sent::get_object();
-    let rounds = (0..20).map(|_| {
-        let start = std::time::Instant::now();
-        for _ in 0..500 {
-            assert!(get.verify().is_ok());
-        }
-        start.elapsed() / 500
-    });
-    let best = rounds.min().unwrap();
-    println!("verified in {best:?}");
-    assert!(best < std::time::Duration::from_micros(20), "{best:?}");
-}

@@ -150,7 +150,7 @@ fn an_object_made_of_parts_reads_as_one() {
 }
 
 #[test]
-fn ten_thousand_parts_are_completed_in_well_under_a_second() {
+fn ten_thousand_parts_are_completed_at_a_linear_cost() {
     let mut rig = Rig::with_bucket();
     let upload = rig.create_upload("k");
     let mut named = Vec::new();
@@ -166,11 +166,8 @@ fn ten_thousand_parts_are_completed_in_well_under_a_second() {
         assert!(rig.apply(envelopes).iter().all(Result::is_ok));
     }
     let size = 10_000 * 9 * u64::from(MIB);
-    let started = std::time::Instant::now();
-    rig.complete("k", upload, named.clone(), size).unwrap();
-    let took = started.elapsed();
-    eprintln!("completed 10,000 parts in {took:?}");
-    assert!(took.as_secs() < 5, "{took:?}");
+    let cost = crate::meta::testing::comparisons(|| drop(rig.complete("k", upload, named.clone(), size).unwrap()));
+    assert!(cost < 10_000 * 1_000);
     assert_eq!(check(&rig.store), 20_000);
 
     let layout = layout(&named.iter().map(|part| (part.id, vec![8 * MIB, MIB])).collect::<Vec<_>>());

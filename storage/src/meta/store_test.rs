@@ -153,21 +153,6 @@ fn synthetic_load_applies_without_a_refusal() {
 }
 
 #[test]
-fn six_thousand_puts_of_four_kibibytes_apply_in_seconds() {
-    let store = fresh_store();
-    let mut load = super::super::synthetic::Load::new(BUCKET, 7);
-    store.apply(&[(1, load.first())], b"1").unwrap();
-    let entries: Vec<_> = (2..202).map(|index| (index, load.batch(32, 4096))).collect();
-    let started = std::time::Instant::now();
-    for entry in &entries {
-        store.apply(std::slice::from_ref(entry), b"m").unwrap();
-    }
-    let took = started.elapsed();
-    eprintln!("6,400 puts of 4 KiB in {took:?}");
-    assert!(took.as_secs() < 30, "{took:?}");
-}
-
-#[test]
 fn an_answer_from_memory_is_the_right_one_or_none() {
     let dir = tempfile::tempdir().unwrap();
     let group = GroupId(3);

@@ -360,3 +360,16 @@ pub(super) fn complete(key: &str, upload: UploadId, parts: Vec<NamedPart>, manif
         request_digest: [0; 32],
     }
 }
+
+/// How many keys RocksDB compares on this thread during `work`: a measure of cost that no busy machine changes.
+pub(super) fn comparisons(work: impl FnOnce()) -> u64 {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut context = PerfContext::default();
+    context.reset();
+    work();
+    let count = context.metric(PerfMetric::UserKeyComparisonCount);
+    assert!(count > 0, "RocksDB does not count");
+    eprintln!("{count} comparisons");
+    count
+}

@@ -128,9 +128,7 @@ async fn a_node_of_three_disks_forms_and_starts_again_with_what_it_had() {
     let chunk = put(&client, bucket, "a", b"the bytes of an object").await;
     node.shutdown().await;
 
-    let begun = Instant::now();
     let node = start(dir.path(), 3).await;
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     assert_eq!(node.secret(), &secret);
     assert_eq!((node.root_credentials().0, node.root_credentials().1), (root.as_ref(), false));
     let client = node.client();

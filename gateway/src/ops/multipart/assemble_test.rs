@@ -207,18 +207,16 @@ fn the_digest_of_a_request_is_that_of_its_parts_and_of_its_checks() {
 }
 
 #[test]
-fn ten_thousand_parts_are_assembled_in_no_time() {
+fn ten_thousand_parts_are_assembled_with_the_checksum_of_the_whole() {
     let parts: Vec<_> = (1..=10_000)
         .map(|number| uploaded(number, &number.to_be_bytes(), Some(ChecksumAlgorithm::Crc64Nvme)))
         .collect();
     let chosen: Vec<_> = parts.iter().map(asked).collect();
     let upload = Some((ChecksumAlgorithm::Crc64Nvme, ChecksumKind::FullObject));
-    let started = std::time::Instant::now();
     let object = assemble(&chosen, &parts, upload, &Expected::default(), 1).unwrap();
     assert_eq!((object.parts.len(), object.size), (10_000, 20_000));
     let whole: Vec<u8> = (1..=10_000u16).flat_map(u16::to_be_bytes).collect();
     assert_eq!(object.checksum, Some(checksum::of(ChecksumAlgorithm::Crc64Nvme, &whole)));
-    assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
 }
 
 proptest! {

@@ -206,7 +206,7 @@ async fn relay(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_connection_that_falls_silent_fails_its_requests_within_seconds_and_is_replaced() {
+async fn a_connection_that_falls_silent_fails_its_requests_before_their_deadline_and_is_replaced() {
     join_all(MULTIPLEXED.map(async |protocol| {
         let (_server, mut caller) = start(protocol).await;
         let cut = Arc::new(Notify::new());
@@ -214,13 +214,14 @@ async fn a_connection_that_falls_silent_fails_its_requests_within_seconds_and_is
         let under_way = caller.stall(1, 1);
         caller.until_stalled(1).await;
         cut.notify_waiters();
-        let begun = Instant::now();
         // More than the kernel takes: not even a ping can be written.
         let later = caller.stall(16, STREAM_WINDOW);
         for lost in [under_way.join_all().await, later.join_all().await].concat() {
-            assert!(matches!(lost, Err(CallError::Unreachable(_))), "{protocol:?}: {lost:?}");
+            assert!(
+                matches!(&lost, Err(CallError::Unreachable(why)) if !why.contains("deadline")),
+                "{protocol:?}: {lost:?}"
+            );
         }
-        assert!(begun.elapsed() < Duration::from_secs(8), "{protocol:?}: {:?}", begun.elapsed());
         cut.notify_waiters();
         caller.call("/", chunk(1)).await.unwrap();
         assert_eq!(caller.seen.connections.load(SeqCst), 2);

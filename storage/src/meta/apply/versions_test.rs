@@ -103,7 +103,7 @@ fn a_version_that_became_the_newest_between_two_pages_is_the_latest() {
 
 /// Each of them steps over what was deleted before it once in a command, and not each time.
 #[test]
-fn ten_thousand_delete_markers_of_one_key_are_deleted_in_seconds() {
+fn ten_thousand_delete_markers_of_one_key_are_deleted_at_a_linear_cost() {
     let mut rig = bucket(b"Enabled");
     rig.put_bytes("k", b"1");
     let (bucket, owner) = (BUCKET, UserId([7; 16]));
@@ -119,16 +119,16 @@ fn ten_thousand_delete_markers_of_one_key_are_deleted_in_seconds() {
             markers.push(version);
         }
     }
-    let begun = std::time::Instant::now();
     markers.reverse();
-    for markers in markers.chunks(1000) {
-        let targets = markers.iter().map(|version| (target.clone(), Which::Id(*version))).collect();
-        let answer = rig.run(Command::DeleteVersions { bucket, owner, targets, bypass: false });
-        let Ok(Outcome::Deletions(deletions)) = answer else { panic!() };
-        assert!(deletions.iter().all(|deletion| matches!(deletion, Ok(Deletion::Removed { marker: true, .. }))));
-    }
-    eprintln!("{:?}", begun.elapsed());
-    assert!(begun.elapsed() < std::time::Duration::from_secs(20));
+    let cost = crate::meta::testing::comparisons(|| {
+        for markers in markers.chunks(1000) {
+            let targets = markers.iter().map(|version| (target.clone(), Which::Id(*version))).collect();
+            let answer = rig.run(Command::DeleteVersions { bucket, owner, targets, bypass: false });
+            let Ok(Outcome::Deletions(deletions)) = answer else { panic!() };
+            assert!(deletions.iter().all(|deletion| matches!(deletion, Ok(Deletion::Removed { marker: true, .. }))));
+        }
+    });
+    assert!(cost < 10_000 * 1_000);
     assert_eq!((size(&rig), versions(&rig)), (Some(1), vec![(Some(1), false)]));
 }
 
