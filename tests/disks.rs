@@ -105,6 +105,23 @@ async fn a_disk_that_is_missing_at_the_start_is_done_without() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_is_absent_at_the_start_is_exported_as_down_until_it_is_back() {
+    let mut server = Server::start(3, &[]).await;
+    server.kill();
+    let (disk, aside) = (server.disks()[1].clone(), server.path().join("aside"));
+    let identity = fs::read(disk.join("cairn.json")).expect("an identity");
+    let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
+    rename(&disk, &aside);
+    server.restart().await;
+    let is =
+        async |up: u8| server.metrics().await.contains(&format!("cairn_disk_up{{disk={}}} {up}\n", identity["disk"]));
+    eventually("it is down", Duration::from_secs(60), || is(0)).await;
+    assert_eq!(server.metric("cairn_disk_up", "").await, 2.0);
+    rename(&aside, &disk);
+    eventually("it is up", Duration::from_secs(60), || is(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_refuses_new_data_and_gives_space_back() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(directory.path().join("small"), 320) else {

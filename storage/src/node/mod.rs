@@ -158,6 +158,7 @@ impl Node {
         if tokio::time::timeout(SETTLE_TIMEOUT, &mut settle).await.is_err() {
             tracing::warn!("the metadata groups have no leader; the node goes on without them until they have");
         }
+        status::export_absent_disks(&view.inner);
         self.spawn(control::lead(view.clone()));
         self.spawn(control::spread_leaders(view.clone()));
         let world: Arc<dyn World> = view.clone();
