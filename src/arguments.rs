@@ -85,6 +85,9 @@ pub enum Command {
     /// The reading of every copy, once in four weeks or when it is asked for.
     #[command(subcommand)]
     Scrub(Scrub),
+    /// Garbage collection, which gives back the space of what was deleted.
+    #[command(subcommand)]
+    Gc(crate::gc::Gc),
     /// Settings: those of the cluster, and those with which a server would start.
     #[command(subcommand)]
     Config(Config),
@@ -304,12 +307,12 @@ pub enum Config {
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Changes one: `gc-grace` or `out-after`.
+    /// Changes one: `gc-grace`, `gc-pressure`, `gc-pressure-grace` or `out-after`.
     Set {
         #[arg(value_name = "NAME")]
         name: String,
-        #[arg(value_name = "TIME")]
-        value: humantime::Duration,
+        /// A time, such as 12h; for `gc-pressure` how full a disk is, such as 90%, or off.
+        value: String,
         #[command(flatten)]
         endpoint: Endpoint,
     },

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_gateway::auth::sign::uri_encode;
 use http::Method;
@@ -53,6 +53,7 @@ pub async fn member(kind: &str, command: Member) -> Result<()> {
     let query = if force { "force=" } else { "" };
     let path = format!("{API}/{kind}/{id}/{action}");
     let status = call_with(endpoint, Method::POST, &path, query, Vec::new()).await?;
+    warnings(&status).for_each(|warning| eprintln!("Warning: {warning}."));
     if endpoint.json {
         println!("{status}");
     } else {
@@ -74,7 +75,13 @@ pub async fn config(command: Config) -> Result<()> {
         }
         Config::Set { name, value, endpoint } => {
             ensure!(name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'), "{name} is no setting");
-            let (path, query) = (format!("{API}/config/{name}"), format!("ms={}", value.as_millis()));
+            let query = if name == "gc-pressure" {
+                format!("percent={}", uri_encode(value.strip_suffix('%').unwrap_or(value)))
+            } else {
+                let time = humantime::parse_duration(value).with_context(|| format!("{value:?} is no time"))?;
+                format!("ms={}", time.as_millis())
+            };
+            let path = format!("{API}/config/{name}");
             let config = call_with(endpoint, Method::POST, &path, &query, Vec::new()).await?;
             (config, endpoint.json)
         }
@@ -82,10 +89,15 @@ pub async fn config(command: Config) -> Result<()> {
     if json {
         println!("{config}");
     } else {
-        for (name, field) in [("gc-grace", "gc_grace_ms"), ("out-after", "out_after_ms")] {
+        let time = |field: &str| {
             let time = config[field].as_u64().map(std::time::Duration::from_millis);
-            println!("{name:<11}{}", time.map_or("?".to_owned(), |time| humantime::format_duration(time).to_string()));
-        }
+            time.map_or("?".to_owned(), |time| humantime::format_duration(time).to_string())
+        };
+        let percent = config["gc_pressure_percent"].as_u64().map_or("off".to_owned(), |percent| format!("{percent}%"));
+        println!("gc-grace           {}", time("gc_grace_ms"));
+        println!("gc-pressure        {percent}");
+        println!("gc-pressure-grace  {}", time("gc_pressure_grace_ms"));
+        println!("out-after          {}", time("out_after_ms"));
     }
     Ok(())
 }
@@ -178,7 +190,7 @@ fn render(status: &Value) -> String {
     }
     let count = |field: &str| status[field].as_u64().unwrap_or(0);
     let (queued, misplaced) = (count("queued_repairs"), count("misplaced"));
-    if queued + misplaced > 0 {
+    if queued + misplaced > 0 && status["health"] != "healthy" {
         out += &format!("\n{queued} chunks to repair, {misplaced} to move; {} a minute", count("settled_per_minute"));
         let left = status["seconds_left"].as_u64().map(std::time::Duration::from_secs);
         out += &left.map_or("\n".to_owned(), |left| format!(", about {} left\n", humantime::format_duration(left)));
@@ -240,9 +252,13 @@ fn disks(status: &Value) -> String {
     out
 }
 
+fn warnings(status: &Value) -> impl Iterator<Item = &str> {
+    array(status, "warnings").filter_map(Value::as_str)
+}
+
 /// What a person could do about it.
 fn hints(status: &Value) -> Vec<String> {
-    let mut hints = Vec::new();
+    let mut hints: Vec<String> = warnings(status).map(str::to_owned).collect();
     for disk in array(status, "disks") {
         let id = text(disk, "id");
         let empty = disk["chunks"] == 0;
@@ -270,7 +286,9 @@ fn hints(status: &Value) -> Vec<String> {
     if status["checking"] == true {
         hints.push("the cluster has changed, and the disks look where their chunks should be now".to_owned());
     }
-    if let Some(queued) = status["queued_repairs"].as_u64().filter(|queued| *queued > 0) {
+    if let Some(queued) =
+        status["queued_repairs"].as_u64().filter(|queued| *queued > 0 && status["health"] != "healthy")
+    {
         hints.push(format!(
             "{queued} chunks have fewer copies than they should; they are repaired as soon as their disks are up"
         ));

@@ -11,6 +11,7 @@ mod disks;
 mod ending;
 mod endpoint;
 mod events;
+mod gc;
 mod grants;
 mod identities;
 mod import;
@@ -113,6 +114,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
             return Ok(runtime.block_on(check::fsck(verify, repair, &endpoint)));
         }
         Command::Scrub(scrub) => runtime.block_on(check::scrub(scrub)),
+        Command::Gc(command) => runtime.block_on(gc::gc(command)),
         Command::Config(config) => runtime.block_on(cluster::config(config)),
         Command::Bench(asked) => runtime.block_on(bench::run(asked)),
         Command::Quota(quota) => runtime.block_on(cluster::quota(quota)),

@@ -462,12 +462,12 @@ pub struct Given {
     #[serde(deserialize_with = "text")]
     pub lifecycle_day: Option<humantime::Duration>,
 
-    /// How long what nobody refers to any more is kept before it is dropped.
+    /// Within which time the space of what was deleted is free again.
     #[arg(
         long,
         env = "CAIRN_GC_GRACE",
         value_name = "TIME",
-        help = "How long unreferenced data is kept; read when the cluster is formed [default: 24h]"
+        help = "Within which time deleted data is freed; read when the cluster is formed [default: 24h]"
     )]
     #[serde(deserialize_with = "text")]
     pub gc_grace: Option<humantime::Duration>,

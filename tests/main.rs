@@ -11,5 +11,6 @@ mod hung;
 mod memory;
 mod powercut;
 mod processes;
+mod space;
 mod tidy;
 mod upgrade;

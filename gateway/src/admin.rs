@@ -8,7 +8,7 @@
 //! - `DELETE /_cairn/admin/v1/users/NAME` removes one that owns no buckets: 204.
 //!
 //! What concerns nodes and disks is in `cluster`, the groups' time in `clock`, settings in `config`, what concerns chunks in
-//! `explain`, `fsck` and `scrub`, what buckets may hold in `quota`, who may do what in `access` and `identities`, and the master key in `rotate`.
+//! `explain`, `fsck`, `gc` and `scrub`, what buckets may hold in `quota`, who may do what in `access` and `identities`, and the master key in `rotate`.
 
 mod access;
 mod clock;
@@ -18,8 +18,10 @@ mod copies;
 mod events;
 mod explain;
 mod fsck;
+mod gc;
 pub(crate) mod identities;
 pub(crate) mod quota;
+mod repairs;
 mod rotate;
 mod scrub;
 
@@ -80,9 +82,15 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
         ("GET", ("clock", "")) => Ok(answer(clock::clock(gateway, pass, false).await)),
         ("POST", ("clock", "reset")) => Ok(answer(clock::clock(gateway, pass, true).await)),
         ("GET", ("config", "")) => config::show(gateway, pass).await.map(answer),
-        ("POST", ("config", name)) => config::set(gateway, pass, name, request.query.get("ms")).await.map(answer),
+        ("POST", ("config", name)) => {
+            let value = request.query.get(if name == "gc-pressure" { "percent" } else { "ms" });
+            config::set(gateway, pass, name, value).await.map(answer)
+        }
         (_, ("quota", bucket)) => quota::handle(gateway, pass, &request, bucket).await.map(answer),
         (_, ("user-quota", name)) => quota::of_user(gateway, pass, &request, name).await.map(answer),
+        ("GET", ("gc", "")) => gc::status(gateway, pass, false).await.map(answer),
+        ("POST", ("gc", "groups")) => gc::collect(gateway, pass).await.map(answer),
+        ("POST", ("gc", "disks")) => gc::status(gateway, pass, true).await.map(answer),
         ("GET", ("scrub", "")) => Ok(answer(scrub::scrub(gateway, pass, false).await)),
         ("POST", ("scrub", "start")) => Ok(answer(scrub::scrub(gateway, pass, true).await)),
         ("POST", ("fsck", rest)) => {

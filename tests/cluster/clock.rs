@@ -25,21 +25,23 @@ fn library() -> Option<PathBuf> {
 
 /// From its next start on the node has a clock that can be set. Whether it can be had here.
 pub fn give(node: &mut Node) -> bool {
-    let Some(library) = library() else { return false };
-    let file = file(node);
-    write(node, 0);
-    node.environment = vec![
-        ("LD_PRELOAD".to_owned(), library),
-        ("FAKETIME_TIMESTAMP_FILE".to_owned(), file),
+    environment(&file(node)).map(|environment| node.environment = environment).is_some()
+}
+
+/// The variables of a process whose clock follows what [`write`] puts into the file; `None` where that cannot be had.
+pub fn environment(file: &Path) -> Option<Vec<(String, PathBuf)>> {
+    write(file, 0);
+    Some(vec![
+        ("LD_PRELOAD".to_owned(), library()?),
+        ("FAKETIME_TIMESTAMP_FILE".to_owned(), file.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC".to_owned(), "1".into()),
         ("FAKETIME_CACHE_DURATION".to_owned(), CACHE.as_secs().to_string().into()),
-    ];
-    true
+    ])
 }
 
 /// From now on the node's clock is so many seconds ahead, or behind. Waits until it goes by it.
 pub async fn set(node: &Node, seconds: i64) {
-    write(node, seconds);
+    write(&file(node), seconds);
     if seconds <= 0 {
         // The header is not told anew before its time has come again.
         return tokio::time::sleep(CACHE * 2).await;
@@ -59,11 +61,11 @@ async fn date(node: &Node) -> Option<HeaderValue> {
     answer.headers().get("date").cloned()
 }
 
-fn write(node: &Node, seconds: i64) {
-    let (file, fresh) = (file(node), node.directory.with_extension("clock.new"));
+pub fn write(file: &Path, seconds: i64) {
+    let fresh = file.with_extension("clock.new");
     fs::write(&fresh, format!("{seconds:+}\n")).expect("it is written");
     // Never seen half written.
-    cairn_storage::durable::rename(&fresh, &file).expect("it is in its place");
+    cairn_storage::durable::rename(&fresh, file).expect("it is in its place");
 }
 
 fn file(node: &Node) -> PathBuf {

@@ -6,7 +6,7 @@
 
 mod aftermath;
 mod check;
-mod clock;
+pub mod clock;
 mod faults;
 mod history;
 mod join;
@@ -17,6 +17,7 @@ mod proxy;
 mod recover;
 mod repair_speed;
 mod rounds;
+mod status;
 mod transports;
 mod versions;
 mod workload;
@@ -243,7 +244,7 @@ impl Cluster {
     /// Waits until the status says that every node, disk and group is there, and that no chunk lacks a copy or is where
     /// it should not be.
     pub async fn wait_until_healthy(&self, within: Duration) -> Duration {
-        self.wait_until(within, |status| status["health"] == "healthy").await
+        self.wait_until(within, |status| status["health"] == "healthy" && status["queued_repairs"] == 0).await
     }
 
     /// The same while clients write, but for the repair queue: each chunk whose third copy is under way at its commit is in

@@ -27,6 +27,8 @@ pub struct Server {
     directory: TempDir,
     disks: Vec<PathBuf>,
     arguments: Vec<String>,
+    /// Further variables, from the next start on.
+    pub environment: Vec<(String, PathBuf)>,
     s3_port: u16,
     rpc_port: u16,
     child: Option<Child>,
@@ -71,6 +73,7 @@ impl Server {
             directory,
             disks,
             arguments: arguments.iter().map(|argument| (*argument).to_owned()).collect(),
+            environment: Vec::new(),
             s3_port: free_port(),
             rpc_port: free_port(),
             child: None,
@@ -102,7 +105,8 @@ impl Server {
             .args(&self.disks)
             .args(["--listen", &format!("127.0.0.1:{}", self.s3_port)])
             .args(["--rpc", &format!("127.0.0.1:{}", self.rpc_port)])
-            .args(&self.arguments);
+            .args(&self.arguments)
+            .envs(self.environment.clone());
         command
     }
 

@@ -13,11 +13,19 @@ pub struct S3 {
     access_key: String,
     secret_key: String,
     http: reqwest::Client,
+    /// How far the server's clock is ahead, in milliseconds.
+    pub ahead_ms: u64,
 }
 
 impl S3 {
     pub fn new(url: String, access_key: &str, secret_key: &str) -> Self {
-        Self { url, access_key: access_key.to_owned(), secret_key: secret_key.to_owned(), http: super::http() }
+        Self {
+            url,
+            access_key: access_key.to_owned(),
+            secret_key: secret_key.to_owned(),
+            http: super::http(),
+            ahead_ms: 0,
+        }
     }
 
     /// The signed headers of a request.
@@ -38,7 +46,8 @@ impl S3 {
         let method: Method = method.parse().expect("a method");
         let request = Unsigned { method: &method, raw_path: path, raw_query: query, headers: &headers };
         let credentials = Credentials { access_key: &self.access_key, secret_key: &self.secret_key };
-        let signed = sign_headers(&request, payload_hash, credentials, &Rules::s3("us-east-1"), now_ms());
+        let signed =
+            sign_headers(&request, payload_hash, credentials, &Rules::s3("us-east-1"), now_ms() + self.ahead_ms);
         headers.extend(signed.expect("the keys fit into a header"));
         headers
     }

@@ -4,7 +4,7 @@
 //! - `POST /_cairn/admin/v1/nodes/ID/drain`, `.../undrain`, `.../remove`, and the same for `disks/ID`: change what the
 //!   cluster map says of the disks of a node, or of one disk. The answer is the new status.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use cairn_storage::meta::query::GroupStatistics;
@@ -13,7 +13,7 @@ use cairn_storage::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, N
 use cairn_storage::wire::{DiskNews, Overview};
 use serde_json::{Value, json};
 
-use super::events;
+use super::{events, repairs};
 use crate::error::{Code, S3Error};
 use crate::gate::Pass;
 use crate::gateway::{Gateway, unexpected};
@@ -42,7 +42,7 @@ pub enum Target {
 }
 
 /// The whole status. `health` is `unavailable` where a group has no leader, `degraded` where something is down, out,
-/// under way, missing or not yet looked at, else `healthy`. Sizes are bytes.
+/// under way, missing or not yet looked at, else `healthy`; third copies in flight do not count. Sizes are bytes.
 pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     let overview = gateway.client(pass).overview().await?;
     let groups: Vec<GroupId> = overview.map.groups.iter().map(|group| group.id).collect();
@@ -54,11 +54,17 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
         }
     });
     let (statistics, events) = tokio::join!(futures::future::join_all(asked), events::waiting(gateway, pass));
-    let mut status = render(&overview, &statistics.into_iter().flatten().collect());
+    let statistics = statistics.into_iter().flatten().collect();
+    let mut status = render(&overview, &statistics);
+    let is_in_doubt = status["health"] == "healthy" && status["queued_repairs"] != 0;
+    if is_in_doubt && !repairs::are_only_in_flight(gateway.client(pass), &overview.map).await {
+        status["health"] = "degraded".into();
+    }
     status["events"] = events;
     Ok(status)
 }
 
+/// Its `health` leaves the repair queues out.
 fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -> Value {
     let map = &*overview.map;
     let news: HashMap<DiskId, (bool, &DiskNews)> = overview
@@ -144,7 +150,7 @@ fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -
     let checking = overview.nodes.iter().filter(|node| node.up).any(|node| {
         node.disks.iter().any(|disk| disk.up && in_use(disk.id) && (!disk.settled || node.epoch < map.epoch))
     });
-    let health = match (unavailable, whole && queued == 0 && misplaced == 0 && !checking) {
+    let health = match (unavailable, whole && misplaced == 0 && !checking) {
         (true, _) => "unavailable",
         (false, true) => "healthy",
         (false, false) => "degraded",
@@ -155,6 +161,7 @@ fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -
         "epoch": map.epoch.0,
         "generation": map.generation.stamp().number,
         "copies": map.copies(),
+        "warnings": warnings(map),
         "nodes": nodes,
         "disks": disks,
         "groups": groups,
@@ -165,6 +172,16 @@ fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -
         "refused": overview.refused.iter().map(|refused| json!({ "node": refused.node.0, "address": refused.address, "why": refused.why })).collect::<Vec<_>>(),
         "seconds_left": (left > 0 && speed > 0).then(|| (left * 60).div_ceil(speed)),
     })
+}
+
+/// What is allowed and unwise. Judged by where voters may go, not by where they are: it is said before they move.
+fn warnings(map: &ClusterMap) -> Vec<&'static str> {
+    let active = map.disks.iter().filter(|disk| disk.state == DiskState::Active && disk.weight > 0);
+    let nodes: HashSet<NodeId> = active.map(|disk| disk.node).collect();
+    let crowded = "fewer than three nodes take data, so one machine gets two voters of a group and two copies of a chunk, \
+                   and its loss stops the cluster: add a node, or undrain one";
+    // Who runs a single machine knows it.
+    (map.nodes.len() > 1 && nodes.len() < map.copies()).then_some(crowded).into_iter().collect()
 }
 
 fn state(state: DiskState) -> &'static str {
@@ -190,7 +207,10 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
         match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map: new }).await? {
             Ok(Outcome::Map(map)) => {
                 tracing::info!(?target, ?change, epoch = %map.epoch, "the cluster map was changed");
-                return status(gateway, pass).await;
+                let mut status = status(gateway, pass).await?;
+                // The node that was asked may not have the new map yet.
+                status["warnings"] = warnings(&map).into();
+                return Ok(status);
             }
             Err(Rejection::MapChanged) => {}
             _ => return Err(unexpected("ReplaceMap")),

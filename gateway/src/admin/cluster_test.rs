@@ -105,3 +105,21 @@ fn what_is_not_there_is_named_so() {
     assert_eq!(refused(&overview, Target::Node(NodeId(7)), Change::Drain), Code::InvalidArgument);
     assert_eq!(refused(&overview, Target::Disk(disk(7)), Change::Undrain), Code::InvalidArgument);
 }
+
+#[test]
+fn voters_that_will_share_one_of_several_machines_are_warned_of() {
+    // The node of each disk.
+    let warned = |nodes: &[u64], drained: u64| {
+        let entry = |node: &u64| {
+            let state = if *node == drained { DiskState::Draining } else { DiskState::Active };
+            DiskEntry { id: DiskId::random(), node: NodeId(*node), weight: 1, state }
+        };
+        let node = |id| NodeEntry { id: NodeId(id), address: String::new(), rack: String::new() };
+        let (disks, nodes) = (nodes.iter().map(entry).collect(), (1..=nodes[nodes.len() - 1]).map(node).collect());
+        !warnings(&ClusterMap { disks, nodes, ..ClusterMap::default() }).is_empty()
+    };
+    assert!(warned(&[1, 1, 2, 3], 3) && warned(&[1, 1, 2], 0));
+    assert!(!warned(&[1, 1, 2, 3], 0) && !warned(&[1, 1, 2, 3, 4], 4));
+    assert!(!warned(&[1, 2, 3], 3), "the voter stays where it is");
+    assert!(!warned(&[1, 1, 1], 0));
+}

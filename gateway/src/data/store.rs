@@ -7,8 +7,9 @@ use bytes::{Bytes, BytesMut};
 use cairn_storage::meta::command::NewBody;
 use cairn_storage::types::{ChunkId, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::checksum::Asked;
 use super::cipher::{DataKey, sealed_len, text_len};
@@ -16,7 +17,7 @@ use super::hash::{Digests, Hashed, Hashes, Lane};
 use super::intake::Source;
 use super::pool::{Block, Reservation};
 use super::write::Written;
-use super::{Shared, Stored};
+use super::{Shared, Since, Stored};
 use crate::error::{Code, S3Error};
 
 /// The first chunk after one that was cut because its client was slow, in bytes. It doubles from chunk to chunk.
@@ -175,7 +176,7 @@ impl Cutter {
         let [chunk_size, longest] =
             [shared.settings.chunk_size, MAX_CHUNK_LEN].map(|room| if is_sealed { text_len(room) } else { room });
         Self {
-            writes: Writes { shared: shared.clone(), group, tasks: JoinSet::new(), started: 0, done: Vec::new() },
+            writes: Writes::new(shared.clone(), group),
             shared,
             length: terms.length,
             taken: 0,
@@ -196,6 +197,7 @@ impl Cutter {
             if piece.len() as u64 > self.length - self.taken {
                 return Err(too_long());
             }
+            self.writes.keep()?;
             while !piece.is_empty() {
                 self.fill(&mut piece).await?;
             }
@@ -298,9 +300,29 @@ struct Writes {
     tasks: JoinSet<Result<(usize, Written), S3Error>>,
     started: usize,
     done: Vec<(usize, Written)>,
+    /// When those that are done were last touched, and by which task.
+    kept: (Since, Option<AbortOnDropHandle<()>>),
+    keep_every_ms: u64,
 }
 
 impl Writes {
+    fn new(shared: Arc<Shared>, group: GroupId) -> Self {
+        let (kept, keep_every_ms) = ((Since::now(), None), shared.writer.keep_every_ms());
+        Self { shared, group, tasks: JoinSet::new(), started: 0, done: Vec::new(), kept, keep_every_ms }
+    }
+
+    /// Keeps the first chunks of a slow upload from being taken for garbage.
+    fn keep(&mut self) -> Result<(), S3Error> {
+        if self.kept.0.age_ms() >= self.keep_every_ms {
+            while let Some(ended) = self.tasks.try_join_next() {
+                self.note(ended)?;
+            }
+            let task = self.shared.writer.keep(self.done.iter().map(|(_, written)| written));
+            self.kept = (Since::now(), Some(AbortOnDropHandle::new(task)));
+        }
+        Ok(())
+    }
+
     /// Starts the next chunk, of so many bytes of the body, when there is room among those under way.
     async fn start(&mut self, hashed: oneshot::Receiver<Hashed>, length: usize) -> Result<(), S3Error> {
         let length = u32::try_from(length).map_err(|_| Code::InternalError)?;
@@ -317,14 +339,15 @@ impl Writes {
     }
 
     async fn wait_for_one(&mut self) -> Result<(), S3Error> {
-        match self.tasks.join_next().await {
-            Some(Ok(written)) => self.done.push(written?),
-            Some(Err(error)) => {
-                tracing::error!(%error, "the task of a chunk did not come back");
-                return Err(Code::InternalError.into());
-            }
-            None => {}
-        }
+        self.tasks.join_next().await.map_or(Ok(()), |ended| self.note(ended))
+    }
+
+    fn note(&mut self, ended: Result<Result<(usize, Written), S3Error>, JoinError>) -> Result<(), S3Error> {
+        let written = ended.map_err(|error| {
+            tracing::error!(%error, "the task of a chunk did not come back");
+            Code::InternalError
+        })?;
+        self.done.push(written?);
         Ok(())
     }
 

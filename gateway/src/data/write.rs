@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_storage::client::{Client, DiskError};
 use cairn_storage::meta::command::NewBody;
 use cairn_storage::meta::record::ChunkEntry;
-use cairn_storage::types::{ChunkId, DiskId, DiskState, Epoch, GroupId, ManifestId};
+use cairn_storage::types::{ChunkId, DiskId, DiskState, Epoch, Grace, GroupId, ManifestId};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -208,6 +208,25 @@ impl Writer {
         (*disks, *acknowledged, *homes) = name_disks(&placed);
         *oldest_touch_age_ms = began.age_ms();
         Ok(())
+    }
+
+    /// How often an upload calls [`Writer::keep`], in milliseconds.
+    pub(super) fn keep_every_ms(&self) -> u64 {
+        Grace(self.client.map().settings.gc_grace_ms()).touch_every_ms()
+    }
+
+    /// Touches the chunks of an upload that goes on, in a task, so that they are not collected. Nothing relies on it: they count
+    /// as no younger for the commit.
+    pub(super) fn keep<'a>(&self, chunks: impl Iterator<Item = &'a Written>) -> JoinHandle<()> {
+        let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
+        for chunk in chunks {
+            chunk.acknowledged.lock().iter().for_each(|disk| by_disk.entry(*disk).or_default().push(chunk.id));
+        }
+        let writer = self.clone();
+        tokio::spawn(futures::stream::iter(by_disk).for_each_concurrent(TOUCHES_AT_ONCE, move |(disk, ids)| {
+            let writer = writer.clone();
+            async move { drop(writer.touch(disk, ids).await) }
+        }))
     }
 
     /// Touches the chunks of these places on each disk, and adds the disk to those that it has.

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use crate::meta::record::Author;
 use crate::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
 use crate::types::{BucketId, ChunkId, ClusterMap, DiskId, Epoch, GroupId, OperationId};
-use crate::wire::{Listed, Overview, ScrubStatus, Stat};
+use crate::wire::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
 
 /// Why a call to a group gave no answer. Whether a command took effect is then unknown; it is safe to send the same
 /// envelope again.
@@ -104,6 +104,9 @@ pub trait RepairService: DiskService {
 
     /// How the scrub of the disk stands; begins a new round first, if `start`.
     fn scrub(&self, start: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>>;
+
+    /// How the collection of the disk's garbage stands; requests a walk first, if `start`.
+    fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>>;
 
     /// Reads all of a chunk and verifies it. A copy that is corrupt is dropped: the next put makes it anew.
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>>;

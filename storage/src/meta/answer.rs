@@ -38,6 +38,7 @@ pub(super) fn answer(view: &View<'_>, group: GroupId, query: &Query) -> Result<A
             Ok(Answer::Clock { time_ms: state.judging_ms(), grace_ms: state.grace_ms })
         }
         Query::Map
+        | Query::Pressure
         | Query::UserByAccessKey { .. }
         | Query::UserById { .. }
         | Query::Users
@@ -58,6 +59,7 @@ pub(super) fn answer(view: &View<'_>, group: GroupId, query: &Query) -> Result<A
 fn of_root(view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
     Ok(match query {
         Query::Map => Answer::Map(view.load(&view.keys.map())?.map(Box::new)),
+        Query::Pressure => Answer::Pressure(view.load(&view.keys.pressure())?.unwrap_or_default()),
         Query::UserByAccessKey { access_key } => match view.load(&view.keys.user_by_access_key(access_key))? {
             Some(id) => Answer::User(Some(Box::new(view.expect(&view.keys.user(id))?))),
             None => Answer::User(None),

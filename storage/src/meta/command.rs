@@ -234,7 +234,7 @@ pub enum Command {
     FinishRepair {
         done: Vec<([u8; 32], UnixMillis)>,
     },
-    /// Sets the grace time on which `oldest_touch_age_ms` is judged (half of it), as the cluster map has it. Default 24
+    /// Sets the grace time on which `oldest_touch_age_ms` is judged (half of it): `Grace::chunks_ms`. Default 24
     /// hours.
     SetGrace {
         grace_ms: u64,

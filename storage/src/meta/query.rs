@@ -11,7 +11,7 @@ use super::record::{
     NamedDetails, NamedPolicy, OidcProvider, PartRecord, RepairEntry, Role, Setting, Share, UploadRecord, Usage,
     UserRecord, UserRights, VersionRecord, Which,
 };
-use crate::types::{BucketId, ClusterMap, ManifestId, UnixMillis, UploadId, UserId, VersionId};
+use crate::types::{BucketId, ClusterMap, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId};
 
 /// Which bytes of an object are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,6 +222,8 @@ pub enum Query {
     UserEpoch {
         known: u64,
     },
+    /// `Answer::Pressure`. Root group.
+    Pressure,
 }
 
 impl Query {
@@ -230,6 +232,7 @@ impl Query {
         matches!(
             self,
             Self::Map
+                | Self::Pressure
                 | Self::UserByAccessKey { .. }
                 | Self::UserById { .. }
                 | Self::UserEpoch { .. }
@@ -357,6 +360,7 @@ pub enum Answer {
     Bookmark(Option<Bookmark>),
     /// For each cursor the next one, and the events between them; `None` where the feed, or some of these events, are gone.
     Feeds(Vec<Option<(Cursor, Vec<Event>)>>),
+    Pressure(Pressure),
 }
 
 /// A version that says that its key was deleted.

@@ -195,6 +195,7 @@ pub(super) enum Table {
     Repair = 0x38,
     RepairOrder = 0x39,
     Map = 0x40,
+    Pressure = 0x43,
     User = 0x48,
     UserByName = 0x49,
     UserByAccessKey = 0x4a,

@@ -19,7 +19,7 @@ use super::record::{
     Role, Share, UploadRecord, Usage, UserRecord, UserRights, Versioning,
 };
 use super::schema::PagePlace;
-use crate::types::{ClusterMap, ClusterMapV1, DiskId, UnixMillis, UploadId, UserId, VersionId};
+use crate::types::{ClusterMap, ClusterMapV1, DiskId, Pressure, UnixMillis, UploadId, UserId, VersionId};
 
 /// A value that has an encoded form.
 pub(super) trait Stored: Sized {
@@ -87,6 +87,7 @@ stored! {
     KeySuffix, "key";
     Flag, "flag";
     StoredRepair, "repair";
+    Pressure, "pressure";
     UserRecord, "user";
     UserId, "user id";
     DirectoryEntry, "directory entry";

@@ -24,9 +24,9 @@ use crate::durable;
 use crate::meta;
 use crate::probe::Probe;
 use crate::raft::{DiskDb, DiskDbOptions, OpenError};
-use crate::repair::Scrub;
+use crate::repair::{Scrub, WalkProgress};
 use crate::types::{ChunkId, DiskId, Epoch};
-use crate::wire::{Listed, ScrubStatus, Stat};
+use crate::wire::{Listed, ScrubStatus, Stat, WalkStatus};
 
 /// How many looks at the index of a disk may be under way at once.
 const LOOKS: usize = 16;
@@ -116,6 +116,7 @@ pub struct LocalDisk {
     pub store: Arc<ChunkStore>,
     pub db: Arc<DiskDb>,
     pub scrub: Arc<Scrub>,
+    pub walk: Arc<WalkProgress>,
     probe: Probe,
     looks: Arc<Semaphore>,
     down: AtomicBool,
@@ -163,6 +164,7 @@ impl LocalDisk {
         let scrub = Arc::new(Scrub::open(&directory.path));
         Ok(Arc::new(Self {
             scrub,
+            walk: Arc::default(),
             probe: Probe::new(&directory.path),
             looks: Arc::new(Semaphore::new(LOOKS)),
             directory,
@@ -395,6 +397,16 @@ impl RepairService for LocalDisk {
                 self.scrub.start();
             }
             self.scrub.status(store.usage().chunks)
+        });
+        std::future::ready(answer).boxed()
+    }
+
+    fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
+        let answer = self.serving().map(|store| {
+            if start {
+                self.walk.request();
+            }
+            self.walk.status(store.usage().chunks)
         });
         std::future::ready(answer).boxed()
     }

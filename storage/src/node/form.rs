@@ -131,7 +131,7 @@ pub async fn settle_once(
     for name in map.settings.differing(&view.inner.options.settings) {
         tracing::warn!("the setting --{name} of this node is ignored: the cluster has another; see `cairn config`");
     }
-    let grace_ms = map.settings.gc_grace_ms();
+    let grace_ms = crate::repair::fetch_grace(view).await?.chunks_ms();
     for group in map.metadata_groups() {
         view.client.command(group, Command::SetGrace { grace_ms }).await??;
     }

@@ -21,7 +21,7 @@ use crate::raft::Replicas;
 use crate::repair::{Pace, World};
 use crate::server::Backend;
 use crate::types::{
-    ChunkId, ClusterId, ClusterMap, DiskId, DiskState, Epoch, GroupId, NodeEntry, NodeId, Relation, ReplicaId,
+    ChunkId, ClusterId, ClusterMap, DiskId, DiskState, Epoch, GroupId, NodeEntry, NodeId, Pressure, Relation, ReplicaId,
 };
 use crate::wire::{Context, DiskNews, EndedNews, Hello, MAX_WHY_LEN, NodeNews, Overview, Place, RefusedNode, Stale};
 
@@ -55,6 +55,7 @@ pub struct Inner {
     absent: Mutex<HashMap<PathBuf, String>>,
     generation: AtomicU64,
     pace: Pace,
+    pressure: Mutex<Pressure>,
 }
 
 /// What a node is made of before it runs.
@@ -100,6 +101,7 @@ impl Inner {
             absent: Mutex::default(),
             generation: AtomicU64::new(0),
             pace,
+            pressure: Mutex::default(),
         }
     }
 
@@ -534,6 +536,10 @@ impl World for View {
 
     fn leads(&self, group: GroupId) -> bool {
         self.inner.leads(group)
+    }
+
+    fn pressure(&self) -> &Mutex<Pressure> {
+        &self.inner.pressure
     }
 
     fn pace(&self) -> &Pace {

@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{World, share_of_grace};
+use super::World;
+use super::pressure::grace;
 use crate::client::ServiceError;
 use crate::meta::{Answer, Command, Outcome, Query};
-use crate::types::GroupId;
+use crate::types::{Grace, GroupId};
 
 /// How many references or records one command takes apart.
 const STEP: u32 = 1000;
@@ -24,7 +25,7 @@ pub async fn run(world: Arc<dyn World>) {
     loop {
         let rest = match is_behind {
             true => PAUSE,
-            false => share_of_grace(&*world, 10, Duration::from_millis(250), Duration::from_secs(60)),
+            false => grace(&*world).collect_every(),
         };
         tokio::time::sleep(rest).await;
         is_behind = false;
@@ -33,7 +34,7 @@ pub async fn run(world: Arc<dyn World>) {
             if !world.leads(group) {
                 continue;
             }
-            match collect(&*world, group, map.settings.gc_grace_ms()).await {
+            match collect(&*world, group, grace(&*world)).await {
                 Ok(more) => is_behind |= more,
                 Err(error) => tracing::debug!(%group, %error, "collection of garbage waits"),
             }
@@ -45,7 +46,8 @@ pub async fn run(world: Arc<dyn World>) {
 }
 
 /// Answers whether there is more to do at once.
-async fn collect(world: &dyn World, group: GroupId, grace_ms: u64) -> Result<bool, ServiceError> {
+async fn collect(world: &dyn World, group: GroupId, grace: Grace) -> Result<bool, ServiceError> {
+    let grace_ms = grace.chunks_ms();
     // Whoever changed it may not have reached the group.
     if let Answer::Clock { grace_ms: known, .. } = world.client().query(group, Query::Clock).await?
         && known != grace_ms
@@ -53,7 +55,8 @@ async fn collect(world: &dyn World, group: GroupId, grace_ms: u64) -> Result<boo
         tracing::info!(%group, grace_ms, "the grace time of a group changes");
         drop(world.client().command(group, Command::SetGrace { grace_ms }).await?);
     }
-    let mut more = take_apart(world, group, || Command::CollectGarbage { limit: STEP, grace_ms }).await?;
+    let step = || Command::CollectGarbage { limit: STEP, grace_ms: grace.manifests_ms() };
+    let mut more = take_apart(world, group, step).await?;
     if let Answer::SealedBuckets(buckets) = world.client().query(group, Query::SealedBuckets).await? {
         for bucket in buckets {
             more |= take_apart(world, group, || Command::PurgeBucket { bucket, limit: STEP }).await?;

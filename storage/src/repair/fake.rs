@@ -15,8 +15,10 @@ use super::{Pace, World};
 use crate::client::{Client, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError};
 use crate::meta::record::RepairEntry;
 use crate::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
-use crate::types::{ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId};
-use crate::wire::{Listed, Overview, ScrubStatus, Stat};
+use crate::types::{
+    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId, Pressure,
+};
+use crate::wire::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
 
 pub const GRACE_MS: u64 = 2;
 
@@ -41,6 +43,7 @@ pub struct Fake {
     client: Client,
     pub cluster: Arc<Cluster>,
     pace: Pace,
+    pressure: Mutex<Pressure>,
 }
 
 pub fn disk_id(number: u8) -> DiskId {
@@ -72,7 +75,7 @@ impl Fake {
         let disks = numbers.map(|number| (disk_id(number), Arc::default())).collect();
         let cluster = Arc::new(Cluster { map: Arc::new(map), disks, ..Cluster::default() });
         let client = Client::new(cluster.clone(), cluster.clone());
-        Arc::new(Self { client, cluster, pace: Pace::new(1 << 30, 1 << 30) })
+        Arc::new(Self { client, cluster, pace: Pace::new(1 << 30, 1 << 30), pressure: Mutex::default() })
     }
 
     pub fn disk(&self, id: DiskId) -> &Disk {
@@ -176,6 +179,10 @@ impl RepairService for Disk {
         self.answer(|_| ScrubStatus::default())
     }
 
+    fn walk(&self, _: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
+        self.answer(|_| WalkStatus::default())
+    }
+
     fn verify(&self, _: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
         self.answer(|_| ())
     }
@@ -207,6 +214,10 @@ impl World for Fake {
 
     fn leads(&self, _: GroupId) -> bool {
         true
+    }
+
+    fn pressure(&self) -> &Mutex<Pressure> {
+        &self.pressure
     }
 
     fn pace(&self) -> &Pace {

@@ -12,6 +12,8 @@ mod fake;
 mod heal;
 mod pace;
 mod plan;
+mod pressure;
+mod progress;
 mod scrub;
 mod walk;
 
@@ -19,12 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, DiskError, RepairService};
-use crate::types::{ChunkId, DiskId, Epoch, GroupId};
+use crate::types::{ChunkId, DiskId, Epoch, GroupId, Pressure};
 
 pub use pace::Pace;
+pub use pressure::fetch_grace;
+pub use progress::WalkProgress;
 pub use scrub::{Scrub, scrub_disk};
 pub use walk::walk_disk;
 
@@ -54,11 +59,6 @@ impl Default for RepairOptions {
     }
 }
 
-/// A share of the cluster's grace time, within bounds: short grace times make the loops quick, long ones make them rest.
-fn share_of_grace(world: &dyn World, parts: u64, least: Duration, most: Duration) -> Duration {
-    Duration::from_millis(world.client().map().settings.gc_grace_ms() / parts).clamp(least, most)
-}
-
 /// What the loops know of the cluster.
 pub trait World: Send + Sync + 'static {
     fn client(&self) -> &Client;
@@ -81,6 +81,9 @@ pub trait World: Send + Sync + 'static {
     /// are for that one.
     fn leads(&self, group: GroupId) -> bool;
 
+    /// What the root group said last of pressure on space.
+    fn pressure(&self) -> &Mutex<Pressure>;
+
     /// How fast this node repairs.
     fn pace(&self) -> &Pace;
 
@@ -90,6 +93,7 @@ pub trait World: Send + Sync + 'static {
 
 /// Starts the loops that a node runs once. Those of a disk are [`walk_disk`] and [`scrub_disk`].
 pub fn start(world: &Arc<dyn World>, options: &RepairOptions, stop: &CancellationToken) {
+    spawn(stop, pressure::run(world.clone()));
     spawn(stop, collect::run(world.clone()));
     spawn(stop, buckets::run(world.clone(), options.clone()));
     spawn(stop, expire::run(world.clone(), options.clone()));

@@ -23,15 +23,22 @@ pub enum Verdict {
 /// Judges a chunk by what its group says. `referenced` and `grace_ms` must be one answer of the group, asked after `info`
 /// was read and after it was `now`.
 ///
-/// Why no live chunk is dropped, whatever the grace time is set to. Let the chunk be touched at t0, condemned after that,
-/// and dropped because a question at tq found it condemned for the grace time G that the group had at tq; so tq >= t0 + G.
+/// Why no live chunk is dropped, however the group's grace time shrinks and grows. Let the chunk be touched at t0, condemned
+/// after that, and dropped because a question at tq found it condemned for the grace time G that the group had at tq; so
+/// tq >= t0 + G.
 /// - A commit before tq is seen by the question.
-/// - A commit after tq is judged by a grace time of at most G, unless a longer one was set after tq. By G it is refused:
-///   its chunk was touched longer ago than G / 2. A longer one that was set at ts > tq counts as the time since ts at
-///   most, and the chunk was touched before ts: longer ago than half of that.
-/// - A shorter one holds for commits before any disk can hear of it.
+/// - A commit at tc > tq tells the age that its chunk had when it was sent. If it was under way for less than G / 2, that is
+///   more than G / 2 + (tc - tq).
+/// - It is judged by a grace time of at most the greater of G and tc - tq: a shorter one holds for commits before any disk can
+///   hear of it, and a longer one counts only as the time since it was set. The age is more than half of either: it is refused.
+/// - One that was under way for longer is refused as too old, if G is at least what [`Grace::FLOOR`] gives. Pressure never goes
+///   below that; only a person can.
 ///
-/// So nobody needs to have heard of anything: a disk that was away, or a node that still has an older map, asks first.
+/// So nobody needs to have heard of anything: a disk that was away, or a node that has an older map or knows nothing of
+/// pressure, asks first. It is assumed that the disk's clock does not leap ahead meanwhile, and that a leader does not answer
+/// questions for minutes while an entry of its log stays uncommitted.
+///
+/// [`Grace::FLOOR`]: crate::types::Grace::FLOOR
 pub fn judge(info: &ChunkInfo, referenced: bool, now: UnixMillis, grace_ms: u64) -> Verdict {
     match (referenced, info.condemned_ms) {
         (true, None) => Verdict::Keep,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::plan::{Verdict, judge};
-use super::{World, share_of_grace};
+use super::pressure::grace;
+use super::{WalkProgress, World};
 use crate::chunk::{ChunkInfo, ChunkStore};
 use crate::client::DiskError;
 use crate::meta::{Answer, Command, Query};
@@ -52,12 +53,23 @@ enum StepError {
 }
 
 /// Walks over the disk again and again, for as long as it is polled.
-pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>) {
+pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>, progress: Arc<WalkProgress>) {
     let mut checked: Option<Checked> = None;
     let mut seen = (world.generation(), now_ms(), Instant::now());
-    let mut walk = Walk { world, disk, store, misplaced: 0, unsettled: false, new_map_ms: 0, left: Vec::new() };
+    let mut walk = Walk {
+        world,
+        disk,
+        store,
+        progress: progress.clone(),
+        condemned_bytes: 0,
+        misplaced: 0,
+        unsettled: false,
+        new_map_ms: 0,
+        left: Vec::new(),
+    };
     loop {
-        let every = share_of_grace(&*walk.world, 8, Duration::from_millis(500), Duration::from_secs(6 * 60 * 60));
+        let every = grace(&*walk.world).walk_every();
+        let is_requested = progress.begin();
         let begun = Instant::now();
         let generation = walk.world.generation();
         if seen.0 != generation {
@@ -69,11 +81,18 @@ pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStor
         let check_homes = same.is_none_or(|checked| checked.next_in().is_zero());
         // More may come yet that is written by the map of before.
         let is_early = seen.2.elapsed() < MAP_SPREADS;
-        (walk.misplaced, walk.unsettled) = (0, false);
+        (walk.condemned_bytes, walk.misplaced, walk.unsettled) = (0, 0, false);
         let world = walk.world.clone();
-        let due = || world.generation() != generation || same.is_some_and(|checked| checked.next_in().is_zero());
-        let ended =
-            if check_homes { walk.all(MIN_PAUSE, true, || false).await } else { walk.all_slowly(every, due).await };
+        let is_hurried = || progress.is_requested() || grace(&*world).walk_every() < every;
+        let due = || {
+            is_hurried() || world.generation() != generation || same.is_some_and(|checked| checked.next_in().is_zero())
+        };
+        let ended = if check_homes || is_requested {
+            walk.all(MIN_PAUSE, check_homes, || false).await
+        } else {
+            walk.all_slowly(every, due).await
+        };
+        progress.end(ended.then_some(walk.condemned_bytes));
         tracing::debug!(%disk, ended, check_homes, generation, unsettled = walk.unsettled, took = ?begun.elapsed(), "a walk");
         if ended {
             let label = disk.to_string();
@@ -90,7 +109,7 @@ pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStor
             Some(checked) if ended => every.min(checked.next_in()),
             _ => every.min(UNSETTLED_PAUSE),
         };
-        while begun.elapsed() < rest && (walk.unsettled || walk.world.generation() == generation) {
+        while begun.elapsed() < rest && !is_hurried() && (walk.unsettled || walk.world.generation() == generation) {
             tokio::time::sleep(MIN_PAUSE.max(rest.saturating_sub(begun.elapsed())).min(GLANCE)).await;
         }
         tokio::time::sleep(MIN_PAUSE).await;
@@ -117,6 +136,9 @@ struct Walk {
     world: Arc<dyn World>,
     disk: DiskId,
     store: Arc<ChunkStore>,
+    progress: Arc<WalkProgress>,
+    /// Of the chunks that this walk has left condemned.
+    condemned_bytes: u64,
     /// Chunks of this walk that have their homes elsewhere, and are still here.
     misplaced: u64,
     /// Whether something is left to be looked at soon: a misplaced chunk, or a home that lacked one.
@@ -249,11 +271,16 @@ impl Walk {
         };
         let (mut touch, mut condemn, mut drop, mut live) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for ((id, info), referenced) in chunks.iter().zip(referenced) {
+            let len = u64::from(info.len);
             match judge(info, referenced, now, grace_ms) {
+                Verdict::Keep if info.condemned_ms.is_some() => self.condemned_bytes += len,
                 Verdict::Keep => {}
                 Verdict::Touch => touch.push(*id),
-                Verdict::Condemn => condemn.push(*id),
-                Verdict::Drop => drop.push(*id),
+                Verdict::Condemn => {
+                    self.condemned_bytes += len;
+                    condemn.push(*id);
+                }
+                Verdict::Drop => drop.push((*id, len)),
             }
             if referenced {
                 // By a clock that was ahead it would be fresh until that time.
@@ -271,10 +298,13 @@ impl Walk {
         }
         for drops in drop.chunks(DROPS_AT_A_TIME) {
             let dropped =
-                futures::future::try_join_all(drops.iter().map(|id| self.store.drop_condemned(*id, grace_ms)));
-            let count = dropped.await?.into_iter().filter(|dropped| *dropped).count();
-            metrics::counter!("cairn_chunks_dropped_total").increment(count as u64);
+                futures::future::try_join_all(drops.iter().map(|(id, _)| self.store.drop_condemned(*id, grace_ms)));
+            for ((_, len), _) in drops.iter().zip(dropped.await?).filter(|(_, dropped)| *dropped) {
+                metrics::counter!("cairn_chunks_dropped_total").increment(1);
+                self.progress.note(0, *len);
+            }
         }
+        self.progress.note(chunks.len(), 0);
         if check_homes { self.check_homes(group, live).await } else { Ok(()) }
     }
 

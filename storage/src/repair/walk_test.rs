@@ -30,6 +30,8 @@ fn setup(disks: u8) -> Setup {
         world: world.clone(),
         disk: disk_id(1),
         store,
+        progress: Arc::default(),
+        condemned_bytes: 0,
         misplaced: 0,
         unsettled: false,
         // Nothing is so fresh that its homes are not asked.

@@ -119,6 +119,11 @@ pub(super) async fn scrub(State(state): Shared, Path(disk): Path<String>, body: 
     answer(&within(disk.scrub(start)).await?)
 }
 
+pub(super) async fn walk(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Reply {
+    let (disk, start) = (find(&state, &disk)?, decode(&body)?);
+    answer(&within(disk.walk(start)).await?)
+}
+
 pub(super) async fn verify(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
     let (disk, id) = (find(&state, &disk)?, decode(&body)?);
     within(disk.verify(id)).await?;

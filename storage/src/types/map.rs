@@ -21,7 +21,7 @@ pub struct ClusterMap {
 /// What decides about data, the same for all nodes. `None` is what a map of release 0.1.0 says of it: nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// For how long what nobody refers to is kept, in milliseconds.
+    /// Within which time the space of what was deleted is free again, in milliseconds; see [`super::Grace`].
     pub gc_grace_ms: Option<u64>,
     /// For how long a disk is silent before others take over its share, in milliseconds.
     pub out_after_ms: Option<u64>,

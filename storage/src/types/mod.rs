@@ -1,11 +1,13 @@
 //! The words that every room shares: identifiers that must not be mixed up, and the cluster map.
 
 mod generation;
+mod grace;
 mod id;
 mod life;
 mod map;
 
 pub use generation::{Generation, Recovered, Relation, Stamp};
+pub use grace::{Grace, Pressure, PressureChange};
 pub use id::{
     BucketId, ChunkId, ClusterId, DiskId, Epoch, GroupId, ManifestId, NodeId, OperationId, ReplicaId, UploadId, UserId,
     VersionId,

@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::message::{
-    DiskNews, EndedNews, Hello, Listed, NodeNews, Overview, Place, RefusedNode, ScrubStatus, Stat, View,
+    DiskNews, EndedNews, Hello, Listed, NodeNews, Overview, Place, RefusedNode, ScrubStatus, Stat, View, WalkStatus,
 };
 use super::{AuthError, Context, Signer, Verifier, auth::SignedBody, decode, encode};
 use crate::cluster::Secret;
@@ -52,6 +52,7 @@ kinds! {
     12 Query,
     13 Answer,
     14 String,
+    15 WalkStatus,
 }
 
 fn place() -> Place {
@@ -182,6 +183,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         seed(1, &hello),
         seed(2, &overview),
         seed(3, &context()),
+        seed(15, &WalkStatus { finished_ms: Some(5), chunks: 300, ..WalkStatus::default() }),
         seed(4, &ScrubStatus { started_ms: Some(5), finished_ms: None, checked: 6, corrupt: 7, chunks: 300 }),
         seed(5, &vec![chunk, chunk]),
         seed(6, &(Some(chunk), 1_000u32)),

@@ -215,6 +215,35 @@ pub struct ScrubStatus {
     pub chunks: u64,
 }
 
+/// How the walk over a disk stands, which condemns and drops its garbage.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalkStatus {
+    pub requested: Requested,
+    /// When the last complete walk ended.
+    pub finished_ms: Option<UnixMillis>,
+    /// Chunks that were judged in the walk that is under way, else in the last one.
+    pub checked: u64,
+    /// All that the disk has.
+    pub chunks: u64,
+    /// Of the chunks that the last complete walk left condemned.
+    pub condemned_bytes: u64,
+    /// Of the chunks that were dropped since the disk was opened.
+    pub freed_bytes: u64,
+}
+
+/// What became of the last request for a walk since the disk was opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Requested {
+    #[default]
+    Never,
+    Waiting,
+    Running,
+    Done,
+    /// Some chunks were not judged: their group, or the disk, did not answer.
+    Failed,
+}
+
 /// What a disk says of a chunk that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stat {

@@ -49,6 +49,11 @@ pub fn scrub(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/scrub")
 }
 
+/// POST: whether to request a walk; a [`super::WalkStatus`].
+pub fn walk(disk: DiskId) -> String {
+    format!("/v1/disks/{disk}/walk")
+}
+
 /// POST: a chunk id; nothing, where it is there and verifies.
 pub fn verify(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/verify")

@@ -15,7 +15,7 @@ use super::call::{Answer, Body};
 use super::{CallError, Remote};
 use crate::client::{DiskError, DiskService, RepairService};
 use crate::types::{ChunkId, DiskId, Epoch};
-use crate::wire::{Listed, ScrubStatus, Stat, message, path};
+use crate::wire::{Listed, ScrubStatus, Stat, WalkStatus, message, path};
 
 /// For all of a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,6 +79,10 @@ impl RepairService for RemoteDisk {
 
     fn scrub(&self, start: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>> {
         self.ask(path::scrub(self.id), start).boxed()
+    }
+
+    fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
+        self.ask(path::walk(self.id), start).boxed()
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {

@@ -6,7 +6,7 @@ use super::super::overlay::Read;
 use super::super::record::{AccessKey, DirectoryEntry, DirectoryState, Entity, KeyChange, UserRecord};
 use super::super::stored::{Flag, UserEpoch};
 use super::{Applied, Applier, demand};
-use crate::types::{BucketId, ClusterMap, Epoch, UserId};
+use crate::types::{BucketId, ClusterMap, Epoch, Pressure, UserId};
 
 impl Applier<'_> {
     /// `Command::Root`.
@@ -21,6 +21,11 @@ impl Applier<'_> {
                 settings: old.settings.clone(),
                 ..map.clone().into()
             }),
+            RootCommand::ChangePressure(change) => {
+                let old: Pressure = self.overlay.load(&self.keys.pressure())?.unwrap_or_default();
+                self.overlay.put(self.keys.pressure(), &old.changed(*change).ok_or(Rejection::Invalid)?)?;
+                Ok(Outcome::Done)
+            }
             RootCommand::AddUser { user } => self.add_user(user),
             RootCommand::SetRootUser { user } => self.set_root_user(user),
             RootCommand::RemoveUser { name } => self.remove_user(name),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::super::record::{AccessKey, Entity, KeyChange, OidcProvider, ProviderChange, Role, RoleChange, UserRecord};
-use crate::types::{BucketId, ClusterMap, ClusterMapV1, Epoch, GroupId, UnixMillis, UserId};
+use crate::types::{BucketId, ClusterMap, ClusterMapV1, Epoch, GroupId, PressureChange, UnixMillis, UserId};
 
 /// What the root group is asked to do. As with [`Outcome`], what was ever written stays in its place, and what is new
 /// comes last.
@@ -135,6 +135,8 @@ pub enum RootCommand {
     ChangeProvider { name: String, change: ProviderChange },
     /// `Rejection::NoSuchProvider`.
     RemoveProvider { name: String },
+    /// `Rejection::Invalid` for what `Pressure::changed` refuses.
+    ChangePressure(PressureChange),
 }
 
 /// An entity as policies saw it when they allowed a command.
@@ -197,6 +199,7 @@ impl RootCommand {
             | Self::ReplaceMapV1 { .. }
             | Self::FormCluster { .. }
             | Self::ReplaceMap { .. }
+            | Self::ChangePressure(_)
             | Self::SetRootUser { .. }
             | Self::RemoveUser { .. }
             | Self::ActivateBucket { .. }

@@ -1,9 +1,13 @@
-//! The keys of what buckets and users with a quota hold, and of how far walks over buckets have come.
+//! The keys of what buckets and users with a quota hold, of how far walks over buckets have come, and of pressure on space.
 
 use super::{Key, KeyRange, Keys, Table};
 use crate::types::{BucketId, UserId};
 
 impl Keys {
+    pub(in super::super) fn pressure(&self) -> Key {
+        self.general(Table::Pressure, &[])
+    }
+
     pub(in super::super) fn bookmark(&self, bucket: BucketId) -> Key {
         self.general(Table::Bookmark, &[&bucket.0.to_be_bytes()])
     }

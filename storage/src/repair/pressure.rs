@@ -1,0 +1,58 @@
+//! Pressure on space. The node that leads the root group notes there when it begins and ends, and every node follows that.
+//! No chunk depends on a node being up to date: see `plan::judge`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::World;
+use crate::client::ServiceError;
+use crate::meta::{Answer, Command, Query, RootCommand};
+use crate::types::{DiskState, Grace, PressureChange, ROOT_GROUP};
+
+const LOOK: Duration = Duration::from_secs(2);
+
+/// The grace time that is in force, as far as this node has heard.
+pub fn grace(world: &dyn World) -> Grace {
+    let pressure = *world.pressure().lock();
+    Grace::of(&world.client().map().settings, &pressure)
+}
+
+/// The grace time that is in force, after asking the root group.
+///
+/// # Errors
+/// The root group does not answer.
+pub async fn fetch_grace(world: &dyn World) -> Result<Grace, ServiceError> {
+    if let Answer::Pressure(pressure) = world.client().query(ROOT_GROUP, Query::Pressure).await? {
+        *world.pressure().lock() = pressure;
+    }
+    Ok(grace(world))
+}
+
+pub async fn run(world: Arc<dyn World>) {
+    loop {
+        if let Err(error) = look(&*world).await {
+            tracing::debug!(%error, "pressure on space is taken to be as it was");
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+async fn look(world: &dyn World) -> Result<(), ServiceError> {
+    fetch_grace(world).await?;
+    let pressure = *world.pressure().lock();
+    metrics::gauge!("cairn_gc_pressure").set(u8::from(pressure.active));
+    if !world.leads(ROOT_GROUP) {
+        return Ok(());
+    }
+    let overview = world.client().overview().await?;
+    let takes_chunks = |disk| overview.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Active);
+    let active = (overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks))
+        .any(|disk| takes_chunks(disk.id) && pressure.is_caused_by(disk.capacity, disk.free));
+    if active != pressure.active {
+        let change = RootCommand::ChangePressure(PressureChange::Active(active));
+        drop(world.client().command(ROOT_GROUP, Command::Root(change)).await?);
+        let Grace(grace_ms) = fetch_grace(world).await?;
+        tracing::warn!(active, grace_ms, "pressure on space has changed");
+    }
+    Ok(())
+}

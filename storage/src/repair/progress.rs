@@ -1,0 +1,75 @@
+//! What the walk over a disk tells of itself, and how it is asked to begin now. There is never a second walk beside it.
+
+use parking_lot::Mutex;
+
+use crate::types::now_ms;
+use crate::wire::{Requested, WalkStatus};
+
+/// Shared by a disk and its walk. Nothing of it is kept over a restart.
+#[derive(Default)]
+pub struct WalkProgress {
+    status: Mutex<WalkStatus>,
+}
+
+impl WalkProgress {
+    /// Has a walk begin after this call, at full speed. Requests that wait are served by one walk.
+    pub fn request(&self) {
+        self.status.lock().requested = Requested::Waiting;
+    }
+
+    /// Of a disk that has so many chunks.
+    pub fn status(&self, chunks: u64) -> WalkStatus {
+        WalkStatus { chunks, ..self.status.lock().clone() }
+    }
+
+    pub(super) fn is_requested(&self) -> bool {
+        self.status.lock().requested == Requested::Waiting
+    }
+
+    /// A walk begins; whether it was requested.
+    pub(super) fn begin(&self) -> bool {
+        let mut status = self.status.lock();
+        status.checked = 0;
+        if status.requested == Requested::Waiting {
+            status.requested = Requested::Running;
+        }
+        status.requested == Requested::Running
+    }
+
+    pub(super) fn note(&self, checked: usize, freed_bytes: u64) {
+        let mut status = self.status.lock();
+        status.checked += checked as u64;
+        status.freed_bytes += freed_bytes;
+    }
+
+    /// A walk ends: with the bytes that it left condemned, if it has seen all chunks.
+    pub(super) fn end(&self, condemned_bytes: Option<u64>) {
+        let mut status = self.status.lock();
+        if let Some(bytes) = condemned_bytes {
+            (status.condemned_bytes, status.finished_ms) = (bytes, Some(now_ms()));
+        }
+        if status.requested == Requested::Running {
+            status.requested = if condemned_bytes.is_some() { Requested::Done } else { Requested::Failed };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_answered_only_by_a_walk_that_began_after_it() {
+        let progress = WalkProgress::default();
+        for was_requested in [false, true] {
+            assert_eq!(progress.begin(), was_requested);
+            progress.request();
+            progress.end(Some(7));
+            assert!(progress.is_requested());
+        }
+        assert!(progress.begin());
+        progress.end(None);
+        let status = progress.status(0);
+        assert_eq!((status.requested, status.condemned_bytes), (Requested::Failed, 7));
+    }
+}

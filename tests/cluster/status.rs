@@ -1,0 +1,57 @@
+//! What the administrator's commands say of a cluster of several nodes.
+
+use std::time::Duration;
+
+use super::Cluster;
+use crate::harness::{body, eventually};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn third_copies_in_flight_leave_a_cluster_healthy() {
+    let cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    let s3 = cluster.s3();
+    s3.create_bucket("steady").await;
+    eventually("healthy with a queue", PATIENCE, async || {
+        let late = rand::random_range(0..3);
+        cluster.freeze(late);
+        // It does not end where the node leads the group.
+        drop(
+            tokio::time::timeout(Duration::from_secs(1), s3.try_put("steady", "key", body(rand::random(), 20_000)))
+                .await,
+        );
+        cluster.thaw(late);
+        cluster.status().await.is_some_and(|status| status["health"] == "healthy" && status["queued_repairs"] != 0)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_of_the_collector_reaches_all_nodes_or_fails() {
+    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    let says = async |cluster: &Cluster, code: i32, done: usize| {
+        let (status, said) = cluster.run(&["gc", "run"]).await;
+        (status, said.matches(" done ").count(), said.matches("no answer").count()) == (code, done, 3 - done)
+    };
+    eventually("all disks are walked", PATIENCE, || says(&cluster, 0, 3)).await;
+    cluster.kill(2);
+    eventually("the others are", PATIENCE, || says(&cluster, 1, 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_that_puts_two_voters_on_one_machine_warns() {
+    let mut cluster = Cluster::first(&["--metadata-groups", "1"]).await;
+    let first = cluster.status().await.expect("a status")["nodes"][0]["id"].to_string();
+    let second_disk = cluster.directory.path().join("second");
+    cluster.add_node().await;
+    cluster.add_node_with(&[second_disk.to_str().expect("text")]).await;
+    cluster.wait_until_healthy(PATIENCE).await;
+    let warns = async |arguments: &[&str], expected: bool| {
+        let (code, said) = cluster.run(arguments).await;
+        code == 0 && said.contains("one machine gets two voters") == expected
+    };
+    for (action, expected) in [("drain", true), ("undrain", false)] {
+        eventually(action, PATIENCE, async || warns(&["node", action, &first], expected).await).await;
+        eventually("the status", PATIENCE, || warns(&["status"], expected)).await;
+    }
+}
