@@ -48,7 +48,11 @@ impl Rig {
 
     async fn press(&self) {
         command(&self.server, "config set gc-pressure 0%").await.expect("it is set");
-        eventually("pressure", PATIENCE, async || self.server.metric("cairn_gc_pressure", "").await == 1.0).await;
+        eventually("pressure", PATIENCE, async || {
+            let metrics = self.s3.send("GET", "/_cairn/metrics", "", Vec::new()).await.expect("an answer");
+            metrics.text().await.expect("text").contains("cairn_gc_pressure 1")
+        })
+        .await;
     }
 
     async fn pass(&mut self, minutes: u64) {
