@@ -12,7 +12,7 @@ use super::record::{
     NamedDetails, NamedPolicy, OidcProvider, PartRecord, RepairEntry, Role, Setting, Share, UploadRecord, Usage,
     UserRecord, UserRights, VersionRecord, Which,
 };
-use crate::types::{BucketId, ClusterMap, ManifestId, UnixMillis, UploadId, UserId, VersionId};
+use crate::types::{BucketId, ClusterMap, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId};
 
 /// Which bytes of an object are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -223,6 +223,8 @@ pub enum Query {
     UserEpoch {
         known: u64,
     },
+    /// `Answer::Pressure`. Root group.
+    Pressure,
     /// `Answer::LeasedObject` where the leader grants a lease, else `Answer::Object`. The state machine never sees it.
     LeasedObject(ObjectQuery),
 }
@@ -249,6 +251,7 @@ impl Query {
         matches!(
             self,
             Self::Map
+                | Self::Pressure
                 | Self::UserByAccessKey { .. }
                 | Self::UserById { .. }
                 | Self::UserEpoch { .. }
@@ -376,6 +379,7 @@ pub enum Answer {
     Bookmark(Option<Bookmark>),
     /// For each cursor the next one, and the events between them; `None` where the feed, or some of these events, are gone.
     Feeds(Vec<Option<(Cursor, Vec<Event>)>>),
+    Pressure(Pressure),
     /// `Object`, which stays true for `lease` from before the query was sent.
     LeasedObject {
         settings: u64,
