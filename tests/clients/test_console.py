@@ -1,67 +1,17 @@
-"""The console in a real browser: Debian's Chromium, driven by Playwright. CAIRN_SCREENSHOTS=DIR keeps pictures of the pages."""
+"""The console in a real browser: Debian's Chromium, driven by Playwright."""
 
-import os
 import pathlib
 import re
-import shutil
 import uuid
 
 import pytest
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
+from browser import chromium, log_in, look, page  # noqa: F401
 from conftest import Service
 from tools import make_file, sha256
 
 EVIL = "<img src=x onerror=alert(1)>.html"
-SCREENSHOTS = os.environ.get("CAIRN_SCREENSHOTS")
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    executable = shutil.which("chromium") or shutil.which("chromium-browser")
-    assert executable, "Debian's package chromium is missing: scripts/clients installs it"
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=executable)
-        yield browser
-        browser.close()
-
-
-@pytest.fixture
-def page(chromium, cluster):
-    """A window in which nothing may go wrong unnoticed: no script fails, and nothing is held back by a policy."""
-    context = chromium.new_context(base_url=cluster.server.url, accept_downloads=True)
-    page = context.new_page()
-    page.set_default_timeout(20_000)
-    wrong = []
-    page.on("pageerror", lambda error: wrong.append(str(error)))
-    page.on("dialog", lambda dialog: (wrong.append(f"dialog: {dialog.message}"), dialog.dismiss()))
-    page.on("console", lambda said: wrong.append(said.text) if "Content Security Policy" in said.text else None)
-    yield page
-    context.close()
-    assert not wrong
-
-
-def log_in(page, keys):
-    page.goto("/_cairn/console")
-    page.get_by_label("Access key").fill(keys.access_key)
-    page.get_by_label("Secret key").fill(keys.secret_key)
-    page.get_by_role("button", name="Log in").click()
-    expect(page.get_by_role("heading", name="Buckets")).to_be_visible()
-
-
-def picture(page, name):
-    """Of a phone and of a desk, in the dark and in the light."""
-    if not SCREENSHOTS:
-        return
-    size = page.viewport_size
-    for width, height in [(1280, 800), (390, 844)]:
-        page.set_viewport_size({"width": width, "height": height})
-        for scheme in ["light", "dark"]:
-            page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
-            file = pathlib.Path(SCREENSHOTS) / f"{name}-{width}-{scheme}.png"
-            page.screenshot(path=file, full_page=True)
-    page.emulate_media(color_scheme="light")
-    page.set_viewport_size(size)
 
 
 @pytest.fixture
@@ -74,16 +24,16 @@ def bucket(cluster, user):
 
 def test_from_the_login_to_a_shared_picture(page, cluster, user, tmp_path):
     page.goto("/_cairn/console/users")
-    picture(page, "login")
+    look(page, "login")
     log_in(page, user)
     name = f"console-{uuid.uuid4().hex[:10]}"
     if not page.get_by_label("Name", exact=True).is_visible():
         page.locator("summary", has_text="New bucket").click()
     page.get_by_label("Name", exact=True).fill(name)
-    picture(page, "new-bucket")
+    look(page, "new-bucket")
     page.get_by_role("button", name="Make the bucket").click()
     expect(page.get_by_text("The bucket is ready.")).to_be_visible()
-    picture(page, "empty")
+    look(page, "empty")
 
     image = pathlib.Path(tmp_path / "stones.svg")
     image.write_text('<svg xmlns="http://www.w3.org/2000/svg" width="640" height="360"><rect width="640" height="360" fill="#9cc"/>'
@@ -93,7 +43,7 @@ def test_from_the_login_to_a_shared_picture(page, cluster, user, tmp_path):
     page.locator("#files").set_input_files([image, large])
     expect(page.get_by_text("Uploaded.")).to_be_visible(timeout=60_000)
     expect(page.get_by_role("link", name="large.bin")).to_be_visible()
-    picture(page, "objects")
+    look(page, "objects")
 
     with page.expect_download() as started:
         page.get_by_role("link", name="large.bin").click()
@@ -108,7 +58,7 @@ def test_from_the_login_to_a_shared_picture(page, cluster, user, tmp_path):
     assert shown.evaluate("image => image.decode().then(() => image.naturalWidth)") == 640
     page.get_by_role("button", name="Make the link").click()
     link = page.get_by_label("The link").input_value()
-    picture(page, "object")
+    look(page, "object")
     answer = page.context.request.get(link, headers={"cookie": ""})
     assert answer.status == 200 and answer.body() == image.read_bytes()
     assert page.context.request.get(link.replace("stones", "large")).status == 403
@@ -121,14 +71,14 @@ def test_from_the_login_to_a_shared_picture(page, cluster, user, tmp_path):
     expect(page.get_by_text("2 chosen")).to_be_visible()
     page.get_by_role("button", name="Delete…").click()
     expect(page.get_by_role("heading", name="Delete 2 objects?")).to_be_visible()
-    picture(page, "delete")
+    look(page, "delete")
     page.get_by_role("button", name="Delete 2 objects").click()
     expect(page.get_by_text("Nothing is here yet.")).to_be_visible()
 
     # It keeps earlier versions, unless told otherwise.
     page.get_by_role("link", name="Deleted").click()
     page.get_by_role("link", name="stones.svg").click()
-    picture(page, "versions")
+    look(page, "versions")
     page.get_by_role("button", name="Restore").click()
     expect(page.get_by_text("Restored")).to_be_visible()
 
@@ -212,7 +162,7 @@ def test_who_may_not_is_told_so(page, cluster, bucket):
     expect(page.get_by_role("link", name="Cluster")).to_have_count(0)
     page.goto(f"/_cairn/console/objects?bucket={bucket[1]}")
     expect(page.get_by_text("You may not do this")).to_be_visible()
-    picture(page, "denied")
+    look(page, "denied")
     page.goto("/_cairn/console/cluster")
     expect(page.get_by_text("You may not do this")).to_be_visible()
 
@@ -221,7 +171,7 @@ def test_the_settings_of_a_bucket(page, user, bucket):
     s3, name = bucket
     log_in(page, user)
     page.goto(f"/_cairn/console/settings?bucket={name}")
-    picture(page, "settings")
+    look(page, "settings")
     page.get_by_role("button", name="Keep earlier versions").click()
     expect(page.get_by_text("Saved.")).to_be_visible()
     assert s3.get_bucket_versioning(Bucket=name)["Status"] == "Enabled"
@@ -245,7 +195,7 @@ def test_root_sees_the_cluster_and_gives_keys(page, cluster):
     page.get_by_role("link", name="Cluster").click()
     expect(page.get_by_role("heading", name="Cluster")).to_be_visible()
     expect(page.get_by_text("Copies of each chunk")).to_be_visible()
-    picture(page, "cluster")
+    look(page, "cluster")
     page.get_by_role("link", name="Users").click()
     name = f"made-{uuid.uuid4().hex[:6]}"
     if not page.get_by_label("Name", exact=True).is_visible():
@@ -255,7 +205,7 @@ def test_root_sees_the_cluster_and_gives_keys(page, cluster):
     page.get_by_role("button", name="Make a key").click()
     access_key = page.get_by_label("Access key", exact=True).input_value()
     secret_key = page.get_by_label("Secret key", exact=True).input_value()
-    picture(page, "user")
+    look(page, "user")
     page.goto(f"/_cairn/console/user?name={name}")
     page.get_by_label("Give it").select_option("readonly")
     page.get_by_role("button", name="Attach").click()

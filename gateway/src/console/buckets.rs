@@ -5,7 +5,7 @@ use maud::html;
 
 use super::ask::Call;
 use super::words::time;
-use super::{Done, Page, Visit, link};
+use super::{Done, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
 use crate::xml::Document;
 
@@ -25,7 +25,7 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
             h1 { "Buckets" }
             details.new open[visit.problem.is_some() || (buckets.is_empty() && after.is_empty())] {
                 summary.button.main { "New bucket" }
-                form.card method="post" action=(link("buckets", &[])) {
+                (form::post(&link("buckets", &[]), "card", html! {
                     input type="hidden" name="do" value="make";
                     label {
                         "Name"
@@ -36,7 +36,7 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
                     label.check { input type="checkbox" name="versioning" checked; span { "Keep earlier versions" span.hint { "What is overwritten or deleted can be restored. It takes room until it is removed for good." } } }
                     label.check { input type="checkbox" name="lock"; span { "Object Lock" span.hint { "Versions can be kept from being deleted, by anybody, until a date. Only now can it be had, and never be switched off." } } }
                     button.main { "Make the bucket" }
-                }
+                }))
             }
         }
         @if buckets.is_empty() {

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::ask::Call;
 use super::listing::{decoded, list};
 use super::words::{count, size};
-use super::{Done, Page, Visit, link, values};
+use super::{Done, Page, Visit, form, link, values};
 use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::xml::{Document, can_carry};
@@ -77,11 +77,11 @@ async fn ask(visit: &Visit<'_>, bucket: &str, keys: &[&str], prefixes: &[&str]) 
             @if !prefixes.is_empty() { p { "The folders have " (size(bytes)) @if !is_all { " and more" } "." } }
             @if has_versions { p.hint { "The bucket keeps earlier versions: what is deleted can be restored." } }
             @else { p.hint { "Nobody can bring them back." } }
-            form.row method="post" action=(link("delete", &[])) {
+            (form::post(&link("delete", &[]), "row", html! {
                 (again(visit, bucket, 0, (keys, prefixes)))
                 button.bad { "Delete " @if is_all { (number) } @else { "them all" } }
                 a.button.quiet href=(link("objects", &[("bucket", bucket), ("folder", &decoded(visit.field("folder")))])) { "Keep" }
-            }
+            }))
         }
     })
 }
@@ -118,10 +118,10 @@ async fn delete(visit: &Visit<'_>, bucket: &str, keys: &[&str], prefixes: &[&str
                     section.card.narrow {
                         h1 { "Deleting…" }
                         p role="status" { (count(done, "object")) " are deleted so far." }
-                        form method="post" action=(link("delete", &[])) data-continue {
+                        (form::post(&link("delete", &[]), "continue", html! {
                             (again(visit, bucket, done, (&[], rest)))
                             button { "Go on" }
-                        }
+                        }))
                     }
                 }));
             }

@@ -9,7 +9,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use rand::Rng;
 
-use super::{HOME, Page, Visit, link};
+use super::language::{Language, t};
+use super::{HOME, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
 use crate::gate::{ACCOUNT, Said, would};
 use crate::policy::Context;
@@ -21,6 +22,7 @@ const LOGO: &str = include_str!("assets/logo.svg");
 const ASSETS: &[(&str, &str, &str)] = &[
     ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    ("send.js", "text/javascript; charset=utf-8", include_str!("assets/send.js")),
     ("upload.js", "text/javascript; charset=utf-8", include_str!("assets/upload.js")),
     ("logo.svg", "image/svg+xml", LOGO),
 ];
@@ -45,11 +47,11 @@ pub(crate) fn asset(name: &str, headers: &HeaderMap) -> Reply {
 /// What a page says after something was done: its address names it, so that nobody else's words can stand there.
 fn done(name: &str) -> Option<&'static str> {
     Some(match name {
-        "saved" => "Saved.",
-        "made" => "The bucket is ready.",
-        "removed" => "Removed.",
-        "restored" => "Restored: this is the current version now.",
-        "uploaded" => "Uploaded.",
+        "saved" => t("Saved."),
+        "made" => t("The bucket is ready."),
+        "removed" => t("Removed."),
+        "restored" => t("Restored: this is the current version now."),
+        "uploaded" => t("Uploaded."),
         "user" => "The user was made. Give it a key and a policy.",
         _ => return None,
     })
@@ -58,8 +60,8 @@ fn done(name: &str) -> Option<&'static str> {
 /// A page for who is logged in, or what went wrong with it.
 pub(super) fn page(visit: &Visit<'_>, path: &str, shown: Result<Page, S3Error>) -> Response<Body> {
     let Page { title, content } = shown.unwrap_or_else(|error| Page {
-        title: "That did not work".to_owned(),
-        content: html! { h1 { "That did not work" } (trouble(&error)) },
+        title: t("That did not work").to_owned(),
+        content: html! { h1 { (t("That did not work")) } (trouble(&error)) },
     });
     let at = match path {
         "cluster" => "cluster",
@@ -77,10 +79,10 @@ pub(super) fn page(visit: &Visit<'_>, path: &str, shown: Result<Page, S3Error>) 
                 a href=(link(place, &[]).trim_end_matches('/')) aria-current=[(*place == at).then_some("page")] { (name) }
             }
         }
-        form.who method="post" action=(link("logout", &[])) {
+        (form::post(&link("logout", &[]), "who", html! {
             span title="Who is logged in" { (name) }
             button.quiet { "Log out" }
-        }
+        }))
     };
     let content = html! {
         @if let Some(said) = done(visit.param("done")) { p.notice.good role="status" { (said) } }
@@ -96,7 +98,7 @@ pub(super) fn trouble(error: &S3Error) -> Markup {
         div.notice.bad role="alert" {
             p {
                 @if error.code == Code::AccessDenied && error.message.is_none() {
-                    "You may not do this: no policy allows it, or one denies it. Whoever administers this cluster can change that."
+                    (t("You may not do this: no policy allows it, or one denies it. Whoever administers this cluster can change that."))
                 } @else { (error.message()) }
             }
             @for (name, value) in error.details.iter().filter(|(_, value)| !value.is_empty()) {
@@ -110,9 +112,9 @@ pub(super) fn trouble(error: &S3Error) -> Markup {
 /// What went wrong before it was known who asks.
 pub(crate) fn problem(error: &S3Error) -> Response<Body> {
     let content = html! {
-        section.card.narrow { h1 { "That did not work" } (trouble(error)) p { a href=(HOME) { "To the console" } } }
+        section.card.narrow { h1 { (t("That did not work")) } (trouble(error)) p { a href=(HOME) { (t("To the console")) } } }
     };
-    let mut response = whole("That did not work", &html! {}, &content);
+    let mut response = whole(t("That did not work"), &html! {}, &content);
     *response.status_mut() = error.code.status();
     response
 }
@@ -123,12 +125,12 @@ pub(crate) fn login(next: &str, error: Option<&S3Error>) -> Response<Body> {
         section.card.narrow {
             h1 { "Log in" }
             @if let Some(error) = error { p.notice.bad role="alert" { (error.message()) } }
-            form method="post" action=(link("login", &[])) {
+            (form::post(&link("login", &[]), "", html! {
                 input type="hidden" name="next" value=(next);
                 label { "Access key" input name="access_key" autocomplete="username" autocapitalize="none" spellcheck="false" required autofocus; }
                 label { "Secret key" input name="secret_key" type="password" autocomplete="current-password" required; }
                 button.main { "Log in" }
-            }
+            }))
             p.hint { "These are the keys that your S3 clients use. The server printed the first ones when it was started for the first time." }
         }
     };
@@ -148,7 +150,7 @@ fn whole(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
     let asset = |name: &str| format!("{HOME}/assets/{name}");
     let page = html! {
         (DOCTYPE)
-        html lang="en" {
+        html lang=(Language::current().tag()) {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
@@ -159,9 +161,17 @@ fn whole(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
                 script type="module" src=(asset("console.js")) nonce=(nonce) {}
             }
             body {
-                a.skip href="#main" { "To the content" }
-                header { a.logo href=(HOME) aria-label="Cairn, to the buckets" { (PreEscaped(LOGO)) span { "Cairn" } } (around) }
+                a.skip href="#main" { (t("To the content")) }
+                header { a.logo href=(HOME) aria-label=(t("Cairn, to the buckets")) { (PreEscaped(LOGO)) span { "Cairn" } } (around) }
                 main id="main" tabindex="-1" { (content) }
+                footer {
+                    nav aria-label=(t("Language")) {
+                        @for (language, name) in Language::ALL {
+                            a href={ (HOME) "/language/" (language.tag()) } lang=(language.tag())
+                                aria-current=[(language == Language::current()).then_some("true")] { (name) }
+                        }
+                    }
+                }
             }
         }
     };

@@ -9,7 +9,9 @@ mod ask;
 mod buckets;
 mod cluster;
 mod delete;
+mod form;
 mod frame;
+pub(crate) mod language;
 mod listing;
 mod object;
 mod objects;
@@ -75,7 +77,7 @@ async fn page(visit: &Visit<'_>, path: &str) -> Result<Page, S3Error> {
         "cluster" => cluster::show(visit).await,
         "users" => users::list(visit).await,
         "user" => users::show(visit, None).await,
-        _ => Err(S3Error::with(Code::NoSuchKey, "There is no such page.")),
+        _ => Err(S3Error::with(Code::NoSuchKey, language::t("There is no such page."))),
     }
 }
 

@@ -9,7 +9,7 @@ use super::objects::crumbs;
 use super::settings::{tags_as_text, tags_field, tags_from_text};
 use super::transfer::{Kind, kind};
 use super::words::{size, time};
-use super::{Done, Page, Visit, link};
+use super::{Done, Page, Visit, form, link};
 use crate::auth::sign::{Unsigned, uri_encode};
 use crate::error::{Code, S3Error};
 use crate::xml::Element;
@@ -93,12 +93,12 @@ async fn there(
             h1 { (name) }
             div.actions {
                 a.button.main href=(link("download", place)) download { "Download" }
-                form method="post" action=(link("delete", &[])) {
+                (form::post(&link("delete", &[]), "", html! {
                     input type="hidden" name="bucket" value=(bucket.1);
                     input type="hidden" name="key" value=(uri_encode(key.1));
                     input type="hidden" name="folder" value=(uri_encode(folder_of(key.1)));
                     button.quiet { "Delete…" }
-                }
+                }))
             }
         }
         @if !version.1.is_empty() { p.notice { "This is version " code { (version.1) } ". " a href=(link("object", &[bucket, key])) { "Show the current one" } } }
@@ -110,12 +110,12 @@ async fn there(
                 div.row { input id="shared" readonly value=(url) aria-label="The link"; button.main type="button" data-copy="shared" { "Copy" } }
                 p.hint { "It ends by itself, and before that if your access key is disabled or removed." }
             } @else {
-                form.row method="post" action=(link("object", place)) {
+                (form::post(&link("object", place), "row", html! {
                     input type="hidden" name="do" value="share";
                     label for="seconds" { "A link that is good for" }
                     select id="seconds" name="seconds" { @for (name, seconds) in PERIODS { option value=(seconds) selected[seconds == 86_400] { (name) } } }
                     button { "Make the link" }
-                }
+                }))
             }
         }
         section.card {
@@ -125,11 +125,11 @@ async fn there(
         @if let Ok(tags) = tags {
             section.card {
                 h2 { "Tags" }
-                form method="post" action=(link("object", place)) {
+                (form::post(&link("object", place), "", html! {
                     input type="hidden" name="do" value="tags";
                     (tags_field(if visit.field("do") == "tags" { visit.field("tags").to_owned() } else { tags_as_text(&tags) }.as_str()))
                     button { "Save" }
-                }
+                }))
             }
         }
     }
@@ -180,11 +180,11 @@ fn history(place: &[(&str, &str); 3], past: &[Past]) -> Markup {
                             td { @if one.size.is_some() { a href=(link("object", &this)) { (time(&one.modified)) } } @else { (time(&one.modified)) } @if one.is_current { " " span.badge { "current" } } }
                             td.number { @if let Some(bytes) = one.size { (size(bytes)) } @else { "deleted" } }
                             td.end {
-                                form.inline method="post" action=(link("object", &[bucket, key])) {
+                                (form::post(&link("object", &[bucket, key]), "inline", html! {
                                     input type="hidden" name="version" value=(one.version);
                                     @if one.size.is_some() && !one.is_current { button.quiet name="do" value="restore" { "Restore" } }
                                     details.inline { summary.button.quiet { "Remove…" } p { "Remove this version for good? Nobody can bring it back." } button.bad name="do" value="remove" { "Remove it" } }
-                                }
+                                }))
                             }
                         }
                     }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::listing::{Entry, list, versions};
 use super::words::{size, time};
-use super::{HOME, Page, Visit, link};
+use super::{HOME, Page, Visit, form, link};
 use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 
@@ -100,7 +100,7 @@ fn named(name: &str) -> &str {
 fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> Markup {
     let short = |key: &str| key.strip_prefix(folder).unwrap_or(key).to_owned();
     html! {
-        form id="chosen" method="post" action=(link("delete", &[])) {
+        (form::post(&link("delete", &[]), "choice", html! {
             input type="hidden" name="bucket" value=(bucket);
             input type="hidden" name="folder" value=(uri_encode(folder));
             table {
@@ -130,7 +130,7 @@ fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> M
                 }
             }
             div.chosen { button.bad { "Delete…" } span id="count" aria-live="polite" {} }
-        }
+        }))
     }
 }
 

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::ask::Call;
 use super::buckets::versioning;
 use super::frame::trouble;
-use super::{Done, HOME, Page, Visit, link};
+use super::{Done, HOME, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
 use crate::policy::MAX_LEN;
 use crate::xml::{Document, Element};
@@ -87,10 +87,10 @@ fn hidden(error: &S3Error) -> Markup {
 
 fn form(bucket: &str, what: &str, content: &Markup) -> Markup {
     html! {
-        form method="post" action=(link("settings", &[("bucket", bucket)])) {
+        (form::post(&link("settings", &[("bucket", bucket)]), "", html! {
             input type="hidden" name="do" value=(what);
             (content)
-        }
+        }))
     }
 }
 

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::ask::Call;
 use super::words::time;
-use super::{Done, Page, Visit, link};
+use super::{Done, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
 use crate::xml::Element;
 use crate::{admin, gate};
@@ -21,12 +21,12 @@ pub(super) async fn list(visit: &Visit<'_>) -> Result<Page, S3Error> {
             h1 { "Users" }
             details.new open[visit.problem.is_some()] {
                 summary.button.main { "New user" }
-                form.card method="post" action=(link("users", &[])) {
+                (form::post(&link("users", &[]), "card", html! {
                     input type="hidden" name="do" value="make";
                     label { "Name" input name="name" value=(visit.field("name")) required maxlength="64" pattern="[A-Za-z0-9._@+=\\-]+" autocapitalize="none" spellcheck="false" autocomplete="off"; }
                     p.hint { "A new user may use buckets of its own. What else it may, policies say." }
                     button.main { "Make the user" }
-                }
+                }))
             }
         }
         @if users.is_empty() { div.empty { p { "There is nobody but root yet." } p.hint { "Give each person and each program a user of its own, so that you can take away one key without touching the others." } } }
@@ -67,12 +67,12 @@ pub(super) async fn show(visit: &Visit<'_>, made: Option<&Element>) -> Result<Pa
                 Err(error) => p.hint { (error.message()) },
             }
             @if let Ok(found) = &policies {
-                form.row method="post" action=(link("user", &[("name", name)])) {
+                (form::post(&link("user", &[("name", name)]), "row", html! {
                     input type="hidden" name="do" value="attach";
                     label for="what" { "Give it" }
                     select id="what" name="what" required { option value="" { "a policy…" } @for policy in members(found, "Policies") { option value=(policy.get("Arn")) { (policy.get("PolicyName")) } } }
                     button { "Attach" }
-                }
+                }))
             }
             @if let Ok(found) = &groups {
                 @let groups = members(found, "Groups");
@@ -127,10 +127,10 @@ fn keys_table(name: &str, keys: &[Element]) -> Markup {
 
 fn button(name: &str, what: &str, about: &str, label: &str) -> Markup {
     html! {
-        form.inline method="post" action=(link("user", &[("name", name)])) {
+        (form::post(&link("user", &[("name", name)]), "inline", html! {
             input type="hidden" name="what" value=(about);
             button.bad[what == "delete"] name="do" value=(what) { (label) }
-        }
+        }))
     }
 }
 

@@ -2,11 +2,13 @@
 
 use maud::{Markup, html};
 
+use super::language::{Language, tn};
+
 /// `1.2 GiB`.
 pub(super) fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1 << 10 {
-        return count(bytes, "byte");
+        return tn("{count} byte", "{count} bytes", bytes);
     }
     // What would be shown as 1024 is one of the next.
     let (mut value, mut unit) = (bytes as f64 / 1024.0, 0);
@@ -14,7 +16,8 @@ pub(super) fn size(bytes: u64) -> String {
         (value, unit) = (value / 1024.0, unit + 1);
     }
     let digits = if value < 9.95 { 1 } else { 0 };
-    format!("{value:.digits$} {}", UNITS.get(unit).unwrap_or(&""))
+    let size = format!("{value:.digits$} {}", UNITS.get(unit).unwrap_or(&""));
+    if Language::current() == Language::German { size.replace('.', ",") } else { size }
 }
 
 /// `1 object`, `12,345 objects`.
@@ -23,12 +26,13 @@ pub(super) fn count(number: u64, what: &str) -> String {
     format!("{} {what}{plural}", grouped(number))
 }
 
-fn grouped(number: u64) -> String {
+/// `12,345`.
+pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
     for (at, digit) in digits.chars().enumerate() {
         if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            out.push(',');
+            out.push(if Language::current() == Language::German { '.' } else { ',' });
         }
         out.push(digit);
     }
@@ -38,10 +42,10 @@ fn grouped(number: u64) -> String {
 /// `40 seconds`, `3 minutes`, `5 hours`, `2 days`.
 pub(super) fn duration(seconds: u64) -> String {
     match seconds {
-        0..120 => count(seconds, "second"),
-        120..7_200 => count(seconds / 60, "minute"),
-        7_200..172_800 => count(seconds / 3_600, "hour"),
-        _ => count(seconds / 86_400, "day"),
+        0..120 => tn("{count} second", "{count} seconds", seconds),
+        120..7_200 => tn("{count} minute", "{count} minutes", seconds / 60),
+        7_200..172_800 => tn("{count} hour", "{count} hours", seconds / 3_600),
+        _ => tn("{count} day", "{count} days", seconds / 86_400),
     }
 }
 

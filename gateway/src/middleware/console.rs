@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use tokio::time::timeout;
 
 use super::{Inner, Progress, authenticate};
+use crate::console::language::{self, Language};
 use crate::console::{self, Visit};
 use crate::error::{Code, S3Error};
 use crate::gate::{Caller, Identity};
@@ -64,10 +65,11 @@ pub(super) async fn answer(
 ) -> Reply {
     progress.operation = "Console";
     let wants_page = head.headers.get("accept").is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
-    let mut response = match handle(service, head, target, body, progress).await {
+    let language = Language::of(&head.headers);
+    let mut response = match language.scope(handle(service, head, target, body, progress)).await {
         Err(error) if wants_page => {
             progress.trail.failed(error.code);
-            console::problem(&error)
+            language.scope(async { console::problem(&error) }).await
         }
         reply => reply?,
     };
@@ -83,6 +85,9 @@ async fn handle(service: &Inner, head: request::Parts, target: Target, body: Bod
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     if let Some(name) = path.strip_prefix("assets/").filter(|_| is_read) {
         return console::asset(name, &head.headers);
+    }
+    if let Some(tag) = path.strip_prefix("language/").filter(|_| is_read) {
+        return language::switch(tag, &head.headers);
     }
     if !is_read {
         check_origin(&head.headers, from(service, &head).is_some_and(|origin| origin.secure))?;

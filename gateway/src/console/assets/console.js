@@ -65,8 +65,8 @@ function refresh(part) {
 }
 
 tellTimes(document);
-for (const form of document.querySelectorAll("#chosen")) watchChoice(form);
+for (const form of document.querySelectorAll("form.choice")) watchChoice(form);
 for (const button of document.querySelectorAll("[data-copy]")) button.addEventListener("click", () => copy(button));
 for (const part of document.querySelectorAll("[data-refresh]")) refresh(part);
-for (const form of document.querySelectorAll("form[data-continue]")) form.requestSubmit();
+for (const form of document.querySelectorAll("form.continue")) form.requestSubmit();
 for (const place of document.querySelectorAll("#upload")) offerUploads(place);

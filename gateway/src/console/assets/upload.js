@@ -1,4 +1,5 @@
 // Uploads: files and folders, chosen or dropped; large ones in parts, several at a time.
+import { send } from "./send.js";
 
 const PART = 16 * 1024 * 1024;
 const MOST_PARTS = 9000;
@@ -23,24 +24,10 @@ function turns(count) {
 const inTurn = turns(AT_ONCE);
 const pause = (ms) => new Promise((go) => setTimeout(go, ms));
 
-/** One request; `tell` hears how many bytes are sent. Only this kind of request tells. */
-function send(method, url, body, tell, signal) {
-  return new Promise((resolve, reject) => {
-    const request = new XMLHttpRequest();
-    request.open(method, url);
-    request.upload.onprogress = (event) => tell?.(event.loaded);
-    request.onload = () => {
-      if (request.status >= 200 && request.status < 300) return resolve(request);
-      const error = new Error(reason(request));
-      error.lasts = request.status < 500 && request.status !== 408 && request.status !== 429;
-      reject(error);
-    };
-    request.onerror = () => reject(new Error("The connection broke off."));
-    request.onabort = () => reject(Object.assign(new Error("Stopped."), { lasts: true }));
-    signal.addEventListener("abort", () => request.abort(), { once: true });
-    if (signal.aborted) return reject(Object.assign(new Error("Stopped."), { lasts: true }));
-    request.send(body);
-  });
+async function ask(method, url, body, progress, signal) {
+  const request = await send(method, url, { body, progress, signal });
+  if (request.status >= 200 && request.status < 300) return request;
+  throw Object.assign(new Error(reason(request)), { lasts: request.status < 500 && ![0, 408, 429].includes(request.status) });
 }
 
 function reason(request) {
@@ -55,9 +42,9 @@ function reason(request) {
 async function insist(method, url, body, tell, signal) {
   for (let attempt = 1; ; attempt++) {
     try {
-      return await send(method, url, body, tell, signal);
+      return await ask(method, url, body, tell, signal);
     } catch (error) {
-      if (error.lasts || attempt === ATTEMPTS) throw error;
+      if (error.lasts || signal.aborted || attempt === ATTEMPTS) throw error;
       tell?.(0);
       await pause(500 * 2 ** attempt);
     }
@@ -99,7 +86,7 @@ async function upload(place, key, file, tell, signal) {
     if (done.documentElement.nodeName === "Error") throw new Error(text_of(done, "Message"));
   } catch (error) {
     stop.abort();
-    send("DELETE", url({ uploadId }), null, null, new AbortController().signal).catch(() => {});
+    ask("DELETE", url({ uploadId }), null, null, new AbortController().signal).catch(() => {});
     throw error;
   }
 }
