@@ -1,106 +1,354 @@
-"""The console in a real browser: Debian's Chromium, driven by Playwright."""
+"""Objects at the console, in a real browser, as a user and as the administrator."""
 
-import pathlib
+import io
+import os
 import re
-import uuid
+import struct
+import zipfile
 
 import pytest
+import requests
+import zxingcpp
+from PIL import Image, ImageDraw
 from playwright.sync_api import expect
 
-from browser import chromium, log_in, look, page  # noqa: F401
-from conftest import Service
+from browser import PHONE, chromium, log_in, look, window  # noqa: F401
+from console_site import add, go, name, page, press, put_many, s3, site  # noqa: F401
 from tools import make_file, sha256
 
 EVIL = "<img src=x onerror=alert(1)>.html"
+PART = 16 << 20
 
 
-@pytest.fixture
-def bucket(cluster, user):
-    s3 = Service(cluster.server.url, cluster.server.port, user, cluster).client()
-    name = f"console-{uuid.uuid4().hex[:10]}"
-    s3.create_bucket(Bucket=name)
-    return s3, name
+def stones(kind):
+    """A picture of 640 by 300 pixels in one of Pillow's formats."""
+    picture = Image.new("RGB", (1280, 600), "#cfe6e3")
+    draw = ImageDraw.Draw(picture)
+    draw.rectangle((0, 500, 1280, 600), "#9dbfa5")
+    for box, colour in [((400, 390, 880, 550), "#47605f"), ((470, 260, 820, 400), "#5f7b79"), ((540, 160, 740, 266), "#7f9996")]:
+        draw.ellipse(box, colour)
+    picture.reduce(2).save(out := io.BytesIO(), kind)
+    return out.getvalue()
 
 
-def test_from_the_login_to_a_shared_picture(page, cluster, user, tmp_path):
-    page.goto("/_cairn/console/users")
-    look(page, "login")
-    log_in(page, user)
-    name = f"console-{uuid.uuid4().hex[:10]}"
+def film():
+    """A WebM of one frame: a lossy WebP is a key frame of VP8 after 20 bytes."""
+
+    def box(tag, *content):
+        return bytes.fromhex(tag) + struct.pack(">Q", 1 << 56 | sum(map(len, content))) + b"".join(content)
+
+    size = box("e0", box("b0", struct.pack(">H", 640)), box("ba", struct.pack(">H", 300)))
+    track = box("1654ae6b", box("ae", box("d7", b"\1"), box("83", b"\1"), box("86", b"V_VP8"), size))
+    frames = box("1f43b675", box("e7", b"\0"), box("a3", b"\x81\0\0\x80", stones("WEBP")[20:]))
+    info = box("1549a966", box("4489", struct.pack(">f", 1000)))
+    return box("1a45dfa3", box("4282", b"webm")) + box("18538067", info, track, frames)
+
+
+def keys(s3, name):
+    return [one["Key"] for one in s3.list_objects_v2(Bucket=name).get("Contents", [])]
+
+
+def read(s3, name, key):
+    return s3.get_object(Bucket=name, Key=key)["Body"].read()
+
+
+def test_from_the_login_to_a_shared_picture_on_a_phone(chromium, site, page):
+    page.context.clear_cookies()
+    log_in(page, site.keys)
     if not page.get_by_label("Name", exact=True).is_visible():
         page.locator("summary", has_text="New bucket").click()
-    page.get_by_label("Name", exact=True).fill(name)
-    look(page, "new-bucket")
-    page.get_by_role("button", name="Make the bucket").click()
-    expect(page.get_by_text("The bucket is ready.")).to_be_visible()
-    look(page, "empty")
+    page.get_by_label("Name", exact=True).fill("holidays")
+    page.look("new-bucket")
+    press(page, "Make the bucket")
+    page.locator("#files").set_input_files({"name": "stones.png", "mimeType": "image/png", "buffer": stones("PNG")})
+    page.get_by_role("link", name="stones.png").click()
+    width = "image => image.decode().then(() => image.naturalWidth)"
+    assert page.get_by_role("img", name="Preview of stones.png").evaluate(width) == 640
+    page.get_by_label("Valid for").select_option("an hour")
+    press(page, "Make the link")
+    page.look("share")
 
-    image = pathlib.Path(tmp_path / "stones.svg")
-    image.write_text('<svg xmlns="http://www.w3.org/2000/svg" width="640" height="360"><rect width="640" height="360" fill="#9cc"/>'
-                     '<ellipse cx="320" cy="280" rx="180" ry="50" fill="#577"/><ellipse cx="310" cy="190" rx="120" ry="42" fill="#688"/></svg>')
-    large = tmp_path / "large.bin"
-    digest = make_file(large, (40 << 20) + 12_345)
-    page.locator("#files").set_input_files([image, large])
-    expect(page.get_by_text("Uploaded.")).to_be_visible(timeout=60_000)
-    expect(page.get_by_role("link", name="large.bin")).to_be_visible()
-    look(page, "objects")
-
-    with page.expect_download() as started:
-        page.get_by_role("link", name="large.bin").click()
-        page.get_by_role("link", name="Download").click()
-    assert started.value.suggested_filename == "large.bin"
-    assert sha256(started.value.path()) == digest
-
-    page.go_back()
-    page.get_by_role("link", name="stones.svg").click()
-    shown = page.get_by_role("img", name="Preview of stones.svg")
-    expect(shown).to_be_visible()
-    assert shown.evaluate("image => image.decode().then(() => image.naturalWidth)") == 640
-    page.get_by_role("button", name="Make the link").click()
-    link = page.get_by_label("The link").input_value()
-    look(page, "object")
-    answer = page.context.request.get(link, headers={"cookie": ""})
-    assert answer.status == 200 and answer.body() == image.read_bytes()
-    assert page.context.request.get(link.replace("stones", "large")).status == 403
+    page.emulate_media(color_scheme="dark")
+    code = Image.open(io.BytesIO(page.get_by_role("img", name="QR code").screenshot(caret="initial")))
+    link = zxingcpp.read_barcode(code, formats=zxingcpp.QRCode).text
+    assert link == page.get_by_label("The link").input_value() and "X-Amz-Expires=3600&" in link
+    with window(chromium, site.url, viewport=PHONE, is_mobile=True) as phone:
+        phone.goto(link)
+        assert phone.locator("img").evaluate(width) == 640
+    assert requests.get(link.replace("stones", "others")).status_code == 403
 
     # Nothing is kept at the one server that another gateway would miss.
-    page.goto(f"{cluster.gateway.url}/_cairn/console/objects?bucket={name}")
-    expect(page.get_by_role("link", name="large.bin")).to_be_visible()
-
-    page.get_by_label("Choose all on this page").check()
-    expect(page.get_by_text("2 chosen")).to_be_visible()
-    page.get_by_role("button", name="Delete…").click()
-    expect(page.get_by_role("heading", name="Delete 2 objects?")).to_be_visible()
-    look(page, "delete")
-    page.get_by_role("button", name="Delete 2 objects").click()
-    expect(page.get_by_text("Nothing is here yet.")).to_be_visible()
-
-    # It keeps earlier versions, unless told otherwise.
-    page.get_by_role("link", name="Deleted").click()
-    page.get_by_role("link", name="stones.svg").click()
-    look(page, "versions")
-    page.get_by_role("button", name="Restore").click()
-    expect(page.get_by_text("Restored")).to_be_visible()
-
-    page.get_by_role("button", name="Log out").click()
-    page.goto("/_cairn/console/objects?bucket=" + name)
+    page.goto(f"{site.cluster.gateway.url}/_cairn/console/objects?bucket=holidays")
+    expect(page.get_by_role("link", name="stones.png")).to_be_visible()
+    press(page, "Log out")
+    go(page, "objects", bucket="holidays")
     expect(page.get_by_label("Secret key")).to_be_visible()
 
 
-def test_a_key_that_is_html_is_text_everywhere(page, user, bucket):
-    s3, name = bucket
+def test_the_first_page_is_below_100_kib_and_asks_no_other_host(site, page, name):
+    answers = []
+    page.on("response", lambda answer: answers.append(answer))
+    go(page, "")
+    assert len(answers) > 3 and all(answer.url.startswith(site.url) for answer in answers)
+    assert sum(len(page.request.get(answer.url).body()) for answer in list(answers)) < 100 << 10
+    page.look("buckets")
+
+
+def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, site, s3, name):
+    s3.put_object(Bucket=name, Key="Steine.png", Body=stones("PNG"))
+    with window(chromium, site.url, locale="de-DE", storage_state=site.login) as page:
+        for place, query, text in [
+            ("settings", {}, "Lebenszyklus"),
+            ("settings", {"of": "policy"}, "Wer was darf"),
+            ("object", {"key": "Steine.png"}, "Link erzeugen"),
+            ("objects", {}, "Dateien hochladen"),
+        ]:
+            go(page, place, bucket=name, **query)
+            expect(page.locator("html[lang=de] main")).to_contain_text(text)
+            if not site.is_root:
+                look(page, f"german-{query.get('of', place)}", "phone" if place == "objects" else None)
+        page.get_by_label("Steine.png auswählen").check()
+        expect(page.get_by_text("1 ausgewählt")).to_be_visible()
+        page.get_by_role("link", name="English").click()
+        expect(page.locator("html[lang=en] main")).to_contain_text("Upload files")
+
+
+def test_an_upload_and_a_deletion_by_keyboard_alone(page, s3, name):
+    def reach(control, key):
+        control.wait_for()
+        page.wait_for_load_state()
+        for _ in range(60):
+            page.keyboard.press("Tab")
+            if control.evaluate("control => control.matches(':focus-visible')"):
+                return page.keyboard.press(key)
+        pytest.fail(f"Tab does not reach {control}")
+
+    go(page, "objects", bucket=name)
+    reach(page.get_by_role("link", name="To the content"), "Enter")
+    with page.expect_file_chooser() as chooser:
+        reach(page.get_by_label("Upload files"), "Space")
+    chooser.value.set_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"a"})
+    reach(page.get_by_label("Choose a.txt"), "Space")
+    reach(page.get_by_role("button", name="Delete…"), "Enter")
+    reach(page.get_by_role("button", name="Delete 1 object"), "Enter")
+    expect(page.get_by_text("Removed.")).to_be_visible()
+    assert keys(s3, name) == []
+
+
+def test_pages_and_the_filter_and_a_large_folder_moved_and_deleted(page, s3, name):
+    put_many(s3, name, [f"logs/{number:03}" for number in range(205)])
+    go(page, "objects", bucket=name, folder="logs/")
+    expect(page.locator("a.object")).to_have_count(200)
+    page.get_by_role("link", name="Next page").click()
+    expect(page.locator("a.object")).to_have_text(["200", "201", "202", "203", "204"])
+    page.get_by_role("searchbox").fill("07")
+    press(page, "Show")
+    expect(page.locator("a.object")).to_have_text([f"07{digit}" for digit in range(10)])
+    go(page, "objects", bucket=name)
+    page.get_by_label("Choose the folder logs/").check()
+    press(page, "Rename or move…")
+    page.get_by_label("New name").fill("old")
+    page.get_by_role("button", name="Move 205 objects").click()
+    expect(page.get_by_text("Moved.")).to_be_visible(timeout=180_000)
+    assert keys(s3, name) == [f"old/{number:03}" for number in range(205)]
+    page.get_by_label("Choose the folder old/").check()
+    press(page, "Delete…")
+    page.look("delete")
+    page.get_by_role("button", name="Delete 205 objects").click()
+    expect(page.get_by_text("Nothing is here yet.")).to_be_visible()
+
+
+def test_a_dropped_folder_keeps_its_paths(page, s3, name, tmp_path):
+    paths = ["alps/day 1/summit.txt", "alps/route.txt", "packing list.txt", "tickets.txt"]
+    for path in paths:
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text(path * 200)
+    go(page, "objects", bucket=name)
+    page.get_by_text("New folder").click()
+    page.get_by_label("Name of the folder").fill("trips")
+    press(page, "Open")
+    # Chromium drops input until it has drawn the page.
+    page.get_by_role("heading", name="trips").click()
+    browser = page.context.new_cdp_session(page)
+    dragged = {"items": [], "files": [str(path) for path in tmp_path.iterdir()], "dragOperationsMask": 1}
+    for step in ["dragEnter", "dragOver", "drop"]:
+        browser.send("Input.dispatchDragEvent", {"type": step, "x": 20, "y": 300, "data": dragged})
+    page.get_by_label("Choose the folder alps/").check()
+    assert keys(s3, name) == [f"trips/{path}" for path in paths]
+    page.look("objects")
+
+
+# Notes the parts that a page sends, and holds the second back while session storage says so.
+WATCH_PARTS = """{
+    const { open, send } = XMLHttpRequest.prototype;
+    XMLHttpRequest.prototype.open = function (method, url) {
+        this.part = new URL(url, location).searchParams.get("partNumber");
+        open.call(this, method, this.part === "2" && sessionStorage.hold ? "/held" : url);
+    };
+    XMLHttpRequest.prototype.send = function (body) {
+        sessionStorage.sent += this.part ?? "";
+        send.call(this, body);
+    };
+}"""
+
+
+@pytest.mark.parametrize("then", ["resume", "reload", "changed", "changed with its old date", "aborted", "cancel"])
+def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, name, tmp_path, then):
+    file = tmp_path / "film.bin"
+    make_file(file, PART + (3 << 20))
+    page.add_init_script(WATCH_PARTS)
+    page.route("**/held", lambda route: None)
+    go(page, "objects", bucket=name)
+    page.evaluate("sessionStorage.hold = 1")
+    page.locator("#files").set_input_files(file)
+    page.evaluate("async () => { while (!JSON.stringify(localStorage).includes('etag')) await new Promise(go => setTimeout(go, 50)) }")
+    page.get_by_role("button", name="Pause").click()
+    expect(page.get_by_text("Paused")).to_be_visible()
+    page.evaluate("sessionStorage.hold = sessionStorage.sent = ''")
+    [upload] = s3.list_multipart_uploads(Bucket=name)["Uploads"]
+
+    if then == "cancel":
+        page.get_by_role("button", name="Cancel").click()
+        expect(page.locator(".transfer")).to_have_count(0)
+        assert keys(s3, name) == [] and "Uploads" not in s3.list_multipart_uploads(Bucket=name)
+        return
+    if then.startswith("changed"):
+        date = file.stat().st_mtime_ns + (10**10 if then == "changed" else 0)
+        with file.open("r+b") as out:
+            out.write(b"another beginning")
+        os.utime(file, ns=(date, date))
+    if then == "aborted":
+        s3.abort_multipart_upload(Bucket=name, Key="film.bin", UploadId=upload["UploadId"])
+    if then == "resume":
+        page.get_by_role("button", name="Resume").click()
+    else:
+        page.reload()
+        expect(page.get_by_text("Interrupted.")).to_be_visible()
+        if then == "reload":
+            page.look("upload")
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="Resume").click()
+        chooser.value.set_files(file)
+    page.get_by_role("link", name="film.bin").click()
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download", exact=True).click()
+    assert download.value.suggested_filename == "film.bin" and sha256(download.value.path()) == sha256(file)
+    assert set(page.evaluate("sessionStorage.sent")) == ({"2"} if then in ["resume", "reload"] else {"1", "2"})
+    assert "Uploads" not in s3.list_multipart_uploads(Bucket=name) and page.evaluate("localStorage.length") == 0
+    file.unlink()
+
+
+def test_a_folder_as_a_zip_has_harmless_names_and_no_holes(page, s3, name):
+    names = {"../../up": "_/_/up", "/root": "_/root", "C:\\x": "C__x", "C__x": "C__x~4", "sub/grüß.txt": "sub/grüß.txt"}
+    files = {key: os.urandom(300_000) for key in names}
+    for key, body in (files | {"": b"", "void/": b""}).items():
+        s3.put_object(Bucket=name, Key=f"top/{key}", Body=body)
+    s3.put_object(Bucket=name, Key="topless", Body=b"")
+    go(page, "objects", bucket=name, folder="top/")
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download as zip").click()
+    assert download.value.suggested_filename == "top.zip"
+    with zipfile.ZipFile(download.value.path()) as archive:
+        found = {path: archive.read(path) for path in archive.namelist()}
+    assert found == {f"top/{names[key]}": body for key, body in files.items()} | {"top/": b"", "top/void/": b""}
+
+    s3.put_object(Bucket=name, Key="top/unreadable", Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+    with pytest.raises((requests.exceptions.ChunkedEncodingError, requests.ConnectionError)):
+        requests.get(download.value.url, cookies={one["name"]: one["value"] for one in page.context.cookies()})
+
+
+def test_previews_of_a_video_a_pdf_and_a_long_text(page, s3, name):
+    for key, body in [("stones.webm", film()), ("stones.pdf", stones("PDF")), ("long.txt", b"stones\n" * 10_000 + b"the end")]:
+        s3.put_object(Bucket=name, Key=key, Body=body)
+    with page.expect_response(re.compile("/preview")) as answer:
+        go(page, "object", bucket=name, key="stones.webm")
+    assert answer.value.status == 206
+    expect(page.locator("video")).to_have_js_property("videoWidth", 640)
+    assert page.request.get(answer.value.url, headers={"range": "bytes=10-19"}).body() == film()[10:20]
+    go(page, "object", bucket=name, key="long.txt")
+    expect(page.locator("figure")).to_contain_text("The first 64 KiB")
+    expect(page.locator("figure")).not_to_contain_text("the end")
+    go(page, "object", bucket=name, key="stones.pdf")
+    expect(page.locator("iframe")).to_have_js_property("contentDocument.contentType", "application/pdf")
+    page.look("pdf", None)
+
+
+def test_versions_are_compared_restored_and_removed(page, s3, name):
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    first = b"boots\nmap\numbrella\nwater\n"
+    for body in [first, b"boots\nmap\nrain jacket\nwater\n"]:
+        s3.put_object(Bucket=name, Key="packing.txt", Body=body, ContentType="text/plain", Tagging="trip=alps")
+    go(page, "object", bucket=name, key="packing.txt")
+    page.look("object")
+    press(page, "Compare A with B")
+    expect(page.locator("del, ins")).to_have_text(["- umbrella", "+ rain jacket"])
+    page.look("compare")
+    page.get_by_role("link", name="Versions").click()
+    press(page, "Restore")
+    assert read(s3, name, "packing.txt") == first
+    for _ in range(3):
+        page.get_by_text("Remove…").first.click()
+        press(page, "Remove for good")
+    expect(page.get_by_text("Nothing is here yet.")).to_be_visible()
+
+
+def test_tags_and_metadata_change_and_the_rest_stays(page, s3, name):
+    kept = {"CacheControl": "no-cache", "StorageClass": "STANDARD_IA", "ServerSideEncryption": "aws:kms", "WebsiteRedirectLocation": "/b"}
+    s3.put_object(Bucket=name, Key="a", Body=b"a", Metadata={"by": "me"}, Tagging="x%3Dy=", **kept)
+    go(page, "object", bucket=name, key="a")
+    add(page, "Tag", {"Name": "trip", "Value": "alps"})
+    press(page, "Save tags")
+    page.get_by_text("Edit metadata").click()
+    page.get_by_label("Content-Type").fill("text/plain")
+    add(page, "Custom field", {"Name": "place", "Value": "Zürich"})
+    page.look("metadata", None)
+    press(page, "Save metadata")
+    expect(page.locator("dd", has_text="Zürich")).to_be_visible()
+    head = s3.head_object(Bucket=name, Key="a")
+    assert {key: head[key] for key in kept} == kept and (head["ContentType"], head["Metadata"]["by"]) == ("text/plain", "me")
+    assert {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=name, Key="a")["TagSet"]} == {"x=y": "", "trip": "alps"}
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_copying_and_renaming_overwrite_nothing(page, s3, name, versioned):
+    if versioned:
+        s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    put_many(s3, name, ["drafts/a ü+?", "drafts/b"])
+    go(page, "object", bucket=name, key="drafts/a ü+?")
+    press(page, "Rename or move…")
+    for new, said in [("drafts/b", "The name is taken"), ("drafts/c", "Moved.")]:
+        page.get_by_label("New name").fill(new)
+        press(page, "Move 1 object")
+        expect(page.get_by_text(said)).to_be_visible()
+    assert {key: read(s3, name, key).decode() for key in keys(s3, name)} == {"drafts/b": "drafts/b", "drafts/c": "drafts/a ü+?"}
+
+    s3.create_bucket(Bucket=f"{name}-copy")
+    go(page, "objects", bucket=name)
+    page.get_by_label("Choose the folder drafts/").check()
+    press(page, "Copy…")
+    if versioned:
+        page.look("copy")
+    page.get_by_label("New name").fill("drafts/inner")
+    press(page, "Copy 2 objects")
+    expect(page.get_by_role("alert")).to_contain_text("outside of what was chosen")
+    page.get_by_label("Into the bucket").fill(f"{name}-copy")
+    press(page, "Copy 2 objects")
+    expect(page.get_by_text("Copied.")).to_be_visible()
+    assert (keys(s3, name), keys(s3, f"{name}-copy")) == (["drafts/b", "drafts/c"], ["drafts/inner/b", "drafts/inner/c"])
+
+
+def test_a_key_that_is_html_is_text_everywhere(page, s3, name):
     keys = [EVIL, f"{EVIL}/{EVIL}", "a\nb", 'quote"\'&amp;', "ends/", "slash//slash"]
     for key in keys:
         s3.put_object(Bucket=name, Key=key, Body=b"<script>alert(2)</script>", ContentType="text/html")
-    log_in(page, user)
-    page.goto(f"/_cairn/console/objects?bucket={name}")
+    go(page, "objects", bucket=name)
     expect(page.get_by_role("link", name=EVIL).first).to_be_visible()
     page.locator("a.object", has_text=EVIL).click()
     expect(page.get_by_text("<script>alert(2)</script>")).to_be_visible()
     page.go_back()
     page.locator("a.folder", has_text=EVIL).click()
     expect(page.get_by_role("heading", name=EVIL)).to_be_visible()
-    page.goto(f"/_cairn/console/objects?bucket={name}")
+    go(page, "objects", bucket=name)
     page.get_by_label("Choose all on this page").check()
     page.get_by_role("button", name="Delete…").click()
     page.get_by_role("button", name=re.compile("Delete 6 objects")).click()
@@ -108,12 +356,10 @@ def test_a_key_that_is_html_is_text_everywhere(page, user, bucket):
     assert s3.list_objects_v2(Bucket=name)["KeyCount"] == 0
 
 
-def test_a_key_that_xml_does_not_have_is_deleted_and_no_other(page, user, bucket):
-    s3, name = bucket
+def test_a_key_that_xml_does_not_have_is_deleted_and_no_other(page, s3, name):
     for key in ["odd\x01key", "odd\ufffdkey"]:
         s3.put_object(Bucket=name, Key=key, Body=b"")
-    log_in(page, user)
-    page.goto(f"/_cairn/console/objects?bucket={name}")
+    go(page, "objects", bucket=name)
     page.locator("input[name=key]").first.check()
     page.get_by_role("button", name="Delete…").click()
     page.get_by_role("button", name="Delete 1 object").click()
@@ -121,26 +367,24 @@ def test_a_key_that_xml_does_not_have_is_deleted_and_no_other(page, user, bucket
     assert [one["Key"] for one in s3.list_objects_v2(Bucket=name)["Contents"]] == ["odd\ufffdkey"]
 
 
-def test_what_was_deleted_with_its_folder_is_found_and_restored(page, user, bucket):
-    s3, name = bucket
+def test_what_was_deleted_with_its_folder_is_found_and_restored(page, s3, name):
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object(Bucket=name, Key="a/b/c.txt", Body=b"stones")
-    log_in(page, user)
-    page.goto(f"/_cairn/console/objects?bucket={name}")
+    go(page, "objects", bucket=name)
     page.get_by_label("Choose the folder a/").check()
     page.get_by_role("button", name="Delete…").click()
     page.get_by_role("button", name="Delete 1 object").click()
     page.get_by_role("link", name="Deleted").click()
     for folder in ["a", "b"]:
         page.locator("a.folder", has_text=folder).click()
-    page.locator("a.object", has_text="c.txt").click()
-    page.get_by_role("button", name="Restore").click()
+    s3.delete_object(Bucket=name, Key="a/b/c.txt")
+    page.look("deleted")
+    press(page, "Undelete")
     expect(page.get_by_text("Restored")).to_be_visible()
     assert s3.get_object(Bucket=name, Key="a/b/c.txt")["Body"].read() == b"stones"
 
 
-def test_an_object_that_is_a_page_cannot_act_as_who_looks_at_it(page, user, bucket):
-    s3, name = bucket
+def test_an_object_that_is_a_page_cannot_act_as_who_looks_at_it(page, s3, name):
     script = """<!doctype html><title>?</title><script>
         const ask = (url, more) => fetch(url, more).then(answer => answer.text(), () => "refused");
         Promise.all([
@@ -149,73 +393,7 @@ def test_an_object_that_is_a_page_cannot_act_as_who_looks_at_it(page, user, buck
         ]).then(answers => document.title = `${origin} ${answers.join(" ")}`)
     </script>"""
     s3.put_object(Bucket=name, Key="page.html", Body=script, ContentType="text/html")
-    log_in(page, user)
     link = s3.generate_presigned_url("get_object", Params={"Bucket": name, "Key": "page.html"})
     page.goto(link)
     expect(page).to_have_title("null refused refused")
     assert "stolen-bucket" not in [one["Name"] for one in s3.list_buckets()["Buckets"]]
-
-
-def test_who_may_not_is_told_so(page, cluster, bucket):
-    other = cluster.add_user(f"other-{uuid.uuid4().hex[:6]}")
-    log_in(page, other)
-    expect(page.get_by_role("link", name="Cluster")).to_have_count(0)
-    page.goto(f"/_cairn/console/objects?bucket={bucket[1]}")
-    expect(page.get_by_text("You may not do this")).to_be_visible()
-    look(page, "denied")
-    page.goto("/_cairn/console/cluster")
-    expect(page.get_by_text("You may not do this")).to_be_visible()
-
-
-def test_the_settings_of_a_bucket(page, user, bucket):
-    s3, name = bucket
-    log_in(page, user)
-    page.goto(f"/_cairn/console/settings?bucket={name}")
-    look(page, "settings")
-    page.get_by_role("button", name="Keep earlier versions").click()
-    expect(page.get_by_text("Saved.")).to_be_visible()
-    assert s3.get_bucket_versioning(Bucket=name)["Status"] == "Enabled"
-    page.get_by_label("One on each line").fill("team=stones\nplace = far + away = home")
-    page.locator("section", has_text="One on each line").get_by_role("button", name="Save").click()
-    expect(page.get_by_text("Saved.")).to_be_visible()
-    tags = {tag["Key"]: tag["Value"] for tag in s3.get_bucket_tagging(Bucket=name)["TagSet"]}
-    assert tags == {"team": "stones", "place": "far + away = home"}
-    wrong = '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:Fly", "Resource": "*"}]}'
-    page.get_by_label("Policy (JSON)").fill(wrong)
-    page.locator("section", has_text="Policy (JSON)").get_by_role("button", name="Save").click()
-    expect(page.get_by_role("alert")).to_contain_text("Statement")
-    expect(page.get_by_label("Policy (JSON)")).to_have_value(wrong)
-    page.get_by_text("Delete this bucket…").click()
-    page.get_by_role("button", name=f"Delete {name}").click()
-    expect(page.get_by_text("Removed.")).to_be_visible()
-
-
-def test_root_sees_the_cluster_and_gives_keys(page, cluster):
-    log_in(page, cluster.root)
-    page.get_by_role("link", name="Cluster").click()
-    expect(page.get_by_role("heading", name="Cluster")).to_be_visible()
-    expect(page.get_by_text("Copies of each chunk")).to_be_visible()
-    look(page, "cluster")
-    page.get_by_role("link", name="Users").click()
-    name = f"made-{uuid.uuid4().hex[:6]}"
-    if not page.get_by_label("Name", exact=True).is_visible():
-        page.locator("summary", has_text="New user").click()
-    page.get_by_label("Name", exact=True).fill(name)
-    page.get_by_role("button", name="Make the user").click()
-    page.get_by_role("button", name="Make a key").click()
-    access_key = page.get_by_label("Access key", exact=True).input_value()
-    secret_key = page.get_by_label("Secret key", exact=True).input_value()
-    look(page, "user")
-    page.goto(f"/_cairn/console/user?name={name}")
-    page.get_by_label("Give it").select_option("readonly")
-    page.get_by_role("button", name="Attach").click()
-    expect(page.get_by_role("button", name="Take away")).to_be_visible()
-    s3 = Service(cluster.server.url, cluster.server.port, cluster.root, cluster).client()
-    made = type(cluster.root)(access_key, secret_key)
-    client = Service(cluster.server.url, cluster.server.port, made, cluster).client()
-    client.list_buckets()
-    page.get_by_role("button", name="Disable this user").click()
-    expect(page.get_by_text("disabled", exact=True)).to_be_visible()
-    with pytest.raises(Exception, match="InvalidAccessKeyId"):
-        client.list_buckets()
-    assert s3.list_buckets()

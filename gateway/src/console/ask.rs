@@ -37,6 +37,9 @@ const OF_CLIENT: [HeaderName; 5] = [
 /// The longest document that is read, in bytes: a list of a thousand keys of any length.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
 
+/// The most fields of a form: a hundred lifecycle rules have more than a URL may.
+const MAX_FIELDS: usize = 8_192;
+
 /// What is shorter, in bytes, is part of what a connection costs.
 const SMALL: u64 = 16 << 10;
 
@@ -95,6 +98,17 @@ impl Call {
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
+    }
+
+    /// With a header that is made of texts.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for what cannot stand in one.
+    pub fn text(self, name: &str, value: &str) -> Result<Self, S3Error> {
+        match (name.try_into(), HeaderValue::from_bytes(value.as_bytes())) {
+            (Ok(name), Ok(value)) if self.headers.len() < MAX_FIELDS => Ok(self.header(name, value)),
+            _ => Err(S3Error::new(Code::InvalidArgument).detail("ArgumentName", name)),
+        }
     }
 
     /// With a document.
@@ -158,6 +172,16 @@ impl<'a> Visit<'a> {
         self.query.get(name).unwrap_or_default()
     }
 
+    /// The bucket in the page's address. Without one, a call would be about the service.
+    pub fn bucket(&self) -> Result<&str, S3Error> {
+        Some(self.param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
+    }
+
+    /// The key in the page's address. Without one, a call would be about the bucket.
+    pub fn key(&self) -> Result<&str, S3Error> {
+        Some(self.param("key")).filter(|key| !key.is_empty()).ok_or(Code::NoSuchKey.into())
+    }
+
     /// A field of the form; empty where it is not there.
     pub fn field(&self, name: &str) -> &str {
         self.form.get(name).unwrap_or_default()
@@ -173,12 +197,40 @@ impl<'a> Visit<'a> {
     /// Those of the operation, `AccessDenied` above all.
     pub async fn ask(&self, call: Call) -> Reply {
         let row = route(&call.method, &call.target, &call.headers)?;
-        let name = row.operation.as_str();
+        let answer = |request| gate::answer(self.gateway, row, Request { document_len: row.document_len, ..request });
+        self.recorded(row.operation.as_str(), call, answer).await
+    }
+
+    /// The way to the bucket that the gate would give a call, which is not carried out.
+    ///
+    /// # Errors
+    /// `AccessDenied`, `NoSuchBucket`.
+    pub async fn access(&self, call: Call) -> Result<gate::Access, S3Error> {
+        let row = route(&call.method, &call.target, &call.headers)?;
+        let request = Request { trail: Trail::default(), ..self.request(call) };
+        Box::pin(gate::admit(self.gateway, row, &request, &Version::Current)).await
+    }
+
+    /// A request by which a page asks what it may offer. The audit log does not hear of the answer.
+    pub fn unrecorded(&self) -> Request {
+        Request { trail: Trail::default(), ..self.request(Call::get("", "")) }
+    }
+
+    pub fn detach(&self) -> Detached {
+        Detached { gateway: self.gateway.clone(), like: Request { trail: self.trail.further(), ..self.unrecorded() } }
+    }
+
+    /// Has `answer` answer a call, which the audit log knows by `name`.
+    pub async fn recorded<F: Future<Output = Reply>>(
+        &self,
+        name: &'static str,
+        call: Call,
+        answer: impl FnOnce(Request) -> F,
+    ) -> Reply {
         let (trail, is_further) = self.note(name, !matches!(call.method, Method::GET | Method::HEAD));
         trail.about(&call.method, &call.target);
         trail.operation(name);
-        let request = Request { document_len: row.document_len, trail: trail.clone(), ..self.request(call) };
-        let reply = Box::pin(gate::answer(self.gateway, row, request)).await;
+        let reply = Box::pin(answer(Request { trail: trail.clone(), ..self.request(call) })).await;
         if is_further {
             end(&trail, name, &reply);
         }
@@ -285,6 +337,39 @@ impl<'a> Visit<'a> {
     }
 }
 
+/// Reads objects for a visitor while the answer is being sent. Each is judged, and has a line in the audit log.
+pub(crate) struct Detached {
+    gateway: Gateway,
+    like: Request,
+}
+
+impl Detached {
+    pub async fn ask(&self, Call { method, target, mut headers, body }: Call) -> Reply {
+        let (row, like) = (route(&method, &target, &headers)?, &self.like);
+        let trail = like.trail.further();
+        trail.about(&method, &target);
+        trail.operation(row.operation.as_str());
+        headers.extend(HeaderMap::clone(&like.headers));
+        let request = Request {
+            id: like.id.clone(),
+            caller: like.caller.clone(),
+            method,
+            bucket: target.bucket,
+            key: target.key,
+            query: target.query.into(),
+            version: Version::Current,
+            headers: headers.into(),
+            trail: trail.clone(),
+            payload: Payload::Unsigned,
+            body: Unread::new(body),
+            ..*like
+        };
+        let reply = Box::pin(gate::answer(&self.gateway, row, request)).await;
+        end(&trail, row.operation.as_str(), &reply);
+        reply
+    }
+}
+
 /// Ends a line besides the request's own.
 fn end(trail: &Trail, operation: &'static str, reply: &Reply) {
     let status = match reply {
@@ -330,5 +415,12 @@ pub(crate) async fn read_form(
         body: Unread::new(body),
     };
     let document = request.read_document(gateway).await?;
-    parse_query(std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?)
+    let mut form = Params::default();
+    for field in std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?.split('&') {
+        if form.0.len() == MAX_FIELDS {
+            return Err(Code::MaxMessageLengthExceeded.into());
+        }
+        form.0.extend(parse_query(field)?.0);
+    }
+    Ok(form)
 }

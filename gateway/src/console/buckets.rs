@@ -4,6 +4,8 @@ use http::{HeaderName, HeaderValue, Method};
 use maud::html;
 
 use super::ask::Call;
+use super::language::{t, tf};
+use super::settings::quota;
 use super::words::time;
 use super::{Done, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
@@ -17,52 +19,58 @@ const BUCKETS: &str = "500";
 pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
     let call = Call::get("", "").with("max-buckets", BUCKETS);
     let after = visit.param("after");
-    let list = visit.read(if after.is_empty() { call } else { call.with("continuation-token", after) }).await?;
+    let list = visit.read(if after.is_empty() { call } else { call.with("continuation-token", after) }).await;
+    // Who may not list buckets may still be let into some.
+    let may_list = !list.as_ref().is_err_and(|error| error.code == Code::AccessDenied);
+    let list = if may_list { list? } else { Default::default() };
     let buckets: Vec<_> = list.find("Buckets").iter().flat_map(|buckets| buckets.all("Bucket")).cloned().collect();
     let next = list.get("ContinuationToken");
     let content = html! {
         div.head {
-            h1 { "Buckets" }
-            details.new open[visit.problem.is_some() || (buckets.is_empty() && after.is_empty())] {
-                summary.button.main { "New bucket" }
+            h1 { (t("Buckets")) }
+            details.new open[visit.problem.is_some() || (may_list && buckets.is_empty() && after.is_empty())] {
+                summary.button.main { (t("New bucket")) }
                 (form::post(&link("buckets", &[]), "card", html! {
                     input type="hidden" name="do" value="make";
                     label {
-                        "Name"
+                        (t("Name"))
                         input name="name" value=(visit.field("name")) required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]"
                             autocapitalize="none" spellcheck="false" autocomplete="off" aria-describedby="name-rule";
                     }
-                    p.hint id="name-rule" { "3 to 63 small letters, digits, hyphens and dots. It cannot be changed later." }
-                    label.check { input type="checkbox" name="versioning" checked; span { "Keep earlier versions" span.hint { "What is overwritten or deleted can be restored. It takes room until it is removed for good." } } }
-                    label.check { input type="checkbox" name="lock"; span { "Object Lock" span.hint { "Versions can be kept from being deleted, by anybody, until a date. Only now can it be had, and never be switched off." } } }
-                    button.main { "Make the bucket" }
+                    p.hint id="name-rule" { (t("3 to 63 small letters, digits, hyphens and dots. It cannot be changed later.")) }
+                    label.check { input type="checkbox" name="versioning" checked[visit.problem.is_none() || visit.form.has("versioning")]; span { (t("Keep earlier versions")) span.hint { (t("What is overwritten or deleted can be restored. It takes room until it is removed for good.")) } } }
+                    label.check { input type="checkbox" name="lock" checked[visit.form.has("lock")]; span { (t("Object Lock")) span.hint { (t("Versions can be kept from being deleted, by anybody, until a date. It needs versioning, and cannot be switched off.")) } } }
+                    @if quota::may_set(visit) { fieldset.group { legend { (t("Quota")) } (quota::fields(visit, Default::default())) } }
+                    button.main { (t("Make the bucket")) }
                 }))
             }
         }
-        @if buckets.is_empty() {
-            div.empty { p { "There are no buckets yet." } p.hint { "A bucket holds your objects. Make the first one, then drop files into it." } }
+        @if !may_list {
+            div.empty { p { (t("You may not list buckets. Open one by its name.")) } }
+        } @else if buckets.is_empty() {
+            div.empty { p { (t("There are no buckets yet.")) } p.hint { (t("A bucket holds your objects. Make the first one, then drop files into it.")) } }
         } @else {
             table {
-                thead { tr { th { "Name" } th.wide { "Made" } th { span.unseen { "Settings" } } } }
+                thead { tr { th { (t("Name")) } th.wide { (t("Made")) } th { span.unseen { (t("Settings")) } } } }
                 tbody {
                     @for bucket in &buckets {
                         @let name = bucket.get("Name");
                         tr {
                             td.name { a.bucket href=(link("objects", &[("bucket", name)])) { (name) } }
                             td.wide { (time(bucket.get("CreationDate"))) }
-                            td.end { a.button.quiet href=(link("settings", &[("bucket", name)])) aria-label={ "Settings of " (name) } { "Settings" } }
+                            td.end { a.button.quiet.wide href=(link("usage", &[("bucket", name)])) { (t("Usage")) } a.button.quiet href=(link("settings", &[("bucket", name)])) aria-label=(tf("Settings of {bucket}", &[("bucket", &name)])) { (t("Settings")) } }
                         }
                     }
                 }
             }
-            @if !next.is_empty() { p.pages { a.button href=(link("buckets", &[("after", next)])) { "Next page" } } }
+            @if !next.is_empty() { p.pages { a.button href=(link("buckets", &[("after", next)])) { (t("Next page")) } } }
         }
         form.other method="get" action=(link("objects", &[])) {
-            label for="other" { "Open a bucket that others let you use" }
-            div.row { input id="other" name="bucket" required autocapitalize="none" spellcheck="false" placeholder="its name"; button { "Open" } }
+            label for="other" { (t("Open a bucket that others let you use")) }
+            div.row { input id="other" name="bucket" required autocapitalize="none" spellcheck="false"; button { (t("Open")) } }
         }
     };
-    Ok(Page { title: "Buckets".to_owned(), content })
+    Ok(Page { title: t("Buckets").to_owned(), content })
 }
 
 pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
@@ -76,20 +84,30 @@ pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
     let (locks, keeps) = (visit.form.has("lock"), visit.form.has("versioning"));
     let call = Call::new(Method::PUT, name, "");
     let call = if locks { call.header(LOCK, HeaderValue::from_static("true")) } else { call };
+    let limits = quota::wanted(visit)?;
+    if limits.is_some() && !quota::may_set(visit) {
+        return Err(Code::AccessDenied.into());
+    }
+    // In us-east-1 S3 lets an owner create a bucket again; its settings must not change by that.
+    if visit.ask(Call::new(Method::HEAD, name, "")).await.is_ok() {
+        return Err(S3Error::with(Code::BucketAlreadyExists, t("A bucket of this name exists already.")));
+    }
     visit.read(call).await?;
+    let unfinished = |error: S3Error| {
+        let problem = tf("The bucket was made, but not all of its settings: {reason}", &[("reason", &error.message())]);
+        S3Error::with(error.code, problem)
+    };
+    if limits.is_some() {
+        quota::set(visit, name, limits).await.map_err(unfinished)?;
+    }
     // With a lock it has versions anyway.
     if keeps && !locks {
-        visit.read(versioning(name, "Enabled")).await.map_err(|error| {
-            let problem = format!("The bucket was made, but does not keep earlier versions: {}", error.message());
-            S3Error::with(error.code, problem)
-        })?;
+        let mut document = Document::new("VersioningConfiguration");
+        document.text("Status", "Enabled");
+        visit
+            .read(Call::new(Method::PUT, name, "").with("versioning", "").send(document.finish()))
+            .await
+            .map_err(unfinished)?;
     }
     Ok(Done::Next(link("objects", &[("bucket", name), ("done", "made")])))
-}
-
-/// Has a bucket keep versions, or keep no more of them.
-pub(super) fn versioning(bucket: &str, status: &str) -> Call {
-    let mut document = Document::new("VersioningConfiguration");
-    document.text("Status", status);
-    Call::new(Method::PUT, bucket, "").with("versioning", "").send(document.finish())
 }

@@ -22,6 +22,7 @@ const LOGO: &str = include_str!("assets/logo.svg");
 const ASSETS: &[(&str, &str, &str)] = &[
     ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    ("multipart.js", "text/javascript; charset=utf-8", include_str!("assets/multipart.js")),
     ("send.js", "text/javascript; charset=utf-8", include_str!("assets/send.js")),
     ("upload.js", "text/javascript; charset=utf-8", include_str!("assets/upload.js")),
     ("logo.svg", "image/svg+xml", LOGO),
@@ -48,6 +49,8 @@ pub(crate) fn asset(name: &str, headers: &HeaderMap) -> Reply {
 fn done(name: &str) -> Option<&'static str> {
     Some(match name {
         "saved" => t("Saved."),
+        "copied" => t("Copied."),
+        "moved" => t("Moved."),
         "made" => t("The bucket is ready."),
         "removed" => t("Removed."),
         "restored" => t("Restored: this is the current version now."),
@@ -160,7 +163,7 @@ fn whole(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
                 link rel="stylesheet" href=(asset("console.css")) nonce=(nonce);
                 script type="module" src=(asset("console.js")) nonce=(nonce) {}
             }
-            body {
+            body data-copied=(t("Copied.")) data-copy-by-hand=(t("Press Ctrl+C")) {
                 a.skip href="#main" { (t("To the content")) }
                 header { a.logo href=(HOME) aria-label=(t("Cairn, to the buckets")) { (PreEscaped(LOGO)) span { "Cairn" } } (around) }
                 main id="main" tabindex="-1" { (content) }
@@ -180,7 +183,7 @@ fn whole(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src 'self'; media-src 'self'; \
-         connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+         frame-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
     );
     if let Ok(policy) = HeaderValue::from_str(&policy) {
         headers.insert(CONTENT_SECURITY_POLICY, policy);

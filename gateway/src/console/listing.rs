@@ -24,6 +24,7 @@ pub(super) struct Listed {
 pub(super) struct Entry {
     pub key: String,
     pub size: u64,
+    pub etag: String,
     pub modified: String,
 }
 
@@ -53,7 +54,12 @@ pub(super) async fn list(
 impl Entry {
     fn of(element: &Element) -> Self {
         let size = element.get("Size").parse().unwrap_or_default();
-        Self { key: decoded(element.get("Key")), size, modified: element.get("LastModified").to_owned() }
+        Self {
+            key: decoded(element.get("Key")),
+            size,
+            etag: element.get("ETag").to_owned(),
+            modified: element.get("LastModified").to_owned(),
+        }
     }
 }
 

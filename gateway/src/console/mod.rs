@@ -5,18 +5,25 @@
 //! A page has one address. What is posted to it says in the field `do` what is to be done; then the browser is sent on, or
 //! gets the page again with what went wrong.
 
+mod archive;
 mod ask;
 mod buckets;
+mod choice;
 mod cluster;
+mod copy;
 mod delete;
+mod editor;
 mod form;
 mod frame;
+mod history;
 pub(crate) mod language;
 mod listing;
+mod metadata;
 mod object;
 mod objects;
 mod settings;
 mod transfer;
+mod usage;
 mod users;
 mod words;
 
@@ -60,6 +67,7 @@ pub(crate) async fn answer(
     let reply = match (&head.method, path) {
         (&Method::GET | &Method::HEAD, "download") => transfer::download(&visit, &head.headers).await,
         (&Method::GET | &Method::HEAD, "preview") => transfer::preview(&visit, &head.headers).await,
+        (&Method::GET, "zip") => Box::pin(archive::download(&visit)).await,
         (_, "upload") => transfer::upload(&visit, head, body).await,
         (&Method::GET | &Method::HEAD, _) => Ok(show(&visit, path).await),
         (&Method::POST, _) => post(&mut visit, head, path, body).await,
@@ -73,7 +81,12 @@ async fn page(visit: &Visit<'_>, path: &str) -> Result<Page, S3Error> {
         "" | "login" | "buckets" => buckets::show(visit).await,
         "settings" => settings::show(visit).await,
         "objects" => objects::show(visit).await,
-        "object" => object::show(visit, None).await,
+        "object" => Box::pin(object::show(visit, None)).await,
+        "compare" => Box::pin(history::compare(visit)).await,
+        "usage" => Box::pin(usage::show(visit)).await,
+        // They were posted; the switch of languages, or a login, comes back without the form.
+        "copy" | "move" | "delete" if visit.form.0.is_empty() => buckets::show(visit).await,
+        "copy" | "move" => copy::show(visit, path).await,
         "cluster" => cluster::show(visit).await,
         "users" => users::list(visit).await,
         "user" => users::show(visit, None).await,
@@ -97,7 +110,9 @@ async fn post(visit: &mut Visit<'_>, head: &request::Parts, path: &str, body: Bo
     let done = match path {
         "" | "buckets" => buckets::act(visit).await,
         "settings" => settings::act(visit).await,
-        "object" => object::act(visit).await,
+        "object" => Box::pin(object::act(visit)).await,
+        "usage" => Box::pin(usage::show(visit)).await.map(Done::Show),
+        "copy" | "move" => copy::act(visit, path).await,
         "delete" => delete::act(visit).await,
         "users" | "user" => users::act(visit).await,
         _ => Err(Code::MethodNotAllowed.into()),

@@ -1,218 +1,251 @@
-//! One object: what it is, what is in it, its earlier versions, and links for others.
+//! One object: what it is, what is in it, and links for others.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use http::{HeaderMap, Method, header};
 use maud::{Markup, html};
+use qrcodegen::{QrCode, QrCodeEcc};
 
 use super::ask::Call;
-use super::listing::{Past, versions};
-use super::objects::crumbs;
-use super::settings::{tags_as_text, tags_field, tags_from_text};
+use super::choice::Choice;
+use super::editor::{self, xml};
+use super::language::{msg, t, tf};
+use super::objects::{choice_buttons, crumbs, undelete_button};
+use super::settings::table::TAGS;
 use super::transfer::{Kind, kind};
 use super::words::{size, time};
-use super::{Done, Page, Visit, form, link};
+use super::{Done, Page, Visit, copy, form, history, link, metadata};
 use crate::auth::sign::{Unsigned, uri_encode};
 use crate::error::{Code, S3Error};
-use crate::xml::Element;
+use crate::request::Params;
+use crate::xml::iso_8601;
 
-/// How much of a text is shown, in bytes.
-const PREVIEW_LEN: usize = 64 << 10;
-
-/// How many of its versions are shown.
-const VERSIONS: usize = 100;
+/// How much of a text is shown or compared, in bytes.
+pub(super) const TEXT_LEN: usize = 64 << 10;
 
 /// For how long a link may be good: what it is called, and seconds.
-const PERIODS: [(&str, u64); 4] = [("an hour", 3_600), ("a day", 86_400), ("three days", 259_200), ("a week", 604_800)];
+const PERIODS: [(&str, u64); 4] =
+    [(msg("an hour"), 3_600), (msg("a day"), 86_400), (msg("three days"), 259_200), (msg("a week"), 604_800)];
 
-const COPY_SOURCE: HeaderName = HeaderName::from_static("x-amz-copy-source");
+/// A version of an object, as far as a page shows it.
+pub(super) struct Shown<'a> {
+    place: [(&'static str, &'a str); 3],
+    head: HeaderMap,
+    len: u64,
+    kind: Option<Kind>,
+    /// Its beginning, if it is a text.
+    pub text: Option<String>,
+}
+
+impl<'a> Shown<'a> {
+    pub async fn read(visit: &Visit<'_>, bucket: &'a str, key: &'a str, version: &'a str) -> Result<Self, S3Error> {
+        let head = visit.ask(Call::new(Method::HEAD, bucket, key).of_version(version)).await?.into_parts().0.headers;
+        let len = copy::header(&head, "content-length").parse().unwrap_or(0);
+        let kind = kind(copy::header(&head, "content-type"), key);
+        let mut text = (len == 0).then(String::new);
+        // What is compressed is no text.
+        if len > 0 && kind == Some(Kind::Text) && !head.contains_key(header::CONTENT_ENCODING) {
+            let call =
+                Call::get(bucket, key).of_version(version).text("range", &format!("bytes=0-{}", TEXT_LEN - 1))?;
+            if let Ok(reply) = visit.ask(call).await {
+                let bytes = axum::body::to_bytes(reply.into_body(), TEXT_LEN).await.ok();
+                text =
+                    bytes.filter(|bytes| !bytes.contains(&0)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            }
+        }
+        Ok(Self { place: [("bucket", bucket), ("key", key), ("version", version)], head, len, kind, text })
+    }
+
+    /// Whether it is a text that goes on.
+    pub fn is_cut(&self) -> bool {
+        self.text.is_some() && self.len > TEXT_LEN as u64
+    }
+
+    pub fn facts(&self) -> Vec<(String, String)> {
+        let headers = [
+            (t("Changed"), "last-modified"),
+            ("ETag", "etag"),
+            (t("Version"), "x-amz-version-id"),
+            (t("Storage class"), "x-amz-storage-class"),
+            (t("Encryption"), "x-amz-server-side-encryption"),
+            (t("Locked until"), "x-amz-object-lock-retain-until-date"),
+            (t("Legal hold"), "x-amz-object-lock-legal-hold"),
+        ];
+        let mut facts = vec![(t("Size").to_owned(), size(self.len))];
+        facts.extend(headers.map(|(label, name)| (label.to_owned(), copy::header(&self.head, name).replace('"', ""))));
+        facts.retain(|(_, value)| !value.is_empty());
+        facts.extend(
+            metadata::pairs(&metadata::document(&self.head)).into_iter().map(|(name, value)| (name, value.to_owned())),
+        );
+        facts
+    }
+
+    /// What browsers show without any harm.
+    pub fn preview(&self) -> Markup {
+        let source = link("preview", &self.place);
+        let label = tf("Preview of {name}", &[("name", &self.place[1].1)]);
+        let inner = match (self.kind, &self.text) {
+            _ if self.len == 0 => return html! {},
+            (_, Some(text)) => html! {
+                pre tabindex="0" { (text) }
+                @if self.is_cut() { figcaption.hint { (tf("The first {size}", &[("size", &size(TEXT_LEN as u64))])) } }
+            },
+            (Some(Kind::Image), _) => html! { img src=(source) alt=(label); },
+            (Some(Kind::Video), _) => html! { video src=(source) aria-label=(label) controls preload="metadata" {} },
+            (Some(Kind::Audio), _) => html! { audio src=(source) aria-label=(label) controls preload="metadata" {} },
+            (Some(Kind::Pdf), _) => html! { iframe src=(source) title=(label) {} },
+            _ => html! { p.hint { (t("There is no preview for this kind of file.")) } },
+        };
+        html! { figure.preview { (inner) } }
+    }
+}
 
 pub(super) async fn show(visit: &Visit<'_>, shared: Option<&str>) -> Result<Page, S3Error> {
-    let (bucket, key, version) = (visit.param("bucket"), visit.param("key"), visit.param("version"));
-    if bucket.is_empty() || key.is_empty() {
-        return Err(Code::NoSuchKey.into());
-    }
-    let head = visit.ask(Call::new(Method::HEAD, bucket, key).of_version(version));
-    // The key itself comes before all that begin with it.
-    let past = versions(visit, bucket, key, (("", ""), VERSIONS, true));
-    let tags = visit.read(Call::get(bucket, key).with("tagging", "").of_version(version));
-    let (head, past, tags) = futures::join!(head, past, tags);
-    let past: Vec<Past> = past.map(|found| found.past).unwrap_or_default();
-    let past: Vec<Past> = past.into_iter().filter(|past| past.key == key).collect();
+    let (bucket, key) = (visit.bucket()?, visit.key()?);
+    let past = history::of(visit, bucket, key, visit.param("after")).await.ok();
+    let past = past
+        .filter(|found| found.past.iter().any(|one| one.version != "null" || !one.is_current || one.size.is_none()));
     let folder = folder_of(key);
     let name = key.strip_prefix(folder).filter(|name| !name.is_empty()).unwrap_or(key);
-    let place = [("bucket", bucket), ("key", key), ("version", version)];
-    let main = match head {
-        Ok(head) => there(visit, (name, &place), head.headers(), tags, shared).await,
-        // Where it is deleted its versions may be there still.
-        Err(error) if error.code == Code::NoSuchKey && !past.is_empty() => {
-            html! { h1 { (name) } p.notice { "It was deleted. Restore one of its earlier versions below." } }
-        }
+    let main = match Shown::read(visit, bucket, key, visit.param("version")).await {
+        Ok(shown) => there(visit, name, &shown, shared).await,
+        Err(error) if error.code == Code::NoSuchKey && past.is_some() => html! {
+            div.head { h1 { (name) } (undelete_button(bucket, key)) }
+            p.notice { (t("This object was deleted.")) }
+        },
         Err(error) => return Err(error),
     };
     let content = html! {
         (crumbs(bucket, folder, Some(key)))
         (main)
-        @if past.len() > 1 || past.iter().any(|past| past.size.is_none()) { (history(&place, &past)) }
+        @if let Some(past) = past { (history::table(bucket, key, &past)) }
     };
     Ok(Page { title: name.to_owned(), content })
 }
 
 /// A key up to its last slash.
-fn folder_of(key: &str) -> &str {
-    key.rfind('/').and_then(|at| key.get(..=at)).unwrap_or_default()
+pub(super) fn folder_of(key: &str) -> &str {
+    key.trim_end_matches(|letter| letter != '/')
 }
 
-async fn there(
-    visit: &Visit<'_>,
-    (name, place): (&str, &[(&str, &str); 3]),
-    headers: &HeaderMap,
-    tags: Result<Element, S3Error>,
-    shared: Option<&str>,
-) -> Markup {
-    let text = |name: HeaderName| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
-    let text = |name: HeaderName| text(name).unwrap_or_default();
-    let length = text(header::CONTENT_LENGTH).parse().unwrap_or(0);
-    let content_type = text(header::CONTENT_TYPE);
-    let kept = headers.iter().filter_map(|(name, value)| {
-        let name = name.as_str().strip_prefix("x-amz-meta-")?;
-        Some((name.to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
-    });
-    let facts = [
-        ("Size", size(length)),
-        ("Type", content_type.clone()),
-        ("Changed", text(header::LAST_MODIFIED)),
-        ("ETag", text(header::ETAG).trim_matches('"').to_owned()),
-        ("Version", text(HeaderName::from_static("x-amz-version-id"))),
-        ("Encryption", text(HeaderName::from_static("x-amz-server-side-encryption"))),
-        ("Kept until", text(HeaderName::from_static("x-amz-object-lock-retain-until-date"))),
-    ];
-    let facts = facts.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(kept);
-    let preview = preview(visit, place, &content_type, length).await;
-    let [bucket, key, version] = *place;
+async fn there(visit: &Visit<'_>, name: &str, shown: &Shown<'_>, shared: Option<&str>) -> Markup {
+    let place = &shown.place;
+    let [(_, bucket), (_, key), (_, version)] = *place;
+    let tags = visit.read(Call::get(bucket, key).with("tagging", "").of_version(version)).await;
+    let choice = Choice {
+        bucket: bucket.to_owned(),
+        folder: folder_of(key).to_owned(),
+        keys: vec![key.to_owned()],
+        prefixes: Vec::new(),
+    };
+    let (here, nothing) = (link("object", place), Params::default());
+    let draft = |what| if visit.field("do") == what { &visit.form } else { &nothing };
     html! {
         div.head {
             h1 { (name) }
             div.actions {
-                a.button.main href=(link("download", place)) download { "Download" }
-                (form::post(&link("delete", &[]), "", html! {
-                    input type="hidden" name="bucket" value=(bucket.1);
-                    input type="hidden" name="key" value=(uri_encode(key.1));
-                    input type="hidden" name="folder" value=(uri_encode(folder_of(key.1)));
-                    button.quiet { "Delete…" }
-                }))
+                a.button.main href=(link("download", place)) download { (t("Download")) }
+                @if version.is_empty() { (form::post(&link("delete", &[]), "actions", html! { (choice.fields()) (choice_buttons()) })) }
             }
         }
-        @if !version.1.is_empty() { p.notice { "This is version " code { (version.1) } ". " a href=(link("object", &[bucket, key])) { "Show the current one" } } }
-        (preview)
-        section.card {
-            h2 { "Share" }
-            @if let Some(url) = shared {
-                p { "Whoever has this link can download the object, and needs no key:" }
-                div.row { input id="shared" readonly value=(url) aria-label="The link"; button.main type="button" data-copy="shared" { "Copy" } }
-                p.hint { "It ends by itself, and before that if your access key is disabled or removed." }
-            } @else {
-                (form::post(&link("object", place), "row", html! {
-                    input type="hidden" name="do" value="share";
-                    label for="seconds" { "A link that is good for" }
-                    select id="seconds" name="seconds" { @for (name, seconds) in PERIODS { option value=(seconds) selected[seconds == 86_400] { (name) } } }
-                    button { "Make the link" }
-                }))
-            }
+        @if !version.is_empty() {
+            p.notice { (t("Version")) " " code { (version) } ". " a href=(link("object", &place[..2])) { (t("Show the current one")) } }
         }
-        section.card {
-            h2 { "Details" }
-            dl { @for (name, value) in facts.filter(|(_, value)| !value.is_empty()) { div { dt { (name) } dd { (value) } } } }
-        }
-        @if let Ok(tags) = tags {
+        @if let Some(url) = shared { (shared_link(url, visit.field("seconds").parse().unwrap_or(0))) }
+        (shown.preview())
+        div.pair {
             section.card {
-                h2 { "Tags" }
-                (form::post(&link("object", place), "", html! {
-                    input type="hidden" name="do" value="tags";
-                    (tags_field(if visit.field("do") == "tags" { visit.field("tags").to_owned() } else { tags_as_text(&tags) }.as_str()))
-                    button { "Save" }
-                }))
+                h2 { (t("Details")) }
+                dl { @for (name, value) in shown.facts() { div { dt { (name) } dd { (value) } } } }
+                @if version.is_empty() {
+                    details.add open[visit.field("do") == "metadata"] {
+                        summary { (t("Edit metadata")) }
+                        p.hint { (t("Saving copies the object onto itself. The copy has a new date, and no ACL or lock but the bucket's default.")) }
+                        (form::post(&here, "", html! {
+                            (editor::show(metadata::FIELDS, &metadata::document(&shown.head), draft("metadata")))
+                            button name="do" value="metadata" { (t("Save metadata")) }
+                        }))
+                    }
+                }
             }
-        }
-    }
-}
-
-/// What browsers show without any harm; of a text its beginning, as text.
-async fn preview(visit: &Visit<'_>, place: &[(&str, &str); 3], content_type: &str, length: u64) -> Markup {
-    let [(_, bucket), (_, key), (_, version)] = *place;
-    let source = link("preview", place);
-    match kind(content_type, key) {
-        _ if length == 0 => html! {},
-        Some(Kind::Image) => html! { figure.preview { img src=(source) alt={ "Preview of " (key) } loading="lazy"; } },
-        Some(Kind::Video) => html! { figure.preview { video src=(source) controls preload="metadata" {} } },
-        Some(Kind::Audio) => html! { figure.preview { audio src=(source) controls preload="metadata" {} } },
-        Some(Kind::Text) => {
-            let range = HeaderValue::from_str(&format!("bytes=0-{}", PREVIEW_LEN - 1));
-            let Ok(range) = range else { return html! {} };
-            let reply = visit.ask(Call::get(bucket, key).of_version(version).header(header::RANGE, range)).await;
-            let Ok(reply) = reply else { return html! {} };
-            // What is compressed is no text.
-            let is_plain = !reply.headers().contains_key(header::CONTENT_ENCODING);
-            let read = axum::body::to_bytes(reply.into_body(), PREVIEW_LEN).await;
-            let bytes = read.ok().filter(|bytes| is_plain && !bytes.contains(&0)).unwrap_or_default();
-            html! {
-                @if !bytes.is_empty() {
-                    figure.preview {
-                        pre tabindex="0" { (String::from_utf8_lossy(&bytes)) }
-                        @if length > PREVIEW_LEN as u64 { figcaption.hint { "The first " (size(PREVIEW_LEN as u64)) } }
+            div {
+                section.card {
+                    h2 { (t("Share")) }
+                    (form::post(&here, "row", html! {
+                        label for="seconds" { (t("Valid for")) }
+                        select id="seconds" name="seconds" { @for (name, seconds) in PERIODS { option value=(seconds) selected[seconds == 86_400] { (t(name)) } } }
+                        button name="do" value="share" { (t("Make the link")) }
+                    }))
+                }
+                @if let Ok(tags) = tags {
+                    section.card {
+                        h2 { (t("Tags")) }
+                        (form::post(&here, "", html! { (editor::show(TAGS, &tags, draft("tags"))) button name="do" value="tags" { (t("Save tags")) } }))
                     }
                 }
             }
         }
-        None => html! {},
     }
 }
 
-fn history(place: &[(&str, &str); 3], past: &[Past]) -> Markup {
-    let [bucket, key, _] = *place;
+fn shared_link(url: &str, seconds: u32) -> Markup {
+    let ends = iso_8601(cairn_storage::types::now_ms() + u64::from(seconds) * 1_000);
+    let host = url.split('/').nth(2).unwrap_or_default();
     html! {
-        section.card {
-            h2 { "Versions" }
-            table {
-                thead { tr { th { "Changed" } th.number { "Size" } th { span.unseen { "Actions" } } } }
-                tbody {
-                    @for one in past {
-                        @let this = [bucket, key, ("version", one.version.as_str())];
-                        tr {
-                            td { @if one.size.is_some() { a href=(link("object", &this)) { (time(&one.modified)) } } @else { (time(&one.modified)) } @if one.is_current { " " span.badge { "current" } } }
-                            td.number { @if let Some(bytes) = one.size { (size(bytes)) } @else { "deleted" } }
-                            td.end {
-                                (form::post(&link("object", &[bucket, key]), "inline", html! {
-                                    input type="hidden" name="version" value=(one.version);
-                                    @if one.size.is_some() && !one.is_current { button.quiet name="do" value="restore" { "Restore" } }
-                                    details.inline { summary.button.quiet { "Remove…" } p { "Remove this version for good? Nobody can bring it back." } button.bad name="do" value="remove" { "Remove it" } }
-                                }))
-                            }
-                        }
-                    }
+        section.card.shared {
+            div {
+                h2 { (t("Whoever has this link can download the object")) }
+                div.row {
+                    input id="shared" readonly value=(url) aria-label=(t("The link"));
+                    button.main type="button" data-copy="shared" { (t("Copy")) }
+                }
+                p.hint { (t("It ends early if your credentials end. Otherwise it is valid until")) " " (time(&ends)) "." }
+                @if ["localhost", "127.", "[::1]"].iter().any(|own| host.starts_with(own)) {
+                    p.hint { (t("This address works only on this computer. For other devices, open the console by the server's network address.")) }
                 }
             }
+            (qr_code(url))
+        }
+    }
+}
+
+/// Black on white in either theme, with the quiet zone of four modules that ISO/IEC 18004 demands.
+fn qr_code(url: &str) -> Markup {
+    let Ok(code) = QrCode::encode_text(url, QrCodeEcc::Low) else {
+        return html! { p.hint { (t("The link is too long for a QR code.")) } };
+    };
+    let modules = (0..code.size()).flat_map(|y| (0..code.size()).map(move |x| (x, y)));
+    let path: Vec<_> = modules.filter(|(x, y)| code.get_module(*x, *y)).map(|(x, y)| format!("M{x} {y}.5h1")).collect();
+    let side = code.size() + 8;
+    html! {
+        svg.qr role="img" aria-label=(t("QR code")) viewBox={ "-4 -4 " (side) " " (side) } width=(side * 3) shape-rendering="crispEdges" {
+            path d=(path.concat()) stroke="#000" {}
         }
     }
 }
 
 pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
-    let (bucket, key, version) = (visit.param("bucket"), visit.param("key"), visit.param("version"));
-    let done = |what| Ok(Done::Next(link("object", &[("bucket", bucket), ("key", key), ("done", what)])));
+    let (bucket, key, version) = (visit.bucket()?, visit.key()?, visit.param("version"));
+    let done =
+        |what| Done::Next(link("object", &[("bucket", bucket), ("key", key), ("version", version), ("done", what)]));
+    let chosen = visit.field("version");
     match visit.field("do") {
         "share" => Ok(Done::Show(show(visit, Some(&share(visit, bucket, key, version)?)).await?)),
         "tags" => {
-            let tags = tags_from_text(visit.field("tags")).finish();
-            visit.read(Call::new(Method::PUT, bucket, key).with("tagging", "").of_version(version).send(tags)).await?;
-            done("saved")
+            let call = |method| Call::new(method, bucket, key).with("tagging", "").of_version(version);
+            editor::check_unchanged(visit, &xml(&visit.read(call(Method::GET)).await?))?;
+            visit.read(call(Method::PUT).send(xml(&editor::posted(TAGS, "Tagging", &visit.form)?.0))).await?;
+            Ok(done("saved"))
         }
-        "restore" => {
-            let source = format!("{}/{}?versionId={}", uri_encode(bucket), uri_encode(key), visit.field("version"));
-            let source = HeaderValue::from_str(&source).map_err(|_| Code::InvalidArgument)?;
-            visit.read(Call::new(Method::PUT, bucket, key).header(COPY_SOURCE, source)).await?;
-            done("restored")
+        "metadata" => metadata::save(visit, bucket, key).await.map(|()| done("saved")),
+        "undelete" => history::undelete(visit, bucket, key).await.map(|()| done("restored")),
+        "restore" if !chosen.is_empty() => {
+            history::restore(visit, bucket, key, chosen).await.map(|()| done("restored"))
         }
-        "remove" if !visit.field("version").is_empty() => {
-            visit.read(Call::new(Method::DELETE, bucket, key).of_version(visit.field("version"))).await?;
-            done("removed")
+        "remove" if !chosen.is_empty() => {
+            visit.read(Call::new(Method::DELETE, bucket, key).of_version(chosen)).await?;
+            if history::of(visit, bucket, key, "").await.is_ok_and(|left| !left.past.is_empty()) {
+                return Ok(done("removed"));
+            }
+            Ok(Done::Next(link("objects", &[("bucket", bucket), ("folder", folder_of(key)), ("done", "removed")])))
         }
         _ => Err(Code::InvalidArgument.into()),
     }

@@ -3,22 +3,25 @@
 
 use maud::{Markup, html};
 
+use super::language::{t, tf};
 use super::listing::{Entry, list, versions};
 use super::words::{size, time};
 use super::{HOME, Page, Visit, form, link};
 use crate::auth::sign::uri_encode;
-use crate::error::{Code, S3Error};
+use crate::error::S3Error;
 
 /// How many entries a page has. All of them fit into one form.
 const ENTRIES: usize = 200;
 
 pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
-    let (bucket, folder, filter) = (visit.param("bucket"), visit.param("folder"), visit.param("filter"));
-    if bucket.is_empty() {
-        return Err(Code::InvalidBucketName.into());
-    }
+    let (bucket, filter, is_deleted) = (visit.bucket()?, visit.param("filter"), visit.query.has("deleted"));
+    let folder = match visit.param("new").trim_matches('/') {
+        "" => visit.param("folder").to_owned(),
+        new => format!("{}{new}/", visit.param("folder")),
+    };
+    let folder = folder.as_str();
     let prefix = format!("{folder}{filter}");
-    let list = if visit.query.has("deleted") {
+    let list = if is_deleted {
         deleted(visit, bucket, folder, &prefix).await?
     } else {
         let listed = list(visit, bucket, &prefix, (visit.param("after"), ENTRIES, false)).await?;
@@ -26,50 +29,96 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
         html! {
             @if is_empty {
                 div.empty {
-                    @if !filter.is_empty() { p { "Nothing here begins with “" (filter) "”." } }
-                    @else if !visit.param("after").is_empty() { p { "There is nothing more." } }
-                    @else { p { "Nothing is here yet." } p.hint { "Drop files or folders anywhere on this page." } }
+                    @if !filter.is_empty() { p { (tf("Nothing here begins with “{filter}”.", &[("filter", &filter)])) } }
+                    @else if !visit.param("after").is_empty() { p { (t("There is nothing more.")) } }
+                    @else { p { (t("Nothing is here yet.")) } p.hint { (t("Drop files or folders anywhere on this page.")) } }
                 }
             } @else {
                 (table(bucket, folder, &listed.folders, &listed.objects))
             }
-            @if !listed.next.is_empty() {
-                p.pages { a.button href=(link("objects", &[("bucket", bucket), ("folder", folder), ("filter", filter), ("after", &listed.next)])) { "Next page" } }
+            @let page = |after| link("objects", &[("bucket", bucket), ("folder", folder), ("filter", filter), ("after", after)]);
+            p.pages {
+                @if !visit.param("after").is_empty() { a.button href=(page("")) { (t("First page")) } " " }
+                @if !listed.next.is_empty() { a.button href=(page(listed.next.as_str())) { (t("Next page")) } }
             }
         }
     };
     let here = [("bucket", bucket), ("folder", folder)];
     let content = html! {
-        (crumbs(bucket, folder, None))
+        (tabs(bucket, folder, if is_deleted { "deleted" } else { "objects" }))
         div.head {
             h1 { (folder.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(bucket)) }
-            div.actions {
-                a.button.quiet href=(link("settings", &[("bucket", bucket)])) { "Settings" }
-                @if visit.query.has("deleted") { a.button.quiet href=(link("objects", &here)) { "What is there" } }
-                @else { a.button.quiet href=(link("objects", &[here[0], here[1], ("deleted", "1")])) { "Deleted" } }
-            }
-        }
-        @if !visit.query.has("deleted") {
-            section.upload id="upload" aria-label="Upload" data-bucket=(bucket) data-folder=(folder) data-to=(link("upload", &[])) {
-                div.row {
-                    label.button.main { "Upload files" input.unseen type="file" id="files" multiple; }
-                    label.button { "Upload a folder" input.unseen type="file" id="folders" webkitdirectory; }
-                    span.hint { "or drop them anywhere on this page" }
+            @if !is_deleted {
+                a.button href=(link("zip", &here)) { (t("Download as zip")) }
+                details.new {
+                    summary.button { (t("New folder")) }
+                    form.card method="get" action=(link("objects", &[])) {
+                        @for (name, value) in here { (form::hidden(name, value)) }
+                        label { (t("Name of the folder")) input name="new" required; }
+                        p.hint { (t("A folder exists as long as something is in it.")) }
+                        button { (t("Open")) }
+                    }
                 }
-                div id="transfers" aria-live="polite" {}
-                noscript { p.notice.bad { "Uploading from here needs JavaScript. Everything else works without it." } }
             }
         }
+        @if !is_deleted { (uploads(visit, bucket, folder)) }
         form.filter method="get" action=(link("objects", &[])) role="search" {
             @for (name, value) in here { input type="hidden" name=(name) value=(value); }
-            @if visit.query.has("deleted") { input type="hidden" name="deleted" value="1"; }
-            label.unseen for="filter" { "Show what begins with" }
-            input id="filter" name="filter" type="search" value=(filter) placeholder="Show what begins with…" autocapitalize="none" spellcheck="false";
-            button { "Show" }
+            @if is_deleted { input type="hidden" name="deleted" value="1"; }
+            label.unseen for="filter" { (t("Show what begins with")) }
+            input id="filter" name="filter" type="search" value=(filter) placeholder=(t("Show what begins with")) autocapitalize="none" spellcheck="false";
+            button { (t("Show")) }
         }
         (list)
     };
     Ok(Page { title: format!("{bucket}/{folder}"), content })
+}
+
+/// What `upload.js` works with, its texts included.
+fn uploads(visit: &Visit<'_>, bucket: &str, folder: &str) -> Markup {
+    html! {
+        section.upload id="upload" aria-label=(t("Upload")) data-bucket=(bucket) data-folder=(folder) data-to=(link("upload", &[]))
+            data-who=(visit.caller.arn()) data-pause=(t("Pause")) data-resume=(t("Resume")) data-paused=(t("Paused"))
+            data-cancel=(t("Cancel")) data-done=(t("Uploaded.")) data-broken=(t("The connection broke off."))
+            data-interrupted=(t("Interrupted. Choose the file again to resume.")) {
+            div.row {
+                label.button.main { (t("Upload files")) input.unseen type="file" id="files" multiple; }
+                label.button { (t("Upload a folder")) input.unseen type="file" id="folders" webkitdirectory; }
+                span.hint.wide { (t("or drop them anywhere on this page")) }
+            }
+            div id="transfers" {}
+            noscript { p.notice.bad { (t("Uploading from here needs JavaScript. Everything else works without it.")) } }
+        }
+    }
+}
+
+/// For a form with a `Choice` that is posted to `delete`.
+pub(super) fn choice_buttons() -> Markup {
+    html! {
+        button formaction=(link("copy", &[])) { (t("Copy…")) }
+        button formaction=(link("move", &[])) { (t("Rename or move…")) }
+        button.bad { (t("Delete…")) }
+    }
+}
+
+pub(super) fn undelete_button(bucket: &str, key: &str) -> Markup {
+    let button = html! { button name="do" value="undelete" { (t("Undelete")) } };
+    form::post(&link("object", &[("bucket", bucket), ("key", key)]), "", button)
+}
+
+/// The top of the pages of a bucket, of which `at` is shown.
+pub(super) fn tabs(bucket: &str, folder: &str, at: &str) -> Markup {
+    let here = [("bucket", bucket), ("folder", folder), ("deleted", "1")];
+    let tabs = [
+        ("objects", t("Objects"), link("objects", &here[..2])),
+        ("deleted", t("Deleted"), link("objects", &here)),
+        ("usage", t("Usage"), link("usage", &here[..1])),
+        ("settings", t("Settings"), link("settings", &here[..1])),
+    ];
+    html! {
+        (crumbs(bucket, folder, None))
+        nav.bucket-tabs aria-label=(t("Bucket")) { @for (tab, name, to) in tabs { a href=(to) aria-current=[(tab == at).then_some("true")] { (name) } } }
+    }
 }
 
 /// The way back up. Of an object its key is the end of it.
@@ -81,8 +130,8 @@ pub(super) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
         .filter_map(|(start, end)| Some((folder.get(start..end)?.trim_end_matches('/'), folder.get(..end)?)))
         .collect();
     html! {
-        nav.crumbs aria-label="Where you are" {
-            a href=(HOME) { "Buckets" }
+        nav.crumbs aria-label=(t("Where you are")) {
+            a href=(HOME) { (t("Buckets")) }
             a href=(link("objects", &[("bucket", bucket)])) { (bucket) }
             @for (name, folder) in parts {
                 a href=(link("objects", &[("bucket", bucket), ("folder", folder)])) { (named(name)) }
@@ -94,7 +143,7 @@ pub(super) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
 
 /// Keys may end with a slash, and have several in a row.
 fn named(name: &str) -> &str {
-    if name.is_empty() { "(no name)" } else { name }
+    if name.is_empty() { t("(no name)") } else { name }
 }
 
 fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> Markup {
@@ -106,22 +155,22 @@ fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> M
             table {
                 thead {
                     tr {
-                        th.tick { input type="checkbox" id="all" aria-label="Choose all on this page"; }
-                        th { "Name" } th.number { "Size" } th.wide { "Changed" }
+                        td.tick { input type="checkbox" id="all" aria-label=(t("Choose all on this page")); }
+                        th { (t("Name")) } th.number { (t("Size")) } th.wide { (t("Changed")) }
                     }
                 }
                 tbody {
                     @for folder in folders {
                         @let name = short(folder);
                         tr {
-                            td.tick { input type="checkbox" name="prefix" value=(uri_encode(folder)) aria-label={ "Choose the folder " (name) }; }
+                            td.tick { input type="checkbox" name="prefix" value=(uri_encode(folder)) aria-label=(tf("Choose the folder {name}", &[("name", &name)])); }
                             td.name colspan="3" { a.folder href=(link("objects", &[("bucket", bucket), ("folder", folder)])) { (named(name.trim_end_matches('/'))) } }
                         }
                     }
                     @for object in objects {
                         @let name = short(&object.key);
                         tr {
-                            td.tick { input type="checkbox" name="key" value=(uri_encode(&object.key)) aria-label={ "Choose " (name) }; }
+                            td.tick { input type="checkbox" name="key" value=(uri_encode(&object.key)) aria-label=(tf("Choose {name}", &[("name", &name)])); }
                             td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &object.key)])) { (named(&name)) } }
                             td.number { (size(object.size)) }
                             td.wide { (time(&object.modified)) }
@@ -129,7 +178,7 @@ fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> M
                     }
                 }
             }
-            div.chosen { button.bad { "Delete…" } span id="count" aria-live="polite" {} }
+            div.chosen { (choice_buttons()) span id="count" data-text=(t("{count} chosen")) aria-live="polite" {} }
         }))
     }
 }
@@ -144,25 +193,26 @@ async fn deleted(visit: &Visit<'_>, bucket: &str, folder: &str, prefix: &str) ->
     let here = [("bucket", bucket), ("deleted", "1")];
     Ok(html! {
         @if gone.is_empty() && found.folders.is_empty() {
-            div.empty { p { "Nothing deleted is to be seen" @if found.next.is_some() { " on this page" } "." } p.hint { "Only where a bucket keeps earlier versions can deleted objects be restored." } }
+            div.empty { p { (t("Nothing deleted is to be seen on this page.")) } p.hint { (t("Only where a bucket keeps earlier versions can deleted objects be restored.")) } }
         } @else {
             table {
-                thead { tr { th { "Name" } th.wide { "Deleted" } } }
+                thead { tr { th { (t("Name")) } th.wide { (t("Deleted")) } th { span.unseen { (t("Actions")) } } } }
                 tbody {
                     @for folder in &found.folders {
-                        tr { td.name colspan="2" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (short(folder)) } } }
+                        tr { td.name colspan="3" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (short(folder)) } } }
                     }
                     @for past in gone {
                         tr {
                             td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &past.key)])) { (short(&past.key)) } }
                             td.wide { (time(&past.modified)) }
+                            td.end { (undelete_button(bucket, &past.key)) }
                         }
                     }
                 }
             }
         }
         @if let Some((key, version)) = &found.next {
-            p.pages { a.button href=(link("objects", &[here[0], here[1], ("folder", folder), ("filter", visit.param("filter")), ("key", key), ("version", version)])) { "Next page" } }
+            p.pages { a.button href=(link("objects", &[here[0], here[1], ("folder", folder), ("filter", visit.param("filter")), ("key", key), ("version", version)])) { (t("Next page")) } }
         }
     })
 }

@@ -1,5 +1,5 @@
 //! Bytes of objects, in and out. Nothing that somebody has put into a bucket is ever a page of this host: it is saved to a file,
-//! or shown as a picture, a film or a sound, under a type of ours.
+//! or shown as a picture, a film, a sound or a PDF, under a type of ours.
 
 use axum::body::Body;
 use http::header::{
@@ -22,6 +22,7 @@ pub(super) enum Kind {
     Image,
     Video,
     Audio,
+    Pdf,
     Text,
 }
 
@@ -39,6 +40,7 @@ const TYPES: &[(&str, &[&str], Kind)] = &[
     ("audio/ogg", &["ogg", "opus"], Kind::Audio),
     ("audio/flac", &["flac"], Kind::Audio),
     ("audio/wav", &["wav"], Kind::Audio),
+    ("application/pdf", &["pdf"], Kind::Pdf),
     ("application/json", &["json"], Kind::Text),
     ("application/xml", &["xml"], Kind::Text),
     ("application/yaml", &["yaml", "yml"], Kind::Text),
@@ -52,7 +54,8 @@ const TYPES: &[(&str, &[&str], Kind)] = &[
 ];
 
 /// The operations by which a browser uploads.
-const UPLOADS: [Operation; 5] = [
+const UPLOADS: [Operation; 6] = [
+    Operation::ListParts,
     Operation::PutObject,
     Operation::CreateMultipartUpload,
     Operation::UploadPart,
@@ -89,16 +92,21 @@ pub(super) async fn download(visit: &Visit<'_>, headers: &HeaderMap) -> Reply {
     Ok(response)
 }
 
-/// The object as a picture, a film or a sound.
+/// The object as a picture, a film, a sound or a PDF.
 ///
 /// # Errors
 /// `UnexpectedContent` for what is none.
 pub(super) async fn preview(visit: &Visit<'_>, headers: &HeaderMap) -> Reply {
     let mut response = bytes(visit, headers).await?;
     let said = response.extensions_mut().remove::<Said>().map(|Said(said)| said).unwrap_or_default();
-    let (name, _) =
+    let (name, kind) =
         found(&said, visit.param("key")).filter(|(_, kind)| *kind != Kind::Text).ok_or(Code::UnexpectedContent)?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(name));
+    if kind == Kind::Pdf {
+        // A browser's viewer has an origin of its own, and does not start in a sandbox.
+        response.headers_mut().insert("content-security-policy", HeaderValue::from_static("frame-ancestors 'self'"));
+        response.headers_mut().insert("x-frame-options", HeaderValue::from_static("SAMEORIGIN"));
+    }
     Ok(response)
 }
 
@@ -159,7 +167,7 @@ mod tests {
         assert_eq!(found("IMAGE/PNG; x=y", "a.html"), Some(("image/png", Kind::Image)));
         assert_eq!(found("binary/octet-stream", "a/B.JPG"), Some(("image/jpeg", Kind::Image)));
         assert_eq!(kind("text/html", "a.png"), Some(Kind::Text), "what it is said to be goes before its name");
-        for (content_type, key) in [("application/pdf", "a.png"), ("image/x-evil", "a.png"), ("", "a"), ("", "png")] {
+        for (content_type, key) in [("application/zip", "a.png"), ("image/x-evil", "a.png"), ("", "a"), ("", "png")] {
             assert_eq!(kind(content_type, key), None, "{content_type} {key}");
         }
         let pages =

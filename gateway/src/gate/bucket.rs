@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::grants::Grants;
-use super::{Identity, Pass};
+use super::{Access, Identity, Pass};
 use crate::access_log::Logging;
 use crate::acl::{Acl, Asked, Canned, Ownership, Who};
 use crate::cors::Cors;
@@ -122,6 +122,15 @@ impl Bucket {
         let bucket = Arc::new(Self::read(entry, epoch, &values, (asked, generation)));
         gateway.remember_bucket(bucket.clone());
         Ok(bucket)
+    }
+
+    /// The bucket as it would be with another policy. It is not remembered.
+    pub(super) async fn with_policy(access: &Access, policy: Option<Bytes>) -> Result<Self, S3Error> {
+        let (entry, answer) = access.query(|bucket| Query::BucketSettings { bucket }).await?;
+        let Answer::BucketSettings { mut values, .. } = answer else { return Err(unexpected("BucketSettings")) };
+        values.retain(|(setting, _)| *setting != Setting::Policy);
+        values.extend(policy.map(|policy| (Setting::Policy, policy)));
+        Ok(Self::read(entry, None, &values, (Instant::now(), access.found().generation)))
     }
 
     /// That its objects can be locked.

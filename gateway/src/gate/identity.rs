@@ -92,6 +92,13 @@ impl Identity {
         ANONYMOUS.clone()
     }
 
+    /// A user of whom nothing is known but the ARN, for a [`super::Rehearsal`]: it owns nothing and has no policies.
+    pub fn stand_in(arn: &str) -> Self {
+        let (id, name) = (UserId(rand::random()), arn.rsplit('/').next().unwrap_or_default().to_owned());
+        let (arn, canonical_id) = (arn.to_owned(), id.to_string());
+        Self { id, owner: id, name, kind: Kind::User, arn, canonical_id, ..Self::clone(&Self::anonymous()) }
+    }
+
     /// The same user, by temporary credentials.
     pub fn in_session(&self, session: Session) -> Self {
         Self { session: Some(session.into()), ..self.clone() }

@@ -18,6 +18,7 @@ mod judge;
 mod listener;
 pub mod owner;
 mod quota;
+mod rehearsal;
 mod rights;
 mod strangers;
 
@@ -41,6 +42,7 @@ pub use self::identities::{
 pub use self::identity::{ACCOUNT, Caller, Identity, NO_KEY, NO_KEY_NOR_BUCKETS, Session};
 pub use self::judge::Explained;
 pub use self::listener::{admit_listener, admit_listener_to_all};
+pub use self::rehearsal::Rehearsal;
 pub use self::rights::{Library, Rights, Role};
 pub use self::strangers::bucket_for_browsers;
 use crate::acl::Acl;
@@ -157,7 +159,12 @@ fn circumstances(row: &Row, request: &Request, version: Version) -> Circumstance
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, and that a group does not answer.
-async fn admit(gateway: &Gateway, row: &Row, request: &Request, version: &Version) -> Result<Access, S3Error> {
+pub(crate) async fn admit(
+    gateway: &Gateway,
+    row: &Row,
+    request: &Request,
+    version: &Version,
+) -> Result<Access, S3Error> {
     let expected = request.headers.get(EXPECTED_OWNER);
     let caller = (&request.caller, circumstances(row, request, version.clone()));
     let opened = Access::open(gateway, caller, row.actions(version), (&request.bucket, &request.key), expected).await;

@@ -5,7 +5,9 @@ document.documentElement.classList.add("script");
 
 /** Times of the reader's own place. */
 function tellTimes(within) {
-  const format = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+  const { lang } = document.documentElement;
+  const locale = navigator.languages.find((tag) => tag.startsWith(lang) && /^\w+-[A-Z]{2}$/.test(tag)) ?? lang;
+  const format = new Intl.DateTimeFormat(locale, { dateStyle: "medium", timeStyle: "short" });
   for (const time of within.querySelectorAll("time[datetime]")) {
     const at = new Date(time.dateTime);
     if (!Number.isNaN(at.getTime())) {
@@ -15,14 +17,14 @@ function tellTimes(within) {
   }
 }
 
-/** Says how many are chosen, and offers to delete them only then. */
+/** Says how many are chosen, and offers what can be done with them only then. */
 function watchChoice(form) {
   const [all, bar, count] = [form.querySelector("#all"), form.querySelector(".chosen"), form.querySelector("#count")];
   const boxes = [...form.querySelectorAll("input[name=key], input[name=prefix]")];
   const tell = () => {
     const chosen = boxes.filter((box) => box.checked).length;
     bar.hidden = chosen === 0;
-    count.textContent = `${chosen} chosen`;
+    count.textContent = count.dataset.text.replace("{count}", chosen);
     all.checked = chosen === boxes.length;
     all.indeterminate = chosen > 0 && !all.checked;
   };
@@ -40,9 +42,9 @@ async function copy(button) {
   field.select();
   try {
     await navigator.clipboard.writeText(field.value);
-    button.textContent = "Copied";
+    button.textContent = document.body.dataset.copied;
   } catch {
-    button.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl+C";
+    button.textContent = document.execCommand("copy") ? document.body.dataset.copied : document.body.dataset.copyByHand;
   }
 }
 

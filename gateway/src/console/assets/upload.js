@@ -1,123 +1,90 @@
-// Uploads: files and folders, chosen or dropped; large ones in parts, several at a time.
-import { send } from "./send.js";
+// Uploads on a page: files and folders, chosen or dropped, each with a line on which it is paused, resumed or cancelled.
+import { Upload, interrupted } from "./multipart.js";
 
-const PART = 16 * 1024 * 1024;
-const MOST_PARTS = 9000;
-const AT_ONCE = 4;
-const ATTEMPTS = 5;
+const make = (kind, properties) => Object.assign(document.createElement(kind), properties);
 
-/** Lets so many run at a time. */
-function turns(count) {
-  const waiting = [];
-  const leave = () => (waiting.length ? waiting.shift()() : count++);
-  return async (work) => {
-    if (count > 0) count--;
-    else await new Promise((go) => waiting.push(go));
-    try {
-      return await work();
-    } finally {
-      leave();
-    }
-  };
-}
+/** The lines that are not finished, by key. One that is left from before a reload has no file. */
+const lines = new Map();
+const isBusy = () => [...lines.values()].some((line) => line.file);
+let hasUploaded = false;
 
-const inTurn = turns(AT_ONCE);
-const pause = (ms) => new Promise((go) => setTimeout(go, ms));
-
-async function ask(method, url, body, progress, signal) {
-  const request = await send(method, url, { body, progress, signal });
-  if (request.status >= 200 && request.status < 300) return request;
-  throw Object.assign(new Error(reason(request)), { lasts: request.status < 500 && ![0, 408, 429].includes(request.status) });
-}
-
-function reason(request) {
-  try {
-    return JSON.parse(request.responseText).message;
-  } catch {
-    return `The server answered with ${request.status}.`;
+class Line {
+  constructor(section, key) {
+    const place = section.dataset;
+    const name = key.slice(place.folder.length);
+    Object.assign(this, { place, key, upload: new Upload(place, key), work: Promise.resolve() });
+    this.state = make("span", { className: "hint", role: "status" });
+    this.bar = make("progress", { value: this.upload.arrived, ariaLabel: name });
+    this.toggle = make("button", { className: "quiet", onclick: () => this.#toggle(section) });
+    const cancel = make("button", { className: "quiet", textContent: place.cancel, onclick: () => this.#cancel() });
+    this.row = make("div", { className: "transfer", role: "group", ariaLabel: name });
+    this.row.append(make("span", { textContent: name }), this.state, this.toggle, cancel, this.bar);
+    section.querySelector("#transfers").append(this.row);
+    lines.set(key, this);
+    this.#rest(place.interrupted);
   }
-}
 
-/** The same, again where it may help. */
-async function insist(method, url, body, tell, signal) {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await ask(method, url, body, tell, signal);
-    } catch (error) {
-      if (error.lasts || signal.aborted || attempt === ATTEMPTS) throw error;
-      tell?.(0);
-      await pause(500 * 2 ** attempt);
-    }
+  start(file) {
+    this.running?.abort();
+    const { signal } = (this.running = new AbortController());
+    this.file = file;
+    this.state.textContent = "";
+    this.toggle.textContent = this.place.pause;
+    // A run begins when the one before has ended, as they share the record.
+    this.work = this.work
+      .then(() => this.upload.run(file, (share) => (this.bar.value = share), signal))
+      .then(() => signal.aborted || this.#done(), (error) => signal.aborted || this.#rest(error.message, "failed"));
   }
-}
 
-const document_of = (request) => new DOMParser().parseFromString(request.responseText, "application/xml");
-const text_of = (xml, name) => xml.getElementsByTagName(name)[0]?.textContent ?? "";
-
-async function upload(place, key, file, tell, signal) {
-  const url = (more) => `${place.to}?${new URLSearchParams({ bucket: place.bucket, key, ...more })}`;
-  if (file.size <= PART) {
-    await inTurn(() => insist("PUT", url({}), file, tell, signal));
-    return;
+  #rest(text, className = "hint") {
+    this.running?.abort();
+    this.running = null;
+    Object.assign(this.state, { textContent: text, className });
+    this.toggle.textContent = this.place.resume;
   }
-  // The type goes with the first request; the parts have none.
-  const typed = new Blob([], { type: file.type });
-  const begun = await inTurn(() => insist("POST", url({ uploads: "" }), typed, null, signal));
-  const uploadId = text_of(document_of(begun), "UploadId");
-  const size = Math.max(PART, Math.ceil(file.size / MOST_PARTS));
-  const sent = [];
-  const stop = new AbortController();
-  signal.addEventListener("abort", () => stop.abort(), { once: true });
-  const part = async (number) => {
-    const piece = file.slice((number - 1) * size, number * size);
-    const count = (loaded) => {
-      sent[number] = Math.min(loaded, piece.size);
-      tell(sent.reduce((sum, bytes) => sum + (bytes ?? 0), 0));
+
+  #toggle(section) {
+    if (this.running) return this.#rest(this.place.paused);
+    if (this.file) return this.start(this.file);
+    this.picker = make("input", { type: "file" });
+    this.picker.onchange = ({ target: { files: [file] } }) => {
+      if (file.name === this.key.split("/").pop()) this.start(file);
+      else take(section, [[file.name, file]]);
     };
-    const answer = await insist("PUT", url({ uploadId, partNumber: number }), piece, count, stop.signal);
-    return `<Part><PartNumber>${number}</PartNumber><ETag>${answer.getResponseHeader("etag").replaceAll('"', "&quot;")}</ETag></Part>`;
-  };
-  const numbers = Array.from({ length: Math.ceil(file.size / size) }, (_, index) => index + 1);
-  try {
-    const parts = await Promise.all(numbers.map((number) => inTurn(() => part(number))));
-    const whole = `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`;
-    const done = document_of(await insist("POST", url({ uploadId }), whole, null, signal));
-    // It may begin with success and end with an error.
-    if (done.documentElement.nodeName === "Error") throw new Error(text_of(done, "Message"));
-  } catch (error) {
-    stop.abort();
-    ask("DELETE", url({ uploadId }), null, null, new AbortController().signal).catch(() => {});
-    throw error;
+    this.picker.click();
+  }
+
+  #cancel() {
+    this.#rest("");
+    this.work = this.work.then(async () => {
+      await this.upload.discard();
+      if (this.running) return;
+      this.row.remove();
+      this.#leave();
+    });
+  }
+
+  #done() {
+    hasUploaded = true;
+    Object.assign(this.state, { textContent: this.place.done, className: "hint" });
+    this.row.replaceChildren(this.row.firstChild, this.state);
+    this.#leave();
+  }
+
+  /** Shows the folder anew, unless something is running, is paused or has failed. */
+  #leave() {
+    lines.delete(this.key);
+    if (!hasUploaded || isBusy()) return;
+    const { bucket, folder } = this.place;
+    location.assign(`?${new URLSearchParams({ bucket, folder, done: "uploaded" })}`);
   }
 }
 
-/** A line for a file on its way. */
-function line(list, name, size) {
-  const row = document.createElement("div");
-  const [label, state, bar, stop] = ["span", "span", "progress", "button"].map((kind) => document.createElement(kind));
-  row.className = "transfer";
-  label.textContent = name;
-  state.className = "hint";
-  bar.max = Math.max(size, 1);
-  bar.value = 0;
-  bar.ariaLabel = `Upload of ${name}`;
-  stop.type = "button";
-  stop.className = "quiet";
-  stop.textContent = "Stop";
-  row.append(label, state, bar);
-  state.append(stop);
-  list.append(row);
-  const abort = new AbortController();
-  stop.addEventListener("click", () => abort.abort());
-  return {
-    signal: abort.signal,
-    tell: (bytes) => (bar.value = bytes),
-    end: (error) => {
-      bar.remove();
-      state.textContent = error ? error.message : "Done";
-      if (error) state.className = "notice bad";
-    },
-  };
+function take(section, files) {
+  for (const [path, file] of files) {
+    const key = section.dataset.folder + path;
+    (lines.get(key) ?? new Line(section, key)).start(file);
+  }
 }
 
 /** The files below what was dropped, with their paths. */
@@ -134,37 +101,12 @@ async function below(entry, path = "") {
 
 /** Takes files that are chosen in a place, or dropped on the page. */
 export function offerUploads(section) {
-  const place = section.dataset;
-  const list = section.querySelector("#transfers");
-  let running = 0;
-  let failed = false;
-  const take = async (files) => {
-    running += files.length;
-    await Promise.all(
-      files.map(async ([path, file]) => {
-        const row = line(list, path, file.size);
-        try {
-          await upload(place, place.folder + path, file, row.tell, row.signal);
-          row.end();
-        } catch (error) {
-          failed = true;
-          row.end(error);
-        }
-        running--;
-      }),
-    );
-    // What went wrong stays to be read.
-    if (running === 0 && !failed && files.length) {
-      const next = new URL(location.href);
-      next.searchParams.set("done", "uploaded");
-      location.assign(next);
-    }
-  };
+  for (const key of interrupted(section.dataset)) new Line(section, key);
   for (const input of section.querySelectorAll("input[type=file]")) {
     input.addEventListener("change", () => {
       const files = [...input.files].map((file) => [file.webkitRelativePath || file.name, file]);
       input.value = "";
-      take(files);
+      take(section, files);
     });
   }
   const carriesFiles = (event) => event.dataTransfer?.types.includes("Files");
@@ -181,7 +123,7 @@ export function offerUploads(section) {
     event.preventDefault();
     mark(false);
     const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry()).filter(Boolean);
-    take((await Promise.all(entries.map((entry) => below(entry)))).flat());
+    take(section, (await Promise.all(entries.map((entry) => below(entry)))).flat());
   });
-  addEventListener("beforeunload", (event) => running > 0 && event.preventDefault());
+  addEventListener("beforeunload", (event) => isBusy() && event.preventDefault());
 }

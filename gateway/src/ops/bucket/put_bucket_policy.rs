@@ -15,21 +15,29 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let document = request.read_document(access.gateway()).await?;
         Bytes::copy_from_slice(&document)
     };
-    let policy = Policy::parse(&document, Kind::Bucket).map_err(|fault| malformed(&fault))?;
-    policy.check_bucket(access.bucket()).map_err(|fault| malformed(&fault))?;
+    let is_public = is_public(&validate(&document, access.bucket())?);
+    access.set(Setting::Policy, Some(document), |bucket| check_block(bucket, is_public)).await?;
+    Ok(no_content())
+}
+
+/// # Errors
+/// `MalformedPolicy` for what cannot be the policy of this bucket.
+pub(crate) fn validate(document: &[u8], bucket: &str) -> Result<Policy, S3Error> {
+    let policy = Policy::parse(document, Kind::Bucket).map_err(|fault| malformed(&fault))?;
+    policy.check_bucket(bucket).map_err(|fault| malformed(&fault))?;
     policy.check_principals(ACCOUNT).map_err(|fault| malformed(&fault))?;
     policy.check_keys(is_key).map_err(|fault| malformed(&fault))?;
-    let is_public = is_public(&policy);
-    let check = |bucket: &Bucket| {
-        if is_public && bucket.block.is_some_and(|block| block.block_public_policy) {
-            let problem =
-                "Access Denied: public policies are prevented by the BlockPublicPolicy setting of the bucket.";
-            return Err(S3Error::with(Code::AccessDenied, problem));
-        }
-        Ok(())
-    };
-    access.set(Setting::Policy, Some(document), check).await?;
-    Ok(no_content())
+    Ok(policy)
+}
+
+/// # Errors
+/// `AccessDenied` for a public policy where those are blocked.
+pub(crate) fn check_block(bucket: &Bucket, is_public: bool) -> Result<(), S3Error> {
+    if is_public && bucket.block.is_some_and(|block| block.block_public_policy) {
+        let problem = "Access Denied: public policies are prevented by the BlockPublicPolicy setting of the bucket.";
+        return Err(S3Error::with(Code::AccessDenied, problem));
+    }
+    Ok(())
 }
 
 /// With the place of the fault.

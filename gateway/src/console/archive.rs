@@ -1,0 +1,169 @@
+//! A folder as a zip archive, made while it is sent: uncompressed, with ZIP64 where that is needed.
+//!
+//! The folder is listed first. If an object then cannot be read as it was listed, the body ends with an error before the
+//! central directory, so that no archive with a hole looks whole.
+
+use std::collections::HashSet;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use axum::BoxError;
+use axum::body::{Body, BodyDataStream};
+use futures::TryStreamExt;
+use http::Response;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use parking_lot::Mutex;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use zip::write::{SimpleFileOptions, StreamWriter};
+use zip::{CompressionMethod, DateTime, ZipWriter};
+
+use super::Visit;
+use super::ask::{Call, Detached};
+use super::language::t;
+use super::listing::{Entry, list};
+use crate::auth::sign::uri_encode;
+use crate::error::{Code, S3Error};
+use crate::request::Reply;
+
+/// The memory for the directory of one archive, and for those of all that are under way, in bytes. An entry is taken to need
+/// [`ENTRY_LEN`] and five copies of its key.
+const MAX_ROOM: usize = 96 << 20;
+static ROOM: Semaphore = Semaphore::const_new(256 << 20);
+const ENTRY_LEN: usize = 600;
+
+/// # Errors
+/// Those of ListObjectsV2 and of the first GetObject; `InvalidRequest` for too many objects; `SlowDown`.
+pub(super) async fn download(visit: &Visit<'_>) -> Reply {
+    let (bucket, folder) = (visit.bucket()?, visit.param("folder"));
+    let mut room = ROOM.try_acquire().map_err(|_| Code::SlowDown)?;
+    let (mut entries, mut next) = (Vec::new(), String::new());
+    loop {
+        let listed = list(visit, bucket, folder, (&next, 1_000, true)).await?;
+        let len: usize = listed.objects.iter().map(|entry| ENTRY_LEN + 5 * entry.key.len()).sum();
+        if room.num_permits() + len > MAX_ROOM {
+            return Err(S3Error::with(
+                Code::InvalidRequest,
+                t("There are too many objects for one archive. Download the subfolders one by one."),
+            ));
+        }
+        room.merge(ROOM.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
+        entries.extend(listed.objects);
+        next = listed.next;
+        if next.is_empty() {
+            break;
+        }
+    }
+    // Who may list but not read is told so by a page, rather than by a broken download.
+    if let Some(first) = entries.first() {
+        visit.ask(Call::new(http::Method::HEAD, bucket, &first.key)).await?;
+    }
+    let top = harmless(folder.rsplit('/').find(|name| !name.is_empty()).unwrap_or(bucket));
+    let disposition = format!("attachment; filename*=UTF-8''{}.zip", uri_encode(&top));
+    let sink = Sink::default();
+    let archive = Archive {
+        reader: visit.detach(),
+        bucket: bucket.to_owned(),
+        names: Names { folder: folder.to_owned(), top, taken: HashSet::new() },
+        entries: entries.into_iter(),
+        object: Body::empty().into_data_stream(),
+        writer: Some(ZipWriter::new_stream(sink.clone())),
+        sink,
+        _room: room,
+    };
+    let pieces = futures::stream::try_unfold(archive, |mut archive| async move {
+        let piece = archive.next().await.inspect_err(|error| tracing::info!(%error, "a zip archive was broken off"))?;
+        Ok::<_, BoxError>(piece.map(|piece| (piece, archive)))
+    });
+    let response = Response::builder().header(CONTENT_TYPE, "application/zip").header(CONTENT_DISPOSITION, disposition);
+    response.body(Body::from_stream(pieces)).map_err(|_| Code::InternalError.into())
+}
+
+/// What is written and not sent yet.
+#[derive(Clone, Default)]
+struct Sink(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Archive {
+    reader: Detached,
+    bucket: String,
+    names: Names,
+    entries: std::vec::IntoIter<Entry>,
+    /// The rest of the object that is being written.
+    object: BodyDataStream,
+    /// `None` at the end.
+    writer: Option<ZipWriter<StreamWriter<Sink>>>,
+    sink: Sink,
+    _room: SemaphorePermit<'static>,
+}
+
+impl Archive {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, BoxError> {
+        let Some(writer) = &mut self.writer else { return Ok(None) };
+        if let Some(bytes) = self.object.try_next().await? {
+            writer.write_all(&bytes)?;
+        } else if let Some(entry) = self.entries.next() {
+            let options = SimpleFileOptions::default()
+                .compression_method(CompressionMethod::Stored)
+                .last_modified_time(modified(&entry.modified).unwrap_or_default())
+                .large_file(entry.size >= u64::from(u32::MAX));
+            if entry.key.ends_with('/') && entry.size == 0 {
+                writer.add_directory(self.names.of(&entry.key, true), options)?;
+                self.object = Body::empty().into_data_stream();
+            } else {
+                let call = Call::get(&self.bucket, &entry.key).text("if-match", &entry.etag)?;
+                self.object = self.reader.ask(call).await?.into_body().into_data_stream();
+                writer.start_file(self.names.of(&entry.key, false), options)?;
+            }
+        } else if let Some(writer) = self.writer.take() {
+            writer.finish()?;
+        }
+        Ok(Some(std::mem::take(&mut *self.sink.0.lock())))
+    }
+}
+
+fn modified(iso: &str) -> Option<DateTime> {
+    let at = OffsetDateTime::parse(iso, &Rfc3339).ok()?;
+    let year = at.year().try_into().ok()?;
+    DateTime::from_date_and_time(year, at.month().into(), at.day(), at.hour(), at.minute(), at.second()).ok()
+}
+
+/// Gives each key of a folder a path of its own below `top`.
+struct Names {
+    folder: String,
+    top: String,
+    taken: HashSet<String>,
+}
+
+impl Names {
+    fn of(&mut self, key: &str, is_directory: bool) -> String {
+        let mut parts = vec![self.top.clone()];
+        parts.extend(key.strip_prefix(&self.folder).unwrap_or(key).split('/').map(harmless));
+        if is_directory {
+            parts.pop();
+        }
+        let mut name = parts.join("/");
+        while !self.taken.insert(name.clone()) {
+            name = format!("{name}~{}", self.taken.len());
+        }
+        name
+    }
+}
+
+/// One step of a path that leads down, on Unix and on Windows.
+fn harmless(name: &str) -> String {
+    if name.trim_matches(['.', ' ']).is_empty() {
+        return "_".to_owned();
+    }
+    name.replace(|letter: char| letter.is_control() || matches!(letter, '\\' | ':'), "_")
+}

@@ -1,0 +1,156 @@
+//! Copying and moving (which is also renaming) of objects and folders: counted first, then done a part at a time.
+//!
+//! Nothing is overwritten, and a source is deleted only while it still has the ETag that was copied.
+
+use std::time::Instant;
+
+use http::{HeaderMap, Method};
+use maud::html;
+
+use super::ask::Call;
+use super::choice::{Choice, TURN};
+use super::form::{self, hidden};
+use super::language::{t, tf};
+use super::listing::list;
+use super::{Done, Page, Visit, link};
+use crate::auth::sign::uri_encode;
+use crate::error::{Code, S3Error};
+use crate::sse;
+
+/// How many objects are copied between two looks at the clock.
+const STEP: usize = 20;
+
+/// The question, with the count. `action` is `copy` or `move`.
+pub(super) async fn show(visit: &Visit<'_>, action: &str) -> Result<Page, S3Error> {
+    let choice = Choice::posted(visit)?;
+    let (number, list) = choice.count(visit).await?;
+    let title = match action {
+        "move" => tf("Move {what}", &[("what", &number)]),
+        _ => tf("Copy {what}", &[("what", &number)]),
+    };
+    let label = if choice.names().len() == 1 { t("New name, with its folder") } else { t("Into the folder") };
+    let content = html! {
+        section.card.narrow {
+            h1 { (title) }
+            (list)
+            (form::post(&link(action, &[]), "", html! {
+                (choice.fields())
+                label { (t("Into the bucket")) input name="into" value=(visit.form.get("into").unwrap_or(&choice.bucket)) required autocapitalize="none" spellcheck="false"; }
+                label { (label) input name="to" value=(visit.form.get("to").unwrap_or(stem(&choice))) autocapitalize="none" spellcheck="false"; }
+                p.hint { (t("It stops at a name that is taken. Metadata and tags go along; earlier versions stay where they are.")) }
+                div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(choice.back("")) { (t("Cancel")) } }
+            }))
+        }
+    };
+    Ok(Page { title, content })
+}
+
+/// The start of the keys that the destination replaces.
+fn stem(choice: &Choice) -> &str {
+    if let [only] = choice.names()[..] { only } else { &choice.folder }
+}
+
+pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error> {
+    if visit.field("do") != action {
+        return show(visit, action).await.map(Done::Show);
+    }
+    let choice = Choice::posted(visit)?;
+    let (names, stem, into) = (choice.names(), stem(&choice), visit.field("into").trim());
+    let mut to = visit.field("to").to_owned();
+    let is_folder = to.is_empty() || to.ends_with('/');
+    match (names.len() == 1 && choice.prefixes.is_empty(), is_folder) {
+        (true, true) => to.push_str(stem.rsplit('/').next().unwrap_or_default()),
+        (false, false) => to.push('/'),
+        _ => {}
+    }
+    let (mut at, mut after) = (visit.field("at").parse().unwrap_or(0_usize), visit.field("after").to_owned());
+    let (began, mut done) = (Instant::now(), 0);
+    while let Some(name) = names.get(at) {
+        if began.elapsed() >= TURN {
+            let more = html! { (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after)) };
+            return Ok(choice.go_on(visit, action, done, more));
+        }
+        let mut keys = vec![(*name).to_owned()];
+        let token = std::mem::take(&mut after);
+        if at < choice.prefixes.len() {
+            let listed = list(visit, &choice.bucket, name, (&token, STEP, true)).await?;
+            (keys, after) = (listed.objects.into_iter().map(|object| object.key).collect(), listed.next);
+        }
+        for key in keys {
+            let new = format!("{to}{}", key.strip_prefix(stem).unwrap_or(&key));
+            // It would be listed, and copied again.
+            let is_inside = into == choice.bucket && choice.prefixes.iter().any(|prefix| new.starts_with(prefix));
+            if is_inside || into.is_empty() || (into, &new) == (&choice.bucket, &key) {
+                return Err(S3Error::with(
+                    Code::InvalidArgument,
+                    t("Choose a destination outside of what was chosen."),
+                ));
+            }
+            // The object that stands for a folder has no name at the top of a bucket.
+            if !new.is_empty() {
+                let sent = Box::pin(transfer(visit, (&choice.bucket, &key), (into, &new), action == "move")).await;
+                sent.map_err(|error| stopped(error, &new))?;
+                done += 1;
+            }
+        }
+        at += usize::from(after.is_empty());
+    }
+    Ok(Done::Next(choice.back(if action == "move" { "moved" } else { "copied" })))
+}
+
+fn stopped(error: S3Error, key: &str) -> S3Error {
+    let taken = t("The name is taken, or its source has just changed. What came before it is done.");
+    let error = if error.code == Code::PreconditionFailed { S3Error::with(error.code, taken) } else { error };
+    error.detail("Destination", key)
+}
+
+async fn transfer(
+    visit: &Visit<'_>,
+    (bucket, key): (&str, &str),
+    to: (&str, &str),
+    is_move: bool,
+) -> Result<(), S3Error> {
+    let put = || Call::new(Method::PUT, to.0, to.1).text("if-none-match", "*");
+    let head = visit.ask(Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
+    if is_move && bucket == to.0 && !head.contains_key("x-amz-version-id") {
+        let rename =
+            put()?.with("renameObject", "").text("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
+        match visit.read(rename).await {
+            // The bucket has versions.
+            Err(error) if error.code == Code::InvalidBucketState => {}
+            renamed => return renamed.map(drop),
+        }
+    }
+    visit.read(from(put()?, (bucket, key, ""), &head)?).await?;
+    if is_move {
+        visit.read(Call::new(Method::DELETE, bucket, key).text("if-match", header(&head, "etag"))?).await?;
+    }
+    Ok(())
+}
+
+/// A header of an answer; empty where it is missing or not ASCII.
+pub(super) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Makes a PUT a copy of the version that `head` describes. It keeps the storage class, the KMS key and the redirect, which S3
+/// would reset.
+pub(super) fn from(
+    mut put: Call,
+    (bucket, key, version): (&str, &str, &str),
+    head: &HeaderMap,
+) -> Result<Call, S3Error> {
+    let mut source = format!("{}/{}", uri_encode(bucket), uri_encode(key));
+    if !version.is_empty() {
+        source = format!("{source}?versionId={}", uri_encode(version));
+    }
+    let is_kms = header(head, sse::SSE) == "aws:kms";
+    for (name, value) in head {
+        if ["x-amz-storage-class", "x-amz-website-redirect-location"].contains(&name.as_str())
+            || is_kms && name.as_str().starts_with(sse::SSE)
+        {
+            put = put.header(name.clone(), value.clone());
+        }
+    }
+    put.text("x-amz-copy-source", &source)?.text("x-amz-copy-source-if-match", header(head, "etag"))
+}

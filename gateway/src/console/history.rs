@@ -1,0 +1,147 @@
+//! The versions of one key: listing, comparing, restoring and undeleting.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use http::Method;
+use maud::{Markup, html};
+use similar::{ChangeTag, TextDiff};
+
+use super::ask::Call;
+use super::form::{self, hidden};
+use super::language::{t, tf};
+use super::listing::{Versions, versions};
+use super::object::{Shown, TEXT_LEN, folder_of};
+use super::objects::crumbs;
+use super::words::{size, time};
+use super::{Page, Visit, copy, link};
+use crate::error::{Code, S3Error};
+
+/// How many versions a page has.
+const VERSIONS: usize = 100;
+
+/// After this long a comparison settles for a difference that is not the shortest.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// A page of the versions of a key, after the version `after` unless that is empty.
+pub(super) async fn of(visit: &Visit<'_>, bucket: &str, key: &str, after: &str) -> Result<Versions, S3Error> {
+    // The key itself comes before all that begin with it.
+    let from = (if after.is_empty() { "" } else { key }, after);
+    let mut found = versions(visit, bucket, key, (from, VERSIONS, true)).await?;
+    found.past.retain(|past| past.key == key);
+    found.next = found.next.filter(|(next, _)| next == key);
+    Ok(found)
+}
+
+pub(super) fn table(bucket: &str, key: &str, found: &Versions) -> Markup {
+    let here = [("bucket", bucket), ("key", key)];
+    let objects: Vec<_> = found.past.iter().filter(|one| one.size.is_some()).map(|one| &one.version).collect();
+    html! {
+        section.card id="versions" {
+            h2 { (t("Versions")) }
+            table {
+                thead { tr { th.tick { "A" } th.tick { "B" } th { (t("Changed")) } th.number.wide { (t("Size")) } th { span.unseen { (t("Actions")) } } } }
+                tbody {
+                    @for one in &found.past {
+                        tr {
+                            @for (side, at) in [("a", 1), ("b", 0)] {
+                                td.tick { @if one.size.is_some() {
+                                    input type="radio" form="compare" name=(side) value=(one.version) checked[objects.get(at) == Some(&&one.version)] aria-label={ (side) ": " (one.modified) };
+                                } }
+                            }
+                            td {
+                                @if one.size.is_some() { a href=(link("object", &[here[0], here[1], ("version", &one.version)])) { (time(&one.modified)) } }
+                                @else { (time(&one.modified)) " " span.badge.fair { (t("deleted")) } }
+                                @if one.is_current { " " span.badge { (t("current")) } }
+                            }
+                            td.number.wide { @if let Some(bytes) = one.size { (size(bytes)) } }
+                            td.end {
+                                (form::post(&link("object", &here), "inline", html! {
+                                    (hidden("version", &one.version))
+                                    @if one.size.is_some() && !one.is_current { button.quiet name="do" value="restore" { (t("Restore")) } }
+                                    details.inline { summary.button.quiet { (t("Remove…")) } p { (t("This cannot be undone.")) } button.bad name="do" value="remove" { (t("Remove for good")) } }
+                                }))
+                            }
+                        }
+                    }
+                }
+            }
+            form.row id="compare" method="get" action=(link("compare", &[])) {
+                @for (name, value) in here { (hidden(name, value)) }
+                @if objects.len() > 1 { button { (t("Compare A with B")) } }
+                @if let Some((_, after)) = &found.next { a.button href={ (link("object", &[here[0], here[1], ("after", after)])) "#versions" } { (t("Next page")) } }
+            }
+        }
+    }
+}
+
+/// Makes a copy of a version the current one.
+pub(super) async fn restore(visit: &Visit<'_>, bucket: &str, key: &str, version: &str) -> Result<(), S3Error> {
+    let head = visit.ask(Call::new(Method::HEAD, bucket, key).of_version(version)).await?.into_parts().0.headers;
+    visit.read(copy::from(Call::new(Method::PUT, bucket, key), (bucket, key, version), &head)?).await.map(drop)
+}
+
+/// Removes the delete markers above the newest version.
+pub(super) async fn undelete(visit: &Visit<'_>, bucket: &str, key: &str) -> Result<(), S3Error> {
+    let past = of(visit, bucket, key, "").await?.past;
+    let newest = past.iter().position(|one| one.size.is_some()).ok_or(Code::NoSuchVersion)?;
+    for marker in &past[..newest] {
+        // By now this id could be that of an object which somebody has put.
+        if marker.version == "null" {
+            return restore(visit, bucket, key, &past[newest].version).await;
+        }
+        visit.read(Call::new(Method::DELETE, bucket, key).of_version(&marker.version)).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn compare(visit: &Visit<'_>) -> Result<Page, S3Error> {
+    let (bucket, key) = (visit.bucket()?, visit.key()?);
+    let a = Shown::read(visit, bucket, key, visit.param("a")).await?;
+    let b = Shown::read(visit, bucket, key, visit.param("b")).await?;
+    let mut facts: BTreeMap<String, [String; 2]> = BTreeMap::new();
+    for (side, shown) in [&a, &b].into_iter().enumerate() {
+        for (name, value) in shown.facts() {
+            facts.entry(name).or_default()[side] = value;
+        }
+    }
+    let difference = match a.text.clone().zip(b.text.clone()) {
+        Some((a, b)) if a == b => html! { p.notice { (t("The compared texts are the same.")) } },
+        Some((a, b)) => {
+            tokio::task::spawn_blocking(move || difference(&a, &b)).await.map_err(|_| Code::InternalError)?
+        }
+        None => {
+            html! { div.pair { @for (side, shown) in [("A", &a), ("B", &b)] { div { h2 { (side) } (shown.preview()) } } } }
+        }
+    };
+    let title = t("Compare A with B");
+    let content = html! {
+        (crumbs(bucket, folder_of(key), Some(key)))
+        div.head { h1 { (title) } a.button href={ (link("object", &[("bucket", bucket), ("key", key)])) "#versions" } { (t("Versions")) } }
+        @if a.is_cut() || b.is_cut() { p.notice { (tf("Only the first {size} are compared.", &[("size", &size(TEXT_LEN as u64))])) } }
+        (difference)
+        table.compared {
+            thead { tr { th { (t("Details")) } th { "A" } th { "B" } } }
+            tbody { @for (name, [a, b]) in facts { tr { th scope="row" { (name) } td { (a) } td { @if a == b { (b) } @else { mark { (b) } } } } } }
+        }
+    };
+    Ok(Page { title: title.to_owned(), content })
+}
+
+fn difference(a: &str, b: &str) -> Markup {
+    let diff = TextDiff::configure().timeout(PATIENCE).diff_lines(a, b);
+    html! {
+        figure.preview { pre.diff tabindex="0" {
+            @for hunk in diff.unified_diff().iter_hunks() {
+                span.hint { (hunk.header().to_string()) }
+                @for change in hunk.iter_changes() {
+                    @match change.tag() {
+                        ChangeTag::Equal => span { "  " (change.value()) },
+                        ChangeTag::Delete => del { "- " (change.value()) },
+                        ChangeTag::Insert => ins { "+ " (change.value()) },
+                    }
+                }
+            }
+        } }
+    }
+}

@@ -1,0 +1,122 @@
+//! Lifecycle rules in words, with what they would touch.
+
+use cairn_storage::meta::lifecycle::{Expiration, Noncurrent, Rule, When};
+use maud::{Markup, html};
+
+use super::forecast::{self, Forecast, LATER_DAYS};
+use crate::console::Visit;
+use crate::console::editor::xml;
+use crate::console::frame::trouble;
+use crate::console::language::{t, tf, tn};
+use crate::console::words::{grouped, size};
+use crate::error::{Code, S3Error};
+use crate::storage_class;
+use crate::xml::{Element, iso_8601, read_lifecycle};
+
+/// # Errors
+/// What PutBucketLifecycleConfiguration would say of the document.
+pub(super) async fn preview(
+    visit: &Visit<'_>,
+    bucket: &str,
+    document: &Element,
+    is_draft: bool,
+) -> Result<Markup, S3Error> {
+    if document.children.is_empty() {
+        return Ok(html! { p.notice { (t("Without rules, nothing is deleted by itself.")) } });
+    }
+    let rules = read_lifecycle(xml(document).as_bytes())?;
+    for transition in rules.iter().flat_map(|rule| &rule.transitions).filter(|_| is_draft) {
+        storage_class::check_set_up(&transition.class, visit.gateway.settings())?;
+    }
+    let forecast = Box::pin(forecast::count(visit, bucket, &rules)).await;
+    Ok(html! {
+        @if is_draft { p.notice role="status" { (t("This draft is valid. It is not saved yet.")) } }
+        section.card {
+            h2 { (t("What these rules do")) }
+            @for rule in &rules {
+                p { strong { (scope(rule)) } @if !rule.enabled { " " span.badge.fair { (t("Paused")) } } }
+                ul { @for deed in deeds(rule) { li { (deed) } } }
+            }
+            @match forecast {
+                Ok(forecast) => (table(&forecast)),
+                Err(error) if error.code == Code::AccessDenied => p.hint { (t("Nothing is counted, because you may not list the versions.")) },
+                Err(error) => (trouble(&error)),
+            }
+        }
+    })
+}
+
+fn scope(rule: &Rule) -> String {
+    let mut parts = vec![match rule.prefix.as_str() {
+        "" => t("All objects").to_owned(),
+        prefix => tf("Objects whose key begins with “{prefix}”", &[("prefix", &prefix)]),
+    }];
+    parts.extend(rule.larger_than.map(|bytes| tf("larger than {size}", &[("size", &size(bytes))])));
+    parts.extend(rule.smaller_than.map(|bytes| tf("smaller than {size}", &[("size", &size(bytes))])));
+    for (name, value) in &rule.tags {
+        parts.push(tf("tagged {name}={value}", &[("name", name), ("value", value)]));
+    }
+    parts.join(", ")
+}
+
+fn days(count: u32) -> String {
+    tn("{count} day", "{count} days", count.into())
+}
+
+fn when(when: When) -> String {
+    match when {
+        When::Days(count) => tf("{days} after upload", &[("days", &days(count))]),
+        When::Date(at) => {
+            tf("from {date} on, however new they are", &[("date", &iso_8601(at).get(..10).unwrap_or_default())])
+        }
+        When::Noncurrent(Noncurrent { days: count, kept: 0 }) => {
+            tf("{days} after being replaced", &[("days", &days(count))])
+        }
+        When::Noncurrent(Noncurrent { days: count, kept }) => {
+            tf("{days} after being replaced (but for the newest {kept})", &[("days", &days(count)), ("kept", &kept)])
+        }
+    }
+}
+
+fn deeds(rule: &Rule) -> Vec<String> {
+    let mut deeds = Vec::new();
+    for transition in &rule.transitions {
+        deeds.push(tf(
+            "They move to {class} {when}.",
+            &[("class", &transition.class), ("when", &when(transition.when))],
+        ));
+    }
+    if !deeds.is_empty() && rule.larger_than.or(rule.smaller_than).is_none() {
+        deeds.push(t("Objects below 128 KiB keep their class.").to_owned());
+    }
+    let deleted = |at| tf("They are deleted {when}.", &[("when", &when(at))]);
+    deeds.extend(rule.expiration.map(|expiration| match expiration {
+        Expiration::Days(count) => deleted(When::Days(count)),
+        Expiration::Date(at) => deleted(When::Date(at)),
+        Expiration::DeleteMarkers => t("Delete markers that hide nothing are removed.").to_owned(),
+    }));
+    if let Some(at) = rule.noncurrent.map(When::Noncurrent) {
+        deeds.push(tf("Earlier versions are removed for good {when}.", &[("when", &when(at))]));
+    }
+    if let Some(count) = rule.abort_after_days {
+        deeds.push(tf("Unfinished uploads are aborted {days} after they began.", &[("days", &days(count))]));
+    }
+    deeds
+}
+
+fn table(forecast: &Forecast) -> Markup {
+    let rows = [
+        (t("Objects deleted"), forecast.counts.map(|counts| counts.objects)),
+        (t("Earlier versions and markers removed"), forecast.counts.map(|counts| counts.versions)),
+        (t("Moved to another class"), forecast.counts.map(|counts| counts.moved)),
+        (t("Uploads aborted"), forecast.counts.map(|counts| counts.uploads)),
+    ];
+    html! {
+        table {
+            thead { tr { th { (t("Of what is stored today")) } th.number { (t("Now")) } th.number { (tf("In {count} days", &[("count", &LATER_DAYS)])) } } }
+            tbody { @for (name, counts) in rows { tr { td { (name) } @for count in counts { td.number { @if forecast.is_partial { "≥ " } (grouped(count)) } } } } }
+        }
+        @if forecast.is_partial { p.notice { (t("The count is partial: there is too much to check here, or you may not see all of it.")) } }
+        p.hint { (tf("Versions checked: {count}. Those under Object Lock are counted, but stay until their lock ends.", &[("count", &grouped(forecast.checked))])) }
+    }
+}

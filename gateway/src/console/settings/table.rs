@@ -1,0 +1,252 @@
+//! The settings of a bucket that are XML documents, with their fields.
+//!
+//! Source: Amazon S3 API Reference, the request syntax of each PutBucket… operation.
+
+use cairn_storage::meta::lifecycle::COLDER_CLASSES;
+
+use crate::console::editor::Field;
+use crate::console::editor::Input::{
+    Always, Checks, Date, Fixed, Flag, Group, Lines, Number, Rows, Select, Shown, Text,
+};
+use crate::console::language::msg;
+
+pub(super) struct Setting {
+    /// S3's subresource.
+    pub name: &'static str,
+    /// The root element of its document.
+    pub root: &'static str,
+    pub kept: Kept,
+    pub title: &'static str,
+    pub help: &'static str,
+    pub fields: &'static [Field],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// S3 has no operation that deletes it.
+    Permanent,
+    Deletable,
+    /// A bucket has any number of them.
+    ById,
+}
+
+pub(in crate::console) const PAIR: &[Field] =
+    &[Field("Key", msg("Name"), Text("")), Field("Value", msg("Value"), Always)];
+pub(in crate::console) const TAGS: &[Field] =
+    &[Field("TagSet", "", Fixed("")), Field("TagSet/Tag", msg("Tag"), Rows(PAIR))];
+
+const ID: Field = Field("Id", msg("Name"), Text(""));
+const PREFIX: Field = Field("Filter/Prefix", msg("Keys that begin with"), Text(""));
+const TAGGED: Field = Field("Filter/Tag", msg("Required tag"), Rows(PAIR));
+const HOST: Field = Field("HostName", msg("Host"), Text("www.example.org"));
+const PROTOCOL: Field = Field("Protocol", msg("Protocol"), Select(&["https", "http"]));
+const DAYS: Field = Field("Days", msg("Days after upload"), Number);
+const DATE: Field = Field("Date", msg("Or from this date on"), Date);
+const CLASS: Field = Field("StorageClass", msg("Storage class"), Select(&COLDER_CLASSES));
+const REPLACED: Field = Field("NoncurrentDays", msg("Days after being replaced"), Number);
+const SPARED: Field = Field("NewerNoncurrentVersions", msg("How many of the newest to spare"), Number);
+const TARGET: Field = Field("Bucket", msg("ARN of the bucket"), Text("arn:aws:s3:::reports"));
+const TARGET_PREFIX: Field = Field("Prefix", msg("Prefix there"), Text(""));
+
+const fn boolean(path: &'static str, label: &'static str) -> Field {
+    Field(path, label, Flag("true", Some("false")))
+}
+
+#[rustfmt::skip]
+const fn notification(target: &'static str) -> [Field; 4] {
+    [
+        ID,
+        Field(target, msg("ARN of the target"), Text("arn:cairn:sqs::NAME:webhook")),
+        Field("Event", msg("Events"), Checks(&[
+            "s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:ObjectTagging:*", "s3:ObjectAnnotation:*", "s3:ObjectAcl:Put",
+            "s3:ObjectRetention:Put", "s3:LifecycleExpiration:*", "s3:LifecycleTransition",
+        ])),
+        Field("Filter/S3Key/FilterRule", msg("Key filter"), Rows(&const {
+            [Field("Name", msg("Part of the key"), Select(&["prefix", "suffix"])), Field("Value", msg("Value"), Always)]
+        })),
+    ]
+}
+
+#[rustfmt::skip]
+pub(super) const SETTINGS: &[Setting] = &[
+    Setting {
+        name: "lifecycle", root: "LifecycleConfiguration", kept: Kept::Deletable, title: msg("Lifecycle"),
+        help: msg("Deletes old objects or changes their storage class, once a day. Preview the rules before you save them."),
+        fields: &[Field("Rule", msg("Rule"), Rows(&[
+            Field("ID", msg("Name"), Text("")),
+            Field("Filter/Prefix", msg("Keys that begin with"), Always),
+            Field("Filter/ObjectSizeGreaterThan", msg("Larger than (bytes)"), Number),
+            Field("Filter/ObjectSizeLessThan", msg("Smaller than (bytes)"), Number),
+            TAGGED,
+            Field("Expiration", msg("Delete objects"), Group(&[
+                DAYS, DATE,
+                Field("ExpiredObjectDeleteMarker", msg("Or only delete markers that hide nothing"), Flag("true", None)),
+            ])),
+            Field("NoncurrentVersionExpiration", msg("Remove earlier versions"), Group(&[REPLACED, SPARED])),
+            Field("AbortIncompleteMultipartUpload/DaysAfterInitiation", msg("Abort unfinished uploads after (days)"), Number),
+            Field("Transition", msg("Transition"), Rows(&[DAYS, DATE, CLASS])),
+            Field("NoncurrentVersionTransition", msg("Transition of earlier versions"), Rows(&[REPLACED, SPARED, CLASS])),
+            Field("Status", msg("Paused"), Flag("Disabled", Some("Enabled"))),
+        ]))],
+    },
+    Setting {
+        name: "versioning", root: "VersioningConfiguration", kept: Kept::Permanent, title: msg("Versioning"),
+        help: msg("What is overwritten or deleted can be restored. Switching it off keeps the versions that exist."),
+        fields: &[Field("Status", msg("Keep earlier versions"), Flag("Enabled", Some("Suspended")))],
+    },
+    Setting {
+        name: "object-lock", root: "ObjectLockConfiguration", kept: Kept::Permanent, title: msg("Object Lock"),
+        help: msg("Protects versions from deletion, and needs versioning. GOVERNANCE can be bypassed with a permission, COMPLIANCE by nobody."),
+        fields: &[
+            Field("ObjectLockEnabled", msg("Enable Object Lock (cannot be undone)"), Flag("Enabled", None)),
+            Field("Rule/DefaultRetention", msg("Retention of new versions"), Group(&[
+                Field("Days", msg("Days"), Number),
+                Field("Years", msg("Or years"), Number),
+                Field("Mode", msg("Mode"), Select(&["GOVERNANCE", "COMPLIANCE"])),
+            ])),
+        ],
+    },
+    Setting {
+        name: "encryption", root: "ServerSideEncryptionConfiguration", kept: Kept::Deletable, title: msg("Encryption"),
+        help: msg("Encrypts new objects: AES256 with the cluster's key, aws:kms with a named key. Existing objects stay as they are."),
+        fields: &[
+            Field("Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm", msg("Algorithm"), Select(&["AES256", "aws:kms"])),
+            Field("Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID", msg("Name of the KMS key"), Text("")),
+            boolean("Rule/BucketKeyEnabled", msg("Use a bucket key with KMS")),
+            Field("Rule/BlockedEncryptionTypes/EncryptionType", msg("Refuse keys that clients bring (SSE-C)"), Flag("SSE-C", None)),
+        ],
+    },
+    Setting {
+        name: "tagging", root: "Tagging", kept: Kept::Deletable, title: msg("Tags"),
+        help: msg("Up to 50 names with values that describe the bucket, such as its team or project."),
+        fields: TAGS,
+    },
+    Setting {
+        name: "abac", root: "AbacStatus", kept: Kept::Permanent, title: msg("Access by tags"),
+        help: msg("With ABAC, conditions in policies can test the bucket's tags. Changing tags then takes s3:TagResource and s3:UntagResource."),
+        fields: &[Field("Status", msg("Let policies see the tags"), Flag("Enabled", Some("Disabled")))],
+    },
+    Setting {
+        name: "publicAccessBlock", root: "PublicAccessBlockConfiguration", kept: Kept::Deletable, title: msg("Block public access"),
+        help: msg("Keeps policies and ACLs from opening the bucket to everybody. Shared links still work."),
+        fields: &[
+            boolean("BlockPublicAcls", msg("Refuse new public ACLs")),
+            boolean("IgnorePublicAcls", msg("Ignore existing public ACLs")),
+            boolean("BlockPublicPolicy", msg("Refuse a new public policy")),
+            boolean("RestrictPublicBuckets", msg("Keep anonymous callers out despite a public policy")),
+        ],
+    },
+    Setting {
+        name: "ownershipControls", root: "OwnershipControls", kept: Kept::Deletable, title: msg("Ownership"),
+        help: msg("BucketOwnerEnforced gives all objects to the bucket's owner and switches ACLs off. Otherwise uploaders can own objects."),
+        fields: &[Field("Rule/ObjectOwnership", msg("Who owns objects"), Select(&["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"]))],
+    },
+    Setting {
+        name: "acl", root: "AccessControlPolicy", kept: Kept::Permanent, title: msg("Access control list"),
+        help: msg("The older way to let others in, if the ownership setting allows ACLs. READ lists the bucket; WRITE uploads and deletes."),
+        fields: &[
+            Field("Owner/DisplayName", msg("Owner"), Shown),
+            Field("Owner/ID", msg("Canonical user ID"), Shown),
+            Field("AccessControlList", "", Fixed("")),
+            Field("AccessControlList/Grant", msg("ACL entry"), Rows(&[
+                Field("Grantee/ID", msg("Canonical user ID"), Text("")),
+                Field("Grantee/URI", msg("Or a group"), Select(&[
+                    "http://acs.amazonaws.com/groups/global/AuthenticatedUsers",
+                    "http://acs.amazonaws.com/groups/global/AllUsers",
+                    "http://acs.amazonaws.com/groups/s3/LogDelivery",
+                ])),
+                Field("Permission", msg("Permission"), Select(&["READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"])),
+                Field("Grantee/DisplayName", msg("Name"), Shown),
+            ])),
+        ],
+    },
+    Setting {
+        name: "cors", root: "CORSConfiguration", kept: Kept::Deletable, title: "CORS",
+        help: msg("Lets scripts of other websites call the bucket. It grants no permissions. Write one origin or header on each line."),
+        fields: &[Field("CORSRule", msg("Rule"), Rows(&[
+            Field("ID", msg("Name"), Text("")),
+            Field("MaxAgeSeconds", msg("Browsers remember it for (seconds)"), Number),
+            Field("AllowedMethod", msg("Methods"), Checks(&["GET", "HEAD", "PUT", "POST", "DELETE"])),
+            Field("AllowedOrigin", msg("Origins"), Lines("https://app.example.org")),
+            Field("AllowedHeader", msg("Headers that may be sent"), Lines("")),
+            Field("ExposeHeader", msg("Headers that may be read"), Lines("")),
+        ]))],
+    },
+    Setting {
+        name: "website", root: "WebsiteConfiguration", kept: Kept::Deletable, title: msg("Website"),
+        help: msg("Serves the objects that everybody may read as a website, below the server's --website-domain."),
+        fields: &[
+            Field("IndexDocument/Suffix", msg("Index document"), Text("index.html")),
+            Field("ErrorDocument/Key", msg("Error document"), Text("error.html")),
+            Field("RoutingRules/RoutingRule", msg("Redirect"), Rows(&[
+                Field("Condition/KeyPrefixEquals", msg("Keys that begin with"), Text("")),
+                Field("Condition/HttpErrorCodeReturnedEquals", msg("On this error status"), Number),
+                Field("Redirect", msg("Destination"), Group(&[
+                    HOST, PROTOCOL,
+                    Field("ReplaceKeyPrefixWith", msg("New prefix"), Text("")),
+                    Field("ReplaceKeyWith", msg("Or new key"), Text("")),
+                    Field("HttpRedirectCode", msg("HTTP status"), Select(&["301", "302", "303", "307", "308"])),
+                ])),
+            ])),
+            Field("RedirectAllRequestsTo", msg("Or redirect all requests"), Group(&[HOST, PROTOCOL])),
+        ],
+    },
+    Setting {
+        name: "notification", root: "NotificationConfiguration", kept: Kept::Permanent, title: msg("Notifications"),
+        help: msg("Sends events to a webhook or broker that the operator has set up. Queues, topics and functions work alike."),
+        fields: &[
+            Field("QueueConfiguration", msg("Queue"), Rows(&notification("Queue"))),
+            Field("TopicConfiguration", msg("Topic"), Rows(&notification("Topic"))),
+            Field("CloudFunctionConfiguration", msg("Function"), Rows(&notification("CloudFunction"))),
+        ],
+    },
+    Setting {
+        name: "logging", root: "BucketLoggingStatus", kept: Kept::Permanent, title: msg("Access log"),
+        help: msg("Logs S3 requests into another bucket of the same owner, every five minutes. Empty the fields to stop it."),
+        fields: &[Field("LoggingEnabled", msg("Destination"), Group(&[
+            Field("TargetBucket", msg("Bucket"), Text("")),
+            Field("TargetPrefix", msg("Prefix there"), Always),
+            Field("TargetObjectKeyFormat/PartitionedPrefix/PartitionDateSource", msg("Folders by date"), Select(&["EventTime", "DeliveryTime"])),
+        ]))],
+    },
+    Setting {
+        name: "inventory", root: "InventoryConfiguration", kept: Kept::ById, title: msg("Inventory"),
+        help: msg("Writes a daily or weekly list of the objects into a bucket of the same owner."),
+        fields: &[
+            ID, PREFIX,
+            Field("Schedule/Frequency", msg("How often"), Select(&["Daily", "Weekly"])),
+            Field("IncludedObjectVersions", msg("Include earlier versions"), Flag("All", Some("Current"))),
+            Field("Destination/S3BucketDestination", msg("Destination"), Group(&[
+                TARGET, TARGET_PREFIX,
+                Field("Format", msg("Format"), Select(&["CSV", "Parquet"])),
+                Field("AccountId", msg("Account ID (optional)"), Text("")),
+                Field("Encryption/SSE-KMS/KeyId", msg("Name of the KMS key"), Text("")),
+                Field("Encryption/SSE-S3", msg("Or encrypt with the cluster's key"), Flag("", None)),
+            ])),
+            Field("OptionalFields/Field", msg("Further columns"), Checks(&[
+                "Size", "LastModifiedDate", "ETag", "StorageClass", "IsMultipartUploaded", "EncryptionStatus", "BucketKeyStatus",
+                "ObjectLockRetainUntilDate", "ObjectLockMode", "ObjectLockLegalHoldStatus", "ChecksumAlgorithm", "ObjectOwner",
+            ])),
+            Field("IsEnabled", msg("Paused"), Flag("false", Some("true"))),
+        ],
+    },
+    Setting {
+        name: "metrics", root: "MetricsConfiguration", kept: Kept::ById, title: msg("Metrics"),
+        help: msg("Filters for request metrics. Cairn stores them for tools that expect them, but measures nothing by them."),
+        fields: &[ID, PREFIX, TAGGED],
+    },
+    Setting {
+        name: "analytics", root: "AnalyticsConfiguration", kept: Kept::ById, title: msg("Analytics"),
+        help: msg("Storage class analyses. Cairn stores them for tools that expect them, but writes no reports."),
+        fields: &[
+            ID, PREFIX, TAGGED,
+            Field("StorageClassAnalysis", "", Fixed("")),
+            Field("StorageClassAnalysis/DataExport", msg("Destination"), Group(&[
+                Field("OutputSchemaVersion", "", Fixed("V_1")),
+                Field("Destination/S3BucketDestination/Format", "", Fixed("CSV")),
+                Field("Destination/S3BucketDestination/Bucket", TARGET.1, TARGET.2),
+                Field("Destination/S3BucketDestination/Prefix", TARGET_PREFIX.1, TARGET_PREFIX.2),
+            ])),
+        ],
+    },
+];
