@@ -3,9 +3,9 @@
 use std::path::Path;
 
 /// Prints the endpoint, the access key and ready-to-paste lines for aws, rclone and curl. The secret is printed only
-/// where it was made just now. `console` is whether there is one. `trusted` is the certificate that clients must be given, if it is one of our own.
+/// where it was made just now. `console` is its URL, if there is one. `trusted` is the certificate that clients must be given, if it is one of our own.
 pub fn print(
-    (endpoint, console): (&str, bool),
+    (endpoint, console): (&str, Option<String>),
     trusted: Option<&Path>,
     region: &str,
     access_key: &str,
@@ -18,8 +18,8 @@ pub fn print(
     let secret = new_secret.unwrap_or("<SECRET KEY>");
     println!("Cairn is ready.\n");
     println!("  Endpoint    {endpoint}");
-    if console {
-        println!("  Console     {endpoint}/_cairn/console");
+    if let Some(console) = console {
+        println!("  Console     {console}");
     }
     if let Some(file) = trusted {
         println!("  Certificate {}    (self-signed: clients must be told to trust it)", file.display());

@@ -1,6 +1,7 @@
 //! What can be set, and how: a flag, an environment variable and a key of the TOML file, all of one name. A flag goes
 //! before the environment, the environment before the file, the file before the default.
 
+mod console;
 mod https;
 mod limits;
 mod read;
@@ -16,6 +17,7 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
 
+pub use self::console::ConsolePort;
 use self::read::text;
 pub use self::settings::{LogFormat, Settings, Switch, TlsCertificates};
 
@@ -511,14 +513,9 @@ pub struct Given {
     #[arg(long, env = "CAIRN_VAULT_CA", value_name = "FILE")]
     pub vault_ca: Option<PathBuf>,
 
-    /// Whether there is a console.
-    #[arg(
-        long,
-        env = "CAIRN_CONSOLE",
-        value_name = "on|off",
-        help = "Whether there is a console for browsers, at /_cairn/console [default: on]"
-    )]
-    pub console: Option<Switch>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub console: console::GivenConsole,
 
     /// Whether objects are encrypted of which neither client nor bucket says anything.
     #[arg(long, env = "CAIRN_ENCRYPT", value_name = "SWITCH", help = "Encrypt all new objects [default: off]")]

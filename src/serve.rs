@@ -1,5 +1,6 @@
 //! The roles of a process: server, storage node, gateway. Wiring only.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use cairn_gateway::data::{DataPath, DataSettings};
 use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{Hooks, Limits};
+use cairn_gateway::server::{Hooks, Limits, Ports};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::{Credentials, RootCredentials, Secret};
@@ -25,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::arguments::Reach;
 use crate::ending::Ending;
-use crate::options::{Settings, TlsCertificates};
+use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::self_signed::SelfSigned;
 use crate::{banner, metrics};
 
@@ -98,7 +99,7 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings) -> Result<()>
         let access_key = root.map_or("<ACCESS KEY>", |root| root.access_key.as_str());
         let new_secret = root.filter(|_| made).map(|root| root.secret_key.as_str());
         let trusted = self_signed.as_ref().map(|own| own.files.certificate.as_path());
-        banner::print((&endpoint, settings.console), trusted, &settings.region, access_key, new_secret);
+        banner::print((&endpoint, console_url(&settings)), trusted, &settings.region, access_key, new_secret);
     }
     serving.await.context("the S3 side ended")?;
     logs.finish_access_logs(AUDIT_PATIENCE).await;
@@ -257,7 +258,8 @@ fn make_gateway(
         open_uploads: settings.open_uploads,
         max_object_len: settings.max_object_size,
         bounds: settings.limits.bounds,
-        console: settings.console,
+        console: settings.console != ConsolePort::Off,
+        console_options: settings.console_options.clone(),
         audit,
         access_log_every: settings.access_log_every,
         events,
@@ -297,13 +299,26 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
 }
 
 fn endpoint(settings: &Settings) -> String {
+    url(settings, settings.listen)
+}
+
+fn console_url(settings: &Settings) -> Option<String> {
+    let address = match settings.console {
+        ConsolePort::Off => return None,
+        ConsolePort::OfS3 => settings.listen,
+        ConsolePort::Own(address) => address,
+    };
+    Some(format!("{}/_cairn/console", url(settings, address)))
+}
+
+fn url(settings: &Settings, address: SocketAddr) -> String {
     if let TlsCertificates::Acme { order, .. } = &settings.tls
         && let Some(domain) = order.domains.first()
     {
-        return format!("https://{domain}:{}", settings.listen.port());
+        return format!("https://{domain}:{}", address.port());
     }
     let scheme = if settings.tls == TlsCertificates::None { "http" } else { "https" };
-    format!("{scheme}://{}", settings.listen)
+    format!("{scheme}://{address}")
 }
 
 fn limits(settings: &Settings) -> Limits {
@@ -386,7 +401,9 @@ fn raise_file_limit(connections: usize) {
     }
 }
 
-async fn listen(settings: &Settings) -> Result<TcpListener> {
+async fn listen(settings: &Settings) -> Result<Ports> {
     raise_file_limit(settings.connections);
-    TcpListener::bind(settings.listen).await.with_context(|| format!("cannot listen on {}", settings.listen))
+    let bind = async |address: SocketAddr| TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"));
+    let console = if let ConsolePort::Own(address) = settings.console { Some(bind(address).await?) } else { None };
+    Ok(Ports { s3: bind(settings.listen).await?, console })
 }

@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub(crate) use self::cluster::status;
+pub(crate) use self::cluster::{preview, status};
 use crate::error::{Code, S3Error};
 use crate::gate::Pass;
 use crate::gateway::{Gateway, unexpected};
@@ -114,7 +114,7 @@ pub(crate) fn end(text: Option<&str>) -> Result<Option<UnixMillis>, S3Error> {
 }
 
 /// What `ID/ACTION` says is to be done with a node or a disk.
-fn cluster_change(kind: &str, path: &str, force: bool) -> Result<(Target, Change), S3Error> {
+pub(crate) fn cluster_change(kind: &str, path: &str, force: bool) -> Result<(Target, Change), S3Error> {
     let (id, action) = path.split_once('/').unwrap_or((path, ""));
     let target = match kind {
         "nodes" => id.parse().ok().map(|id| Target::Node(NodeId(id))),

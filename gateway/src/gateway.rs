@@ -11,6 +11,7 @@ use cairn_storage::meta::{Answer, Command, Outcome, Query, Rejection, RootComman
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::{ROOT_GROUP, UserId};
 use parking_lot::Mutex;
+use zeroize::Zeroizing;
 
 use crate::access_log::AccessLogs;
 use crate::acl::{Acl, Grantee, Ownership, invalid_id};
@@ -49,6 +50,9 @@ const UPLOADERS: usize = 10_000;
 /// How often an address may try to log in at the console, and how many attempts may come at once.
 const LOGIN_EVERY: Duration = Duration::from_secs(6);
 const LOGINS_AT_ONCE: u32 = 10;
+
+/// How many logouts are remembered.
+const LOGOUTS: usize = 100_000;
 
 /// The most that the buckets' cache takes, in KiB by and large: a bucket without a policy takes one.
 const BUCKETS_WEIGHT: usize = 32_768;
@@ -94,6 +98,7 @@ pub struct Settings {
     pub bounds: Bounds,
     /// Whether there is a console. There is by default.
     pub console: bool,
+    pub console_options: ConsoleOptions,
     /// Kept nowhere by default.
     pub audit: Audit,
     /// How long lines of access logs are gathered: five minutes by default.
@@ -124,10 +129,38 @@ impl Default for Settings {
             max_object_len: 5 << 40,
             bounds: Bounds::default(),
             console: true,
+            console_options: ConsoleOptions::default(),
             audit: Audit::default(),
             access_log_every: Duration::from_secs(300),
             events: Events::default(),
         }
+    }
+}
+
+/// What the operator can set of the console.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ConsoleOptions {
+    /// The scheme and the host of shared links. By default the console's, with S3's port.
+    pub s3_url: Option<String>,
+    /// How long a login lasts, in whole seconds: twelve hours by default.
+    pub session: Duration,
+    /// Besides `openid`.
+    pub oidc_scopes: Vec<String>,
+    /// Of the first client id. Without one the console is a public client.
+    pub oidc_secret: Option<Zeroizing<String>>,
+}
+
+impl Default for ConsoleOptions {
+    fn default() -> Self {
+        let oidc_scopes = vec!["profile".to_owned(), "email".to_owned()];
+        Self { s3_url: None, session: Duration::from_secs(12 * 3_600), oidc_scopes, oidc_secret: None }
+    }
+}
+
+impl std::fmt::Debug for ConsoleOptions {
+    /// Without the secret.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ConsoleOptions").field("s3_url", &self.s3_url).field("session", &self.session).finish_non_exhaustive()
     }
 }
 
@@ -186,6 +219,8 @@ pub(crate) struct Inner {
     pub(crate) listeners: Listeners,
     /// Attempts to log in with a secret that a person may have.
     logins: Rates,
+    /// Logins at the console that were ended here before their time.
+    pub(crate) logged_out: Cache<()>,
 }
 
 impl Gateway {
@@ -202,6 +237,7 @@ impl Gateway {
             access_logs: AccessLogs::default(),
             listeners: Listeners::default(),
             logins: Rates::every(LOGIN_EVERY, LOGINS_AT_ONCE),
+            logged_out: Cache::new(LOGOUTS),
             settings,
             buckets: Cache::new(BUCKETS_WEIGHT),
             missing: Cache::new(MISSING_CAPACITY),

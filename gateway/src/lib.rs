@@ -43,6 +43,7 @@ mod table;
 mod tags;
 #[cfg(test)]
 mod testing;
+mod traffic;
 mod users;
 mod webhook;
 mod website;

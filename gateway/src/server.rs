@@ -36,7 +36,7 @@ use self::stream::{Active, Notes, Refusal, Stream};
 use self::tls::{ClientCertificate, Opened, Tls};
 use crate::gateway::Gateway;
 use crate::middleware::inbound::{Left, MAX_BODY};
-use crate::middleware::{Answer, Outbound, Service};
+use crate::middleware::{Answer, Outbound, Port, Service};
 use crate::origin::Peer;
 
 /// Upper bounds, in seconds, of the buckets of `cairn_s3_request_seconds`, for whoever builds the recorder.
@@ -101,27 +101,48 @@ impl Default for Limits {
     }
 }
 
+/// Where connections come in. The bounds and the certificates are those of both together.
+pub struct Ports {
+    pub s3: TcpListener,
+    /// With one, the console is served here and not at S3's.
+    pub console: Option<TcpListener>,
+}
+
+impl From<TcpListener> for Ports {
+    fn from(s3: TcpListener) -> Self {
+        Self { s3, console: None }
+    }
+}
+
 /// Serves until `shutdown`, then finishes what is in flight, for at most [`Limits::shutdown`].
-pub async fn serve(listener: TcpListener, gateway: Gateway, hooks: Hooks, shutdown: impl Future<Output = ()> + Send) {
+pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shutdown: impl Future<Output = ()> + Send) {
     describe_metrics();
     let (limits, tls) = (hooks.limits, hooks.tls.clone());
     let _watching = tls.clone().map(|tls| AbortOnDropHandle::new(tokio::spawn(tls.watch())));
     let slots = Slots::new(limits.connections, limits.connections_per_address);
     let listeners = gateway.0.listeners.closing.clone();
-    let shared =
-        Shared { service: Service::new(gateway, hooks), limits, tls, slots, closing: CancellationToken::new() };
+    let _sampling = gateway.settings().console.then(|| AbortOnDropHandle::new(tokio::spawn(crate::traffic::sample())));
+    let Ports { s3: listener, console } = ports.into();
+    let of_console = Port::Console(listener.local_addr().map_or(0, |address| address.port()));
+    let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
+    let service = Service::at(if console.is_some() { Port::S3 } else { Port::Both }, gateway, hooks);
+    let shared = Shared { service, limits, tls, slots, closing: CancellationToken::new() };
     let mut lane = Lane::default();
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     let mut shutdown = std::pin::pin!(shutdown);
     loop {
-        let accepted = tokio::select! {
-            accepted = accept(&listener) => accepted,
+        let at_console = async {
+            let (listener, service) = console.as_ref()?;
+            Some((accept(listener).await, Shared { service: service.clone(), ..shared.clone() }))
+        };
+        let ((stream, peer), shared) = tokio::select! {
+            accepted = accept(&listener) => (accepted, shared.clone()),
+            Some(accepted) = at_console => accepted,
             Some(_) = connections.join_next() => continue,
             () = &mut shutdown => break,
         };
-        let (stream, peer) = accepted;
-        let (shared, watcher) = (shared.clone(), graceful.watcher());
+        let watcher = graceful.watcher();
         match shared.slots.take(peer.ip()) {
             Some(slot) => {
                 connections.spawn(async move {
@@ -137,7 +158,7 @@ pub async fn serve(listener: TcpListener, gateway: Gateway, hooks: Hooks, shutdo
             }
         }
     }
-    drop(listener);
+    drop((listener, console));
     shared.closing.cancel();
     listeners.cancel();
     tracing::info!(connections = connections.len(), "no new connections; finishing what is in flight");

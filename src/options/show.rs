@@ -14,12 +14,13 @@ use crate::arguments::{Arguments, Gateway};
 const HIDDEN: &str = "(hidden)";
 
 /// Variables that have no flag, since they are secrets.
-const SECRETS: [&str; 7] = [
+const SECRETS: [&str; 8] = [
     "CAIRN_ROOT_ACCESS_KEY",
     "CAIRN_ROOT_SECRET_KEY",
     "CAIRN_CLUSTER_SECRET",
     "CAIRN_MASTER_KEY",
     "CAIRN_LDAP_BIND_PASSWORD",
+    "CAIRN_OIDC_CLIENT_SECRET",
     "CAIRN_VAULT_TOKEN",
     "CAIRN_EVENT_TOKENS",
 ];

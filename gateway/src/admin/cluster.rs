@@ -199,6 +199,12 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
     Err(Code::OperationAborted.into())
 }
 
+/// The map that [`change`] would make now, or why it would refuse. Changes nothing.
+pub async fn preview(gateway: &Gateway, pass: Pass, target: Target, change: Change) -> Result<ClusterMap, S3Error> {
+    let overview = gateway.client(pass).overview().await?;
+    changed(&overview.map, &overview, target, change)
+}
+
 /// The map after the change; `InvalidArgument` where it does not have the target, `OperationAborted` where the change
 /// would lose data.
 fn changed(map: &ClusterMap, overview: &Overview, target: Target, change: Change) -> Result<ClusterMap, S3Error> {

@@ -75,6 +75,11 @@ impl File {
         Ok(())
     }
 
+    /// Its names, the newest first; `None` of a pipe or a terminal, which cannot be read back.
+    pub(super) fn names(&self) -> Option<Vec<PathBuf>> {
+        self.path.is_file().then(|| (0..=KEPT).map(|number| self.named(number)).collect())
+    }
+
     fn named(&self, number: usize) -> PathBuf {
         let mut name = OsString::from(&self.path);
         if number > 0 {

@@ -3,6 +3,7 @@
 
 mod file;
 mod queue;
+mod search;
 mod syslog;
 mod trail;
 mod webhook;
@@ -17,12 +18,16 @@ use bytes::Bytes;
 use cairn_storage::types::now_ms;
 use http::HeaderMap;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::queue::Queue;
+use self::search::Source;
+pub(crate) use self::search::{Cursor, Found};
 pub(crate) use self::trail::End;
 pub use self::trail::Trail;
+use crate::gate::Pass;
 use crate::origin::{Origin, Peer};
 use crate::policy::Network;
 use crate::xml::iso_8601;
@@ -62,6 +67,7 @@ struct Inner {
     /// The machine's name, as many gateways may write to one place.
     server: String,
     queues: Vec<Arc<Queue>>,
+    source: Source,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -77,10 +83,14 @@ impl Audit {
     /// # Errors
     /// The file cannot be opened, or a place is none.
     pub fn start(places: &Places) -> io::Result<Self> {
-        let server = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let mut inner = Inner { server, queues: Vec::new(), tasks: Mutex::default() };
+        let (server, source) = (server_name(), Source::Memory(Mutex::default()));
+        let mut inner = Inner { server, queues: Vec::new(), source, tasks: Mutex::default() };
         if let Some(path) = &places.file {
-            inner.add("file", file::File::open(path, places.max_file_len)?);
+            let file = file::File::open(path, places.max_file_len)?;
+            if let Some(names) = file.names() {
+                inner.source = Source::Files(names);
+            }
+            inner.add("file", file);
         }
         if let Some(url) = &places.webhook {
             inner.add("webhook", webhook::Webhook::new(url)?);
@@ -103,6 +113,31 @@ impl Audit {
         }
     }
 
+    /// Whether searches read files, and not only the last lines; `None` where no log is kept.
+    pub(crate) fn has_files(&self) -> Option<bool> {
+        self.0.as_ref().map(|inner| matches!(inner.source, Source::Files(_)))
+    }
+
+    /// Up to `limit` wanted lines before a place, the newest first. One search runs at a time.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub(crate) async fn search(
+        &self,
+        _: Pass,
+        (before, limit): (Option<Cursor>, usize),
+        is_wanted: impl Fn(&serde_json::Value) -> bool + Send + 'static,
+    ) -> io::Result<Found> {
+        static TURN: Semaphore = Semaphore::const_new(1);
+        let Some(inner) = self.0.clone() else { return Ok(Found::default()) };
+        let turn = TURN.acquire().await;
+        let search = move || {
+            let _turn = turn;
+            inner.source.search(before, limit, is_wanted)
+        };
+        tokio::task::spawn_blocking(search).await?
+    }
+
     /// The trail of a request that begins now; of one without a head that could be read, its peer is all there is.
     pub(crate) fn begin(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
         let Some(inner) = &self.0 else { return Trail::default() };
@@ -119,6 +154,7 @@ impl Inner {
     }
 
     fn push(&self, line: Bytes) {
+        self.source.keep(&line);
         for queue in &self.queues {
             queue.push(line.clone());
         }
@@ -142,6 +178,11 @@ async fn run<S: Sink>(queue: Arc<Queue>, mut sink: S) {
             tracing::info!(sink = queue.name, "the audit log is taken again");
         }
     }
+}
+
+/// The machine's name.
+pub(crate) fn server_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// `2006-02-03T16:45:09.123Z` (RFC 3339).

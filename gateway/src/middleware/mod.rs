@@ -77,6 +77,16 @@ struct Inner {
     rules: Rules,
     /// Names this process in its answers.
     host_id: String,
+    port: Port,
+}
+
+/// What is served at a port.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Port {
+    Both,
+    S3,
+    /// With the number of S3's.
+    Console(u16),
 }
 
 /// An answer, and whether its connection can take another request.
@@ -109,12 +119,16 @@ impl Drop for Progress {
 
 impl Service {
     pub fn new(gateway: Gateway, hooks: Hooks) -> Self {
+        Self::at(Port::Both, gateway, hooks)
+    }
+
+    pub(crate) fn at(port: Port, gateway: Gateway, hooks: Hooks) -> Self {
         let host_id = hex::encode(rand::rng().random::<[u8; 16]>());
         let settings = gateway.settings();
         let (any_region, version2) = (settings.any_region, settings.sigv2);
         let rules = Rules { any_region, version2, ..Rules::s3(&settings.region) };
         let ready = Ready::new(hooks.ready.clone());
-        Self(Arc::new(Inner { gateway, hooks, ready, rules, host_id }))
+        Self(Arc::new(Inner { gateway, hooks, ready, rules, host_id, port }))
     }
 
     /// Answers one request.
@@ -286,6 +300,9 @@ impl Service {
         let gateway = &self.0.gateway;
         self.check_head(&head)?;
         let host = host::take(&mut head)?;
+        if matches!(self.0.port, Port::Console(_)) {
+            return Box::pin(console::answer_alone(&self.0, head, body, progress)).await;
+        }
         if let Some(bucket) = website::bucket_of(gateway, &host) {
             return Box::pin(website::answer(&self.0, head, (&host, bucket), progress)).await;
         }

@@ -139,6 +139,7 @@ impl Drop for Outbound {
         metrics::histogram!("cairn_s3_request_seconds", "operation" => account.operation).record(elapsed);
         metrics::counter!("cairn_s3_received_bytes_total").increment(account.received);
         metrics::counter!("cairn_s3_sent_bytes_total").increment(self.sent);
+        crate::traffic::count(account.operation, status, (account.received, self.sent), elapsed);
         tracing::debug!(
             request_id = &*account.id,
             operation = account.operation,

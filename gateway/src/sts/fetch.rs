@@ -88,8 +88,21 @@ pub(super) async fn get<T: serde::de::DeserializeOwned>(url: &str, fence: Option
         Some(fence) => fence.client(url).map_err(|error| error.to_string())?,
         None => client(url).map_err(|error| describe(&error))?,
     };
+    read(url, client.get(url)).await
+}
+
+/// What the operator's provider answers to a form, which comes with a name and a password if there are any.
+pub(super) async fn post<T: serde::de::DeserializeOwned>(url: &str, basic: Option<(String, String)>, form: String) -> Result<T, String> {
+    let mut request = client(url).map_err(|error| describe(&error))?.post(url).body(form);
+    if let Some((name, password)) = basic {
+        request = request.basic_auth(name, Some(password));
+    }
+    read(url, request.header(http::header::CONTENT_TYPE, "application/x-www-form-urlencoded")).await
+}
+
+async fn read<T: serde::de::DeserializeOwned>(url: &str, request: reqwest::RequestBuilder) -> Result<T, String> {
     let whole = async {
-        let mut response = client.get(url).send().await.and_then(reqwest::Response::error_for_status)?;
+        let mut response = request.send().await.and_then(reqwest::Response::error_for_status)?;
         let mut document = Vec::new();
         while let Some(piece) = response.chunk().await? {
             document.extend_from_slice(&piece);

@@ -1,11 +1,15 @@
 //! A login at the console: what its cookie holds. As with a session nothing else keeps it, so that it is good at every
-//! gateway, and falls with the key that made it. Who is logged in has the rights of that key, whole.
+//! gateway, and falls with the key that made it. Who is logged in has the rights of that key, whole; or, by way
+//! of the identity provider, those of a session from `AssumeRoleWithWebIdentity`.
+
+use std::time::Duration;
 
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::now_ms;
 use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
 
-use super::session::{Acts, By, Session, failed};
+use super::session::{Acts, By, Extras, Session, failed};
 use super::signer::{Signer, maker};
 use crate::auth::Rules;
 use crate::auth::sign::{self, Unsigned, uri_encode};
@@ -13,19 +17,34 @@ use crate::error::{Code, S3Error};
 use crate::gate::Caller;
 use crate::gateway::Gateway;
 
-/// How long a login lasts, in seconds.
-pub(crate) const LOGIN_SECONDS: u64 = 12 * 3_600;
-
-/// The longest sealed login that is looked at, in bytes.
-const MAX_LEN: usize = 1 << 10;
+/// The longest sealed login, in bytes: browsers keep 4,096 of a cookie with its name.
+const MAX_LEN: usize = 4_000;
 
 /// What is new goes into one with another purpose.
-const PURPOSE: &str = "console 1";
+const PURPOSE: &str = "console 2";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Login {
+    /// Random.
+    id: [u8; 16],
     by: By,
     expires_ms: u64,
+    guest: Option<Box<Guest>>,
+}
+
+/// Somebody without a key, for whom the identity provider has vouched.
+#[derive(Clone, Serialize, Deserialize)]
+struct Guest {
+    name: String,
+    session: Session,
+    /// The session's, which it does not serialize itself.
+    extras: Extras,
+}
+
+impl Guest {
+    fn session(&self) -> Session {
+        Session { extras: self.extras.clone(), ..self.session.clone() }
+    }
 }
 
 impl Login {
@@ -36,16 +55,56 @@ impl Login {
     pub async fn begin(gateway: &Gateway, access_key: &str, secret_key: &str) -> Result<Self, S3Error> {
         let refused = || S3Error::with(Code::AccessDenied, "The access key or the secret key is wrong.");
         Signer::new(access_key, None).map_err(|_| refused())?;
-        let login = Self { by: By::key(access_key, secret_key), expires_ms: now_ms() + LOGIN_SECONDS * 1_000 };
+        let expires_ms = now_ms() + gateway.settings().console_options.session.as_secs() * 1_000;
+        let login = Self { id: rand::random(), by: By::key(access_key, secret_key), expires_ms, guest: None };
         login.find(gateway).await?.ok_or_else(refused)?;
         Ok(login)
     }
 
+    pub(super) fn of_guest(session: Session, name: &str) -> Self {
+        let (by, expires_ms, extras) = (session.by.clone(), session.expires_ms, session.extras.clone());
+        let guest = Guest { name: name.chars().take(64).collect(), session, extras };
+        Self { id: rand::random(), by, expires_ms, guest: Some(Box::new(guest)) }
+    }
+
+    /// What the identity provider calls who has no key.
+    pub fn guest_name(&self) -> Option<&str> {
+        self.guest.as_ref().map(|guest| guest.name.as_str())
+    }
+
+    /// What each request that changes something has to bring besides the cookie.
+    pub fn csrf_token(&self) -> String {
+        hex::encode(self.id)
+    }
+
+    pub fn has_csrf_token(&self, token: &[u8]) -> bool {
+        self.csrf_token().as_bytes().ct_eq(token).into()
+    }
+
+    /// Has this gateway refuse copies of the cookie, too.
+    pub fn end(&self, gateway: &Gateway) {
+        let left = Duration::from_millis(self.expires_ms.saturating_sub(now_ms()));
+        gateway.0.logged_out.insert(&self.csrf_token(), (), left);
+    }
+
+    /// By what a client with the same rights would sign.
+    ///
     /// # Errors
     /// `InternalError` where there is no master key.
+    pub fn signer(&self, gateway: &Gateway) -> Result<Signer, S3Error> {
+        if let By::Key { access_key, .. } = &self.by {
+            return Signer::new(access_key, None);
+        }
+        let made = self.guest.as_ref().ok_or(Code::InvalidToken)?.session().seal(&gateway.settings().keyring)?;
+        Signer::new(&made.access_key, Some(made.token))
+    }
+
+    /// # Errors
+    /// `InternalError` where there is no master key; `PackedPolicyTooLarge` where no cookie holds the claims.
     pub fn seal(&self, keyring: &Keyring) -> Result<String, S3Error> {
         let plain = postcard::to_stdvec(self).map_err(|error| failed(&error))?;
-        keyring.seal_text(PURPOSE, &plain).map_err(|error| failed(&error))
+        let sealed = keyring.seal_text(PURPOSE, &plain).map_err(|error| failed(&error))?;
+        if sealed.len() > MAX_LEN { Err(Code::PackedPolicyTooLarge.into()) } else { Ok(sealed) }
     }
 
     /// `None` for what is none of ours, or has ended.
@@ -55,13 +114,24 @@ impl Login {
         (rest.is_empty() && login.expires_ms > now_ms()).then_some(login)
     }
 
-    /// Who it is now, and by which key; `None` where the key is gone, or has another secret.
+    /// Who it is now, and by which key, if by any; `None` where the key is gone or has another secret, and after a logout.
     ///
     /// # Errors
     /// `ServiceUnavailable`.
     pub async fn find(&self, gateway: &Gateway) -> Result<Option<(Caller, String)>, S3Error> {
-        let By::Key { access_key, .. } = &self.by else { return Ok(None) };
-        Ok(maker(gateway, &self.by).await?.map(|caller| (caller, access_key.clone())))
+        if gateway.0.logged_out.get(&self.csrf_token()).is_some() {
+            return Ok(None);
+        }
+        let Some(maker) = maker(gateway, &self.by).await? else { return Ok(None) };
+        Ok(Some(match &self.by {
+            By::Key { access_key, .. } => (maker, access_key.clone()),
+            _ => (self.signer(gateway)?.find(gateway).await?.caller.clone(), String::new()),
+        }))
+    }
+
+    /// How long a link can be good, in seconds. A guest's ends with the login: there is no key to take it back by.
+    pub fn longest_link(&self) -> u64 {
+        if self.guest.is_some() { self.expires_ms.saturating_sub(now_ms()) / 1_000 } else { u64::MAX }
     }
 
     /// The query of a URL that is good for so many seconds, unless the key falls before. It is signed by a session, whose
@@ -71,7 +141,8 @@ impl Login {
     /// `InternalError` where there is no master key.
     pub fn presign(&self, gateway: &Gateway, request: &Unsigned<'_>, seconds: u64) -> Result<String, S3Error> {
         let settings = gateway.settings();
-        let made = Session::begin(self.by.clone(), Acts::User, None, seconds).seal(&settings.keyring)?;
+        let of_key = || Session::begin(self.by.clone(), Acts::User, None, seconds);
+        let made = self.guest.as_deref().map_or_else(of_key, Guest::session).seal(&settings.keyring)?;
         let mark = if request.raw_query.is_empty() { "" } else { "&" };
         let query = format!("{}{mark}X-Amz-Security-Token={}", request.raw_query, uri_encode(&made.token));
         let credentials = sign::Credentials { access_key: &made.access_key, secret_key: &made.secret_key };

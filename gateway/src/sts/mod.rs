@@ -5,6 +5,7 @@
 //!
 //! Source: Security Token Service API Reference; IAM User Guide, "Temporary security credentials in IAM".
 
+mod code;
 mod fetch;
 mod grant;
 mod ldap;
@@ -17,9 +18,10 @@ mod tags;
 mod thumbprints;
 mod web;
 
+pub(crate) use self::code::{ATTEMPT_SECONDS, Attempt};
 pub(crate) use self::grant::{Grant, answer};
 pub use self::ldap::Directory;
-pub(crate) use self::login::{LOGIN_SECONDS, Login};
+pub(crate) use self::login::Login;
 pub use self::provider::Oidc;
 pub(crate) use self::providers::Providers;
 pub(crate) use self::signer::Signer;

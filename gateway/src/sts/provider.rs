@@ -82,6 +82,8 @@ struct Keys {
 struct Discovery {
     issuer: String,
     jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -155,14 +157,27 @@ impl Provider {
         known(2 * LIFETIME).ok_or_else(|| code.into())
     }
 
-    async fn fetch(&self) -> Result<Vec<Jwk>, String> {
+    /// Where browsers are sent to log in, and where codes are exchanged for tokens. The error is for the log.
+    pub(super) async fn endpoints(&self) -> Result<(String, String), String> {
+        let Discovery { issuer, authorization_endpoint, token_endpoint, .. } = self.discover().await?;
+        let is_good = |url: &String| url.starts_with("https://") || url.starts_with("http://") && issuer.starts_with("http:");
+        let both = authorization_endpoint.filter(is_good).zip(token_endpoint.filter(is_good));
+        both.ok_or_else(|| "its authorization_endpoint or token_endpoint is missing, or is not https".to_owned())
+    }
+
+    async fn discover(&self) -> Result<Discovery, String> {
         let Oidc { issuer, .. } = &self.settings;
         let at = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let discovery: Discovery = get(&at, self.fence.as_ref()).await?;
         if discovery.issuer != *issuer {
             return Err(format!("{at} is of the issuer {:?}", discovery.issuer));
         }
-        if issuer.starts_with("https:") && !discovery.jwks_uri.starts_with("https:") {
+        Ok(discovery)
+    }
+
+    async fn fetch(&self) -> Result<Vec<Jwk>, String> {
+        let discovery = self.discover().await?;
+        if discovery.issuer.starts_with("https:") && !discovery.jwks_uri.starts_with("https:") {
             return Err("its keys are not to be had over https".to_owned());
         }
         let set: KeySet = get(&discovery.jwks_uri, self.fence.as_ref()).await?;

@@ -14,7 +14,7 @@ use crate::gateway::Gateway;
 
 /// The providers, with the keys that this gateway has fetched of them.
 pub(crate) struct Providers {
-    of_operator: Option<Provider>,
+    pub(super) of_operator: Option<Provider>,
     /// By issuer. One is used only while its record is the one in the users' table.
     of_iam: Mutex<HashMap<String, Provider>>,
 }

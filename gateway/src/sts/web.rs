@@ -46,12 +46,7 @@ pub(super) async fn session(
     if provider.fence.is_some() && !texts(&claims, audience).any(is_client) {
         return Err(S3Error::with(Code::InvalidIdentityToken, "Incorrect token audience"));
     }
-    let tags = SessionTags::of_claims(&claims)
-        .ok_or_else(|| S3Error::with(Code::InvalidIdentityToken, "The session tags of the token are not valid."))?;
-    let subject = texts(&claims, "sub")
-        .next()
-        .filter(|name| (1..=MAX_SUBJECT_LEN).contains(&name.len()) && !name.chars().any(char::is_control));
-    let subject = subject.ok_or(Code::InvalidIdentityToken)?;
+    let (tags, subject) = (tags(&claims)?, subject(&claims)?);
     let (issuer, by) = match provider.fence.as_ref().map(|fence| &fence.record) {
         Some(made) => (made.name.as_str(), By::IamProvider { name: made.name.clone(), created_ms: made.created_ms }),
         None => (provider.settings.name(), By::Provider { issuer: provider.settings.issuer.clone() }),
@@ -88,6 +83,23 @@ pub(super) async fn session(
     // `jwt:sub` does not say whose subject it is: policies that ask for it mean the operator's provider.
     let facts = if provider.fence.is_none() { facts(&claims)? } else { Vec::new() };
     Ok(Session { facts, ..Session::begin(by, acts, wishes.policy, seconds).with_tags(tags) })
+}
+
+/// The session without a role that a verified token of the operator's provider is good for.
+pub(super) async fn of_claims(gateway: &Gateway, provider: &Provider, claims: &Claims, seconds: u64) -> Result<Session, S3Error> {
+    let by = By::Provider { issuer: provider.settings.issuer.clone() };
+    let acts = Acts::Subject { name: subject(claims)?.to_owned(), policies: policies(gateway, provider, claims).await? };
+    Ok(Session { facts: facts(claims)?, ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?) })
+}
+
+fn tags(claims: &Claims) -> Result<SessionTags, S3Error> {
+    SessionTags::of_claims(claims)
+        .ok_or_else(|| S3Error::with(Code::InvalidIdentityToken, "The session tags of the token are not valid."))
+}
+
+fn subject(claims: &Claims) -> Result<&str, S3Error> {
+    let is_good = |name: &&str| (1..=MAX_SUBJECT_LEN).contains(&name.len()) && !name.chars().any(char::is_control);
+    texts(claims, "sub").next().filter(is_good).ok_or_else(|| Code::InvalidIdentityToken.into())
 }
 
 /// The policies that a token names, of those that there are: one that comes later is not what was asked for.

@@ -1,0 +1,88 @@
+//! The settings of the console.
+
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use anyhow::{Result, ensure};
+use cairn_gateway::gateway::ConsoleOptions;
+use clap::Args;
+use serde::Deserialize;
+
+use super::read::text;
+
+/// Where the console is served.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ConsolePort {
+    Off,
+    #[default]
+    OfS3,
+    Own(SocketAddr),
+}
+
+impl FromStr for ConsolePort {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "on" => Ok(Self::OfS3),
+            "off" => Ok(Self::Off),
+            _ => text.parse().map(Self::Own).map_err(|_| "console is on, off, or an address such as 127.0.0.1:9090"),
+        }
+    }
+}
+
+// Each as it was given, if it was. No docstring: clap would make it the command's description.
+#[derive(Debug, Clone, Default, Args, Deserialize)]
+#[serde(default)]
+pub struct GivenConsole {
+    /// The console for browsers, at /_cairn/console: on S3's port, nowhere, or at its own address [default: on]
+    #[arg(long, env = "CAIRN_CONSOLE", value_name = "on|off|ADDR")]
+    #[serde(deserialize_with = "text")]
+    pub console: Option<ConsolePort>,
+
+    /// Where the links that the console shares lead [default: the console's host, at S3's port]
+    #[arg(long, env = "CAIRN_CONSOLE_S3_URL", value_name = "URL")]
+    pub console_s3_url: Option<String>,
+
+    /// How long a login at the console lasts [default: 12h]
+    #[arg(long, env = "CAIRN_CONSOLE_SESSION", value_name = "TIME")]
+    #[serde(deserialize_with = "text")]
+    pub console_session: Option<humantime::Duration>,
+
+    /// What the console asks the OpenID Connect provider for, besides openid [default: profile,email]
+    #[arg(long, env = "CAIRN_OIDC_SCOPE", value_name = "SCOPE,...", value_delimiter = ',')]
+    pub oidc_scope: Option<Vec<String>>,
+}
+
+impl GivenConsole {
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            console: self.console.or(other.console),
+            console_s3_url: self.console_s3_url.or(other.console_s3_url),
+            console_session: self.console_session.or(other.console_session),
+            oidc_scope: self.oidc_scope.or(other.oidc_scope),
+        }
+    }
+
+    pub(super) fn options(self) -> Result<ConsoleOptions> {
+        let default = ConsoleOptions::default();
+        let session = self.console_session.map_or(default.session, Into::into);
+        ensure!((1..=12 * 3_600).contains(&session.as_secs()), "console_session must be from 1s to 12h");
+        let secret = std::env::var("CAIRN_OIDC_CLIENT_SECRET").ok().filter(|secret| !secret.is_empty());
+        Ok(ConsoleOptions {
+            s3_url: self.console_s3_url.as_deref().map(origin).transpose()?,
+            session,
+            oidc_scopes: self.oidc_scope.unwrap_or(default.oidc_scopes),
+            oidc_secret: secret.map(Into::into),
+        })
+    }
+}
+
+/// As a browser spells it, since the host is signed: in lower case, and without a default port.
+fn origin(text: &str) -> Result<String> {
+    let url = reqwest::Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+    let origin = url.as_ref().map(|url| url.origin().ascii_serialization()).unwrap_or_default();
+    let is_bare = url.is_some_and(|url| url.as_str() == format!("{origin}/"));
+    ensure!(is_bare, "console_s3_url must be of the form https://HOST[:PORT]");
+    Ok(origin)
+}
