@@ -403,7 +403,9 @@ fn raise_file_limit(connections: usize) {
 
 async fn listen(settings: &Settings) -> Result<Ports> {
     raise_file_limit(settings.connections);
-    let bind = async |address: SocketAddr| TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"));
+    let bind = async |address: SocketAddr| {
+        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
+    };
     let console = if let ConsolePort::Own(address) = settings.console { Some(bind(address).await?) } else { None };
     Ok(Ports { s3: bind(settings.listen).await?, console })
 }

@@ -160,7 +160,10 @@ impl Default for ConsoleOptions {
 impl std::fmt::Debug for ConsoleOptions {
     /// Without the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ConsoleOptions").field("s3_url", &self.s3_url).field("session", &self.session).finish_non_exhaustive()
+        f.debug_struct("ConsoleOptions")
+            .field("s3_url", &self.s3_url)
+            .field("session", &self.session)
+            .finish_non_exhaustive()
     }
 }
 

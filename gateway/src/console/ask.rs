@@ -3,10 +3,11 @@
 
 use axum::body::Body;
 use cairn_storage::types::now_ms;
-use http::header::{CONTENT_LENGTH, HOST, ORIGIN, REFERER, USER_AGENT};
+use http::header::{CONTENT_LENGTH, HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use http_body::Body as _;
 use parking_lot::Mutex;
+use serde_json::Value;
 use std::sync::Arc;
 
 use crate::audit::{End, Trail};
@@ -16,14 +17,15 @@ use crate::data::AnswerRoom;
 use crate::error::{Code, S3Error};
 use crate::gate::{self, Caller};
 use crate::gateway::Gateway;
-use crate::iam;
 use crate::middleware::late::settled;
 use crate::operation::{Target, Version, parse_query};
+use crate::ops::grants;
 use crate::origin::Peer;
 use crate::request::{Content, Params, Reply, Request, SignatureFacts, Unread};
 use crate::router::route;
-use crate::sts::{Login, Signer};
+use crate::sts::Login;
 use crate::xml::Element;
+use crate::{admin, iam};
 
 /// What policies may ask of a request from wherever it comes, and what says so.
 const OF_CLIENT: [HeaderName; 5] = [
@@ -45,12 +47,11 @@ pub(crate) struct Visit<'a> {
     pub gateway: &'a Gateway,
     pub login: Login,
     pub caller: Caller,
-    access_key: String,
     id: Arc<str>,
     trail: Trail,
     peer: Option<Peer>,
     headers: HeaderMap,
-    /// The scheme and the host that the browser sees; of a post only.
+    /// The scheme and the host at which the browser reaches S3; of a post only.
     pub origin: String,
     pub query: Params,
     /// What was posted.
@@ -112,7 +113,7 @@ impl Call {
 impl<'a> Visit<'a> {
     pub fn new(
         gateway: &'a Gateway,
-        (login, caller, access_key): (Login, Caller, String),
+        (login, caller, origin): (Login, Caller, String),
         (id, trail): (Arc<str>, Trail),
         head: &request::Parts,
         query: Params,
@@ -123,25 +124,9 @@ impl<'a> Visit<'a> {
                 headers.append(name, value.clone());
             }
         }
-        let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default().to_owned();
         let peer = head.extensions.get::<Peer>().copied();
         let (form, told, room) = (Params::default(), Mutex::new(("Console", false)), Mutex::default());
-        Self {
-            gateway,
-            login,
-            caller,
-            access_key,
-            id,
-            trail,
-            peer,
-            headers,
-            origin,
-            query,
-            form,
-            problem: None,
-            told,
-            room,
-        }
+        Self { gateway, login, caller, id, trail, peer, headers, origin, query, form, problem: None, told, room }
     }
 
     pub fn trail(&self) -> &Trail {
@@ -163,8 +148,9 @@ impl<'a> Visit<'a> {
         self.form.get(name).unwrap_or_default()
     }
 
+    /// That of [`Self::origin`].
     pub fn host(&self) -> HeaderValue {
-        self.headers.get(HOST).cloned().unwrap_or(HeaderValue::from_static(""))
+        self.origin.split_once("://").and_then(|(_, host)| host.parse().ok()).unwrap_or(HeaderValue::from_static(""))
     }
 
     /// What S3 answers.
@@ -227,7 +213,7 @@ impl<'a> Visit<'a> {
         let is_change = !["Get", "List"].iter().any(|start| action.starts_with(start));
         let (trail, is_further) = self.note(call.name(), is_change);
         let request = Request { trail: trail.clone(), ..self.request(Call::new(Method::POST, "", "")) };
-        let signer = Signer::new(&self.access_key, None)?;
+        let signer = self.login.signer(self.gateway)?;
         let reply = Box::pin(iam::answer(self.gateway, &call, &request, Some(&signer))).await;
         if is_further {
             end(&trail, call.name(), &reply);
@@ -237,9 +223,42 @@ impl<'a> Visit<'a> {
         Ok(answer.children.into_iter().find(|child| child.name.ends_with("Result")).unwrap_or_default())
     }
 
+    /// What the admin API answers; the call's key is the path below its version. The audit log gets a command's line.
+    ///
+    /// # Errors
+    /// Those of the API; `AccessDenied` for all but root.
+    pub async fn admin(&self, call: Call) -> Result<Value, S3Error> {
+        let path = format!("admin/v1/{}", call.target.key);
+        let request = Request { key: path.clone(), ..self.own_request("Admin", path, call) };
+        let pass = gate::admit_to_admin(&self.caller, "cairn:Admin", &request.trail)?;
+        self.json(Box::pin(admin::handle(self.gateway, pass, request)).await).await
+    }
+
+    /// The same of the grants of the call's bucket, or of all where it names none.
+    pub async fn grants(&self, call: Call) -> Result<Value, S3Error> {
+        let request = self.own_request("Grants", format!("grants/{}", call.target.bucket), call);
+        self.json(Box::pin(grants::handle(self.gateway, request)).await).await
+    }
+
+    fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {
+        let (trail, _) = self.note(name, call.method != Method::GET);
+        trail.about(&call.method, &Target { bucket: "_cairn".to_owned(), key, ..Target::default() });
+        Request { document_len: admin::MAX_BODY_LEN, trail, ..self.request(call) }
+    }
+
+    /// Null where there is no body.
+    async fn json(&self, reply: Reply) -> Result<Value, S3Error> {
+        Ok(serde_json::from_slice(&self.whole_body(reply).await?).unwrap_or_default())
+    }
+
+    async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
+        let body = self.whole_body(reply).await?;
+        if body.is_empty() { Ok(Element::default()) } else { Element::parse(&body) }
+    }
+
     /// Reads a document. With its tree it takes about three times its length, which is counted until the next one is read:
     /// a visit that reads many holds room for one.
-    async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
+    async fn whole_body(&self, reply: Reply) -> Result<bytes::Bytes, S3Error> {
         let body = reply?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
         if len > SMALL {
@@ -251,7 +270,7 @@ impl<'a> Visit<'a> {
             tracing::error!(%error, "a document for the console cannot be read");
             Code::InternalError
         })?;
-        if body.is_empty() { Ok(Element::default()) } else { Element::parse(&body) }
+        Ok(body)
     }
 
     /// A request as it comes from the middleware.

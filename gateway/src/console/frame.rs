@@ -9,17 +9,18 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use rand::Rng;
 
-use super::language::{Language, t};
+use super::language::{Language, t, tf};
 use super::{HOME, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
-use crate::gate::{ACCOUNT, Said, would};
-use crate::policy::Context;
 use crate::request::Reply;
+use crate::sts::Oidc;
 
 const LOGO: &str = include_str!("assets/logo.svg");
 
 /// The files, with their types.
 const ASSETS: &[(&str, &str, &str)] = &[
+    ("administration.css", "text/css; charset=utf-8", include_str!("assets/administration.css")),
+    ("administration.js", "text/javascript; charset=utf-8", include_str!("assets/administration.js")),
     ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
     ("send.js", "text/javascript; charset=utf-8", include_str!("assets/send.js")),
@@ -52,7 +53,7 @@ fn done(name: &str) -> Option<&'static str> {
         "removed" => t("Removed."),
         "restored" => t("Restored: this is the current version now."),
         "uploaded" => t("Uploaded."),
-        "user" => "The user was made. Give it a key and a policy.",
+        "user" => t("The user was made. Give it a key and a policy."),
         _ => return None,
     })
 }
@@ -63,25 +64,12 @@ pub(super) fn page(visit: &Visit<'_>, path: &str, shown: Result<Page, S3Error>) 
         title: t("That did not work").to_owned(),
         content: html! { h1 { (t("That did not work")) } (trouble(&error)) },
     });
-    let at = match path {
-        "cluster" => "cluster",
-        "users" | "user" => "users",
-        _ => "",
-    };
-    let caller = &visit.caller;
-    let sees_users = caller.is_root()
-        || would(caller, "iam:ListUsers", &format!("arn:aws:iam::{ACCOUNT}:user/"), &Context::new()) == Said::Allowed;
-    let places = [("", "Buckets", true), ("users", "Users", sees_users), ("cluster", "Cluster", caller.is_root())];
-    let name = if caller.name.is_empty() { caller.arn() } else { &caller.name };
+    let name = visit.login.guest_name().unwrap_or(&visit.caller.name);
     let around = html! {
-        nav aria-label="Main" {
-            @for (place, name, _) in places.iter().filter(|(_, _, is_seen)| *is_seen) {
-                a href=(link(place, &[]).trim_end_matches('/')) aria-current=[(*place == at).then_some("page")] { (name) }
-            }
-        }
+        (super::administration::menu(visit, path))
         (form::post(&link("logout", &[]), "who", html! {
-            span title="Who is logged in" { (name) }
-            button.quiet { "Log out" }
+            span title=(t("Who is logged in")) { (name) }
+            button.quiet { (t("Log out")) }
         }))
     };
     let content = html! {
@@ -120,25 +108,40 @@ pub(crate) fn problem(error: &S3Error) -> Response<Body> {
 }
 
 /// The login, after which the browser goes on to `next`.
-pub(crate) fn login(next: &str, error: Option<&S3Error>) -> Response<Body> {
+pub(crate) fn login(next: &str, oidc: Option<&Oidc>, error: Option<&S3Error>) -> Response<Body> {
     let content = html! {
         section.card.narrow {
-            h1 { "Log in" }
+            h1 { (t("Log in")) }
             @if let Some(error) = error { p.notice.bad role="alert" { (error.message()) } }
+            @if let Some(oidc) = oidc {
+                (form::post(&link("oidc", &[]), "provider", html! {
+                    (form::hidden("next", next))
+                    button.main { (tf("Continue with {provider}", &[("provider", &oidc.name().split(['/', ':']).next().unwrap_or_default())])) }
+                }))
+            }
             (form::post(&link("login", &[]), "", html! {
                 input type="hidden" name="next" value=(next);
-                label { "Access key" input name="access_key" autocomplete="username" autocapitalize="none" spellcheck="false" required autofocus; }
-                label { "Secret key" input name="secret_key" type="password" autocomplete="current-password" required; }
-                button.main { "Log in" }
+                label { (t("Access key")) input name="access_key" autocomplete="username" autocapitalize="none" spellcheck="false" required autofocus; }
+                label { (t("Secret key")) input name="secret_key" type="password" autocomplete="current-password" required; }
+                button.main { (t("Log in")) }
             }))
-            p.hint { "These are the keys that your S3 clients use. The server printed the first ones when it was started for the first time." }
+            p.hint { (t("These are the keys that your S3 clients use. The server printed the first ones at its first start.")) }
         }
     };
-    let mut response = whole("Log in", &html! {}, &content);
+    let mut response = whole(t("Log in"), &html! {}, &content);
     if let Some(error) = error {
         *response.status_mut() = error.code.status();
     }
     response
+}
+
+/// A page from which the browser goes on at once.
+pub(crate) fn onward(url: &str) -> Reply {
+    let content = html! { section.card.narrow { h1 { (t("Log in")) } a href=(url) { (t("Continue")) } } };
+    let mut response = whole(t("Log in"), &html! {}, &content);
+    let refresh = HeaderValue::from_str(&format!("0; url={url}")).map_err(|_| Code::InvalidArgument)?;
+    response.headers_mut().insert(http::header::REFRESH, refresh);
+    Ok(response)
 }
 
 /// The mark of a page: it is in memory, whichever operation was asked for last.
@@ -159,6 +162,8 @@ fn whole(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
                 link rel="icon" type="image/svg+xml" href=(asset("logo.svg"));
                 link rel="stylesheet" href=(asset("console.css")) nonce=(nonce);
                 script type="module" src=(asset("console.js")) nonce=(nonce) {}
+                link rel="stylesheet" href=(asset("administration.css")) nonce=(nonce);
+                script type="module" src=(asset("administration.js")) nonce=(nonce) {}
             }
             body {
                 a.skip href="#main" { (t("To the content")) }
@@ -202,7 +207,7 @@ mod tests {
     async fn what_somebody_else_wrote_is_text_in_a_page() {
         let evil = "\"><img src=x onerror=alert(1)>";
         let error = S3Error::with(Code::NoSuchKey, evil).detail("Key", evil);
-        for response in [problem(&error), login(evil, Some(&error))] {
+        for response in [problem(&error), login(evil, None, Some(&error))] {
             let page = text(response).await;
             assert!(!page.contains("<img") && page.contains("&lt;img src=x"), "{page}");
         }
@@ -210,7 +215,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_what_bears_the_answers_number_runs_in_a_page() {
-        let (first, second) = (login("", None), login("", None));
+        let (first, second) = (login("", None, None), login("", None, None));
         let policy = first.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
         assert_ne!(policy, second.headers()[CONTENT_SECURITY_POLICY], "a number is used once");
         assert!(!policy.contains("unsafe") && policy.contains("default-src 'none'"), "{policy}");

@@ -5,9 +5,9 @@
 //! A page has one address. What is posted to it says in the field `do` what is to be done; then the browser is sent on, or
 //! gets the page again with what went wrong.
 
+mod administration;
 mod ask;
 mod buckets;
-mod cluster;
 mod delete;
 mod form;
 mod frame;
@@ -17,7 +17,6 @@ mod object;
 mod objects;
 mod settings;
 mod transfer;
-mod users;
 mod words;
 
 pub use self::frame::InMemory;
@@ -27,7 +26,8 @@ use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use maud::Markup;
 
 pub(crate) use self::ask::{Visit, read_form};
-pub(crate) use self::frame::{asset, login, problem};
+pub(crate) use self::form::CSRF_TOKEN;
+pub(crate) use self::frame::{asset, login, onward, problem};
 use crate::error::{Code, S3Error};
 use crate::request::{Params, Reply};
 
@@ -35,7 +35,7 @@ use crate::request::{Params, Reply};
 const HOME: &str = "/_cairn/console";
 
 /// The longest form, in bytes: a page of keys fits, percent-encoded.
-const MAX_FORM_LEN: usize = 1 << 20;
+pub(crate) const MAX_FORM_LEN: usize = 1 << 20;
 
 /// A page that is to be shown.
 struct Page {
@@ -74,10 +74,7 @@ async fn page(visit: &Visit<'_>, path: &str) -> Result<Page, S3Error> {
         "settings" => settings::show(visit).await,
         "objects" => objects::show(visit).await,
         "object" => object::show(visit, None).await,
-        "cluster" => cluster::show(visit).await,
-        "users" => users::list(visit).await,
-        "user" => users::show(visit, None).await,
-        _ => Err(S3Error::with(Code::NoSuchKey, language::t("There is no such page."))),
+        _ => Box::pin(administration::page(visit, path)).await,
     }
 }
 
@@ -93,14 +90,16 @@ async fn show(visit: &Visit<'_>, path: &str) -> Response<Body> {
 }
 
 async fn post(visit: &mut Visit<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {
-    visit.form = read_form(visit.gateway, &visit.caller, &head.headers, body, MAX_FORM_LEN).await?;
+    // A form that has the CSRF token in it has been read for that.
+    if visit.form.0.is_empty() {
+        visit.form = read_form(visit.gateway, &visit.caller, &head.headers, body, MAX_FORM_LEN).await?;
+    }
     let done = match path {
         "" | "buckets" => buckets::act(visit).await,
         "settings" => settings::act(visit).await,
         "object" => object::act(visit).await,
         "delete" => delete::act(visit).await,
-        "users" | "user" => users::act(visit).await,
-        _ => Err(Code::MethodNotAllowed.into()),
+        _ => Box::pin(administration::act(visit, path)).await,
     };
     match done {
         Ok(Done::Next(next)) => {

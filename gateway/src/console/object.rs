@@ -93,6 +93,7 @@ async fn there(
             h1 { (name) }
             div.actions {
                 a.button.main href=(link("download", place)) download { "Download" }
+                (super::administration::explain_link(visit, bucket.1, key.1))
                 (form::post(&link("delete", &[]), "", html! {
                     input type="hidden" name="bucket" value=(bucket.1);
                     input type="hidden" name="key" value=(uri_encode(key.1));

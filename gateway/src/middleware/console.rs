@@ -1,10 +1,10 @@
-//! The console on the S3 port, below `/_cairn/console`: from where a request comes, and who is logged in. What there is to
+//! The console, below `/_cairn/console`: from where a request comes, and who is logged in. What there is to
 //! see is in `crate::console`.
 //!
 //! A browser sends the cookie along, whoever had it send the request. So a request that may change something has to come
-//! from a page of this very host: browsers write that into `Origin` of each such request, and let no page write it. This
-//! is as good as a token in each form, and there is none to leak; `Sec-Fetch-Site` would say the same, but is sent over TLS
-//! and to the own machine only. Where objects are pages of this host, too, they have no origin ([`contain`]).
+//! from a page of this very host: browsers write that into `Origin` of each such request, and let no page write it.
+//! After the login it has to bring the login's CSRF token, too.
+//! Where objects are pages of this host, too, they have no origin ([`contain`]).
 
 use std::time::Duration;
 
@@ -13,21 +13,50 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, COOKIE, HOST, LOCATION
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use tokio::time::timeout;
 
-use super::{Inner, Progress, authenticate};
-use crate::console::language::{self, Language};
+use super::{Inner, Port, Progress, authenticate, console_oidc, own};
+use crate::console::language::{self, Language, t};
 use crate::console::{self, Visit};
 use crate::error::{Code, S3Error};
 use crate::gate::{Caller, Identity};
 use crate::operation::Target;
 use crate::origin::{Origin, Peer, holder};
 use crate::rates::Holder;
-use crate::request::Reply;
-use crate::sts::{LOGIN_SECONDS, Login, Signer};
+use crate::request::{Params, Reply};
+use crate::sts::{Login, Signer};
 
-/// Of the login; no script sees it. Over TLS it has a name that browsers take from this very host only: a neighbour in
+/// A cookie that no script sees. Over TLS it has a name that browsers take from this very host only: a neighbour in
 /// its domain could log somebody in as another. That one has to go to every path.
-const NAME: &str = "cairn-console";
-const SECURE_NAME: &str = "__Host-cairn-console";
+pub(super) struct Cookie {
+    name: &'static str,
+    same_site: &'static str,
+}
+
+const LOGIN: Cookie = Cookie { name: "cairn-console", same_site: "Strict" };
+
+/// It has to come along from the identity provider's site.
+pub(super) const ATTEMPT: Cookie = Cookie { name: "cairn-oidc", same_site: "Lax" };
+
+impl Cookie {
+    /// A server on another port of the same host may have set one, too.
+    pub fn values<'h>(&self, service: &Inner, head: &'h request::Parts) -> Vec<&'h str> {
+        // Behind a proxy that nobody named it may be TLS without our knowing.
+        let prefixes = [Some("__Host-"), (!is_secure(service, head)).then_some("")];
+        let of = |prefix: &'static str| {
+            let lines = head.headers.get_all(COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+            let pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
+            pairs.filter(move |(name, _)| name.strip_prefix(prefix) == Some(self.name)).map(|(_, value)| value).take(4)
+        };
+        prefixes.into_iter().flatten().flat_map(of).collect()
+    }
+
+    pub fn set(&self, mut response: Response<Body>, value: &str, seconds: u64, is_secure: bool) -> Reply {
+        let Self { name, same_site } = self;
+        let (prefix, path) = if is_secure { ("__Host-", "/; Secure") } else { ("", "/_cairn/console") };
+        let cookie = format!("{prefix}{name}={value}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite={same_site}");
+        response.headers_mut().append(SET_COOKIE, HeaderValue::from_str(&cookie).map_err(|_| Code::InternalError)?);
+        Ok(response)
+    }
+}
 
 /// The longest form of a login, in bytes, and how long it may take.
 const MAX_LOGIN_LEN: usize = 4 << 10;
@@ -51,8 +80,30 @@ const HEADERS: &[(&str, &str)] = &[
 
 /// The part of the console that a request is about.
 pub(super) fn path<'a>(service: &Inner, target: &'a Target) -> Option<&'a str> {
-    let rest = target.key.strip_prefix("console").filter(|_| service.gateway.settings().console)?;
+    let rest = target
+        .key
+        .strip_prefix("console")
+        .filter(|_| service.gateway.settings().console && service.port != Port::S3)?;
     if rest.is_empty() { Some("") } else { rest.strip_prefix('/') }
+}
+
+/// Answers at the console's own port, which has health besides, and neither S3 nor an admin API.
+pub(super) async fn answer_alone(service: &Inner, head: request::Parts, body: Body, progress: &mut Progress) -> Reply {
+    let target = Target::parse("", head.uri.path(), head.uri.query(), &[])?;
+    progress.trail.about(&head.method, &target);
+    (progress.operation, progress.form) = ("Console", super::Form::Json);
+    if let Some(said) = own::health(service, &head, &target).await {
+        progress.trail.forget();
+        return Ok(said);
+    }
+    if target.bucket == own::SPACE && path(service, &target).is_some() {
+        return Box::pin(answer(service, head, target, body, progress)).await;
+    }
+    if head.uri.path() == "/" && !head.headers.contains_key(http::header::AUTHORIZATION) {
+        return redirect("/_cairn/console");
+    }
+    progress.form = super::Form::Xml;
+    Err(S3Error::with(Code::InvalidRequest, "This port serves the console only. S3 has another one."))
 }
 
 /// Answers with a page, or with what a page's script asks for.
@@ -79,7 +130,13 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-async fn handle(service: &Inner, head: request::Parts, target: Target, body: Body, progress: &mut Progress) -> Reply {
+async fn handle(
+    service: &Inner,
+    head: request::Parts,
+    target: Target,
+    mut body: Body,
+    progress: &mut Progress,
+) -> Reply {
     let gateway = &service.gateway;
     let path = path(service, &target).unwrap_or_default().to_owned();
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
@@ -92,28 +149,41 @@ async fn handle(service: &Inner, head: request::Parts, target: Target, body: Bod
     if !is_read {
         check_origin(&head.headers, from(service, &head).is_some_and(|origin| origin.secure))?;
     }
+    let log_out = || LOGIN.set(redirect("/_cairn/console")?, "", 0, is_secure(service, &head));
     let found = find(service, &head).await?;
     let (login, caller, access_key) = match found {
         _ if path == "login" && !is_read => return log_in(service, &head, body, progress).await,
-        _ if path == "logout" && !is_read => return go_with("/_cairn/console", "", 0, is_secure(service, &head)),
+        _ if path == "oidc" && !is_read => return Box::pin(console_oidc::begin(service, &head, body)).await,
+        _ if path == "oidc" => return Box::pin(console_oidc::finish(service, &head, &target.query, progress)).await,
+        None if path == "logout" && !is_read => return log_out(),
         Some(found) => found,
         None if is_read => {
             authenticate::count(gateway, (&Identity::anonymous(), ""), &head)?;
             let next = head.uri.path_and_query().map_or("", |next| next.as_str());
-            let mut page = console::login(next, None);
+            let mut page = console::login(next, gateway.settings().oidc.as_ref(), None);
             // Who only opens the console has done nothing wrong.
             *page.status_mut() =
                 if path.is_empty() || path == "login" { StatusCode::OK } else { StatusCode::FORBIDDEN };
             return Ok(page);
         }
-        None => return Err(S3Error::with(Code::AccessDenied, "You are not logged in any more.")),
+        None => return Err(S3Error::with(Code::AccessDenied, t("You are not logged in any more."))),
     };
     progress.trail.claimed(&access_key);
     progress.trail.signed_by(&caller);
     authenticate::count(gateway, (&caller, &access_key), &head)?;
     let (id, trail) = (progress.id.clone(), progress.trail.clone());
-    let visit = Visit::new(gateway, (login, caller, access_key), (id, trail), &head, target.query);
-    let (operation, reply) = Box::pin(console::answer(visit, &head, &path, body)).await;
+    let token = login.csrf_token();
+    let mut visit = Visit::new(gateway, (login, caller, s3_origin(service, &head)), (id, trail), &head, target.query);
+    if !is_read {
+        check_token(&mut visit, &head, &mut body).await?;
+        if path == "logout" {
+            progress.operation = "ConsoleLogout";
+            visit.login.end(gateway);
+            return log_out();
+        }
+    }
+    let (operation, reply) =
+        console::CSRF_TOKEN.scope(token, Box::pin(console::answer(visit, &head, &path, body))).await;
     progress.operation = operation;
     reply
 }
@@ -121,31 +191,49 @@ async fn handle(service: &Inner, head: request::Parts, target: Target, body: Bod
 /// Who is logged in, and by which key.
 async fn find(service: &Inner, head: &request::Parts) -> Result<Option<(Login, Caller, String)>, S3Error> {
     let keyring = &service.gateway.settings().keyring;
-    // Behind a proxy that nobody named it may be TLS without our knowing.
-    let names = [Some(SECURE_NAME), (!is_secure(service, head)).then_some(NAME)];
-    for name in names.into_iter().flatten() {
-        for sealed in cookies(&head.headers, name) {
-            if let Some(login) = Login::open(keyring, sealed)
-                && let Some((caller, access_key)) = login.find(&service.gateway).await?
-            {
-                return Ok(Some((login, caller, access_key)));
-            }
+    for sealed in LOGIN.values(service, head) {
+        if let Some(login) = Login::open(keyring, sealed)
+            && let Some((caller, access_key)) = login.find(&service.gateway).await?
+        {
+            return Ok(Some((login, caller, access_key)));
         }
     }
     Ok(None)
 }
 
 /// Whether the browser speaks TLS, by the connection or by what it says of its page.
-fn is_secure(service: &Inner, head: &request::Parts) -> bool {
+pub(super) fn is_secure(service: &Inner, head: &request::Parts) -> bool {
     from(service, head).is_some_and(|origin| origin.secure)
         || head.headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"))
 }
 
-/// The values of our cookie. A server on another port of the same host may have set one, too.
-fn cookies<'h>(headers: &'h HeaderMap, name: &'static str) -> impl Iterator<Item = &'h str> {
-    let lines = headers.get_all(COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-    let pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.filter(move |(found, _)| *found == name).map(|(_, value)| value).take(4)
+/// The scheme and the host at which a browser that posts reaches S3.
+fn s3_origin(service: &Inner, head: &request::Parts) -> String {
+    let own = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+    let beside = || {
+        let Port::Console(port) = service.port else { return None };
+        let mut url = reqwest::Url::parse(own).ok()?;
+        url.set_port(Some(port)).ok()?;
+        Some(url.origin().ascii_serialization())
+    };
+    service.gateway.settings().console_options.s3_url.clone().or_else(beside).unwrap_or_else(|| own.to_owned())
+}
+
+/// Looks for the CSRF token in a header, where scripts put it, or else in the form, which is taken from the body for that.
+///
+/// # Errors
+/// `AccessDenied` without the token of this very login.
+async fn check_token(visit: &mut Visit<'_>, head: &request::Parts, body: &mut Body) -> Result<(), S3Error> {
+    let in_header = head.headers.get("x-csrf-token").map(HeaderValue::as_bytes);
+    if in_header.is_none() && head.method == Method::POST {
+        let body = std::mem::take(body);
+        visit.form =
+            console::read_form(visit.gateway, &visit.caller, &head.headers, body, console::MAX_FORM_LEN).await?;
+    }
+    if visit.login.has_csrf_token(in_header.unwrap_or(visit.field("csrf").as_bytes())) {
+        return Ok(());
+    }
+    Err(S3Error::with(Code::AccessDenied, t("This page belongs to another login. Reload it and try again.")))
 }
 
 /// # Errors
@@ -159,38 +247,59 @@ fn check_origin<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error>
         return Ok(());
     }
     let problem =
-        "The request does not come from a page of this host. A proxy before Cairn must pass on the header Host.";
+        t("The request does not come from a page of this host. A proxy before Cairn must pass on the header Host.");
     Err(S3Error::with(Code::AccessDenied, problem))
 }
 
-/// Takes an access key and its secret, as often as somebody may try who forgot which it was.
+/// Lets an address try to log in as often as somebody needs who forgot which secret it was.
+pub(super) fn count_attempt(service: &Inner, head: &request::Parts) -> Result<(), S3Error> {
+    let Some(origin) = from(service, head) else { return Ok(()) };
+    let counted = service.gateway.count_login(|| Holder::Address(holder(origin.address)));
+    counted.map_err(|error| S3Error::with(error.code, t("Too many attempts. Try again in a few seconds.")))
+}
+
+/// Counts an attempt, and reads its form.
+pub(super) async fn read_login(service: &Inner, head: &request::Parts, body: Body) -> Result<Params, S3Error> {
+    count_attempt(service, head)?;
+    let nobody = Identity::anonymous();
+    let form = console::read_form(&service.gateway, &nobody, &head.headers, body, MAX_LOGIN_LEN);
+    timeout(LOGIN_TIME, form).await.map_err(|_| Code::RequestTimeout)?
+}
+
+pub(super) fn next_page(form: &Params) -> &str {
+    form.get("next").filter(|next| console::is_page(next)).unwrap_or("/_cairn/console")
+}
+
+/// Gives an answer the cookie of a new login.
+pub(super) async fn welcome(
+    service: &Inner,
+    mut response: Response<Body>,
+    login: &Login,
+    is_secure: bool,
+    progress: &mut Progress,
+) -> Reply {
+    let settings = service.gateway.settings();
+    let sealed = login.seal(&settings.keyring)?;
+    let (caller, access_key) = login.find(&service.gateway).await?.ok_or(Code::AccessDenied)?;
+    tracing::info!(request_id = &*progress.id, access_key, arn = caller.arn(), "somebody logged in at the console");
+    progress.trail.claimed(&access_key);
+    progress.trail.signed_by(&caller);
+    if is_secure {
+        // An object may have been a page of this host before there was a console.
+        response.headers_mut().insert("clear-site-data", HeaderValue::from_static(r#""cache", "storage""#));
+    }
+    LOGIN.set(response, &sealed, settings.console_options.session.as_secs(), is_secure)
+}
+
+/// Takes an access key and its secret.
 async fn log_in(service: &Inner, head: &request::Parts, body: Body, progress: &mut Progress) -> Reply {
     let gateway = &service.gateway;
     progress.operation = "ConsoleLogin";
-    if let Some(origin) = from(service, head) {
-        gateway.count_login(|| Holder::Address(holder(origin.address)))?;
-    }
-    let nobody = Identity::anonymous();
-    let form = console::read_form(gateway, &nobody, &head.headers, body, MAX_LOGIN_LEN);
-    let form = timeout(LOGIN_TIME, form).await.map_err(|_| Code::RequestTimeout)??;
+    let form = read_login(service, head, body).await?;
     let field = |name: &str| form.get(name).unwrap_or_default().trim();
-    let next = Some(field("next")).filter(|next| console::is_page(next)).unwrap_or("/_cairn/console");
+    let next = next_page(&form);
     match Login::begin(gateway, field("access_key"), field("secret_key")).await {
-        Ok(login) => {
-            tracing::info!(
-                request_id = &*progress.id,
-                access_key = field("access_key"),
-                "somebody logged in at the console"
-            );
-            progress.trail.claimed(field("access_key"));
-            let is_secure = is_secure(service, head);
-            let mut response = go_with(next, &login.seal(&gateway.settings().keyring)?, LOGIN_SECONDS, is_secure)?;
-            if is_secure {
-                // An object may have been a page of this host before there was a console.
-                response.headers_mut().insert("clear-site-data", HeaderValue::from_static(r#""cache", "storage""#));
-            }
-            Ok(response)
-        }
+        Ok(login) => welcome(service, redirect(next)?, &login, is_secure(service, head), progress).await,
         Err(error) => {
             progress.trail.failed(error.code);
             // Whatever is no key may be a secret.
@@ -199,21 +308,18 @@ async fn log_in(service: &Inner, head: &request::Parts, body: Body, progress: &m
             {
                 progress.trail.claimed(&signer.access_key);
             }
-            Ok(console::login(next, Some(&error)))
+            let error = match error.code {
+                Code::AccessDenied => S3Error::with(error.code, t("The access key or the secret key is wrong.")),
+                _ => error,
+            };
+            Ok(console::login(next, gateway.settings().oidc.as_ref(), Some(&error)))
         }
     }
 }
 
-/// Sends the browser on, with this in its cookie.
-fn go_with(next: &str, sealed: &str, seconds: u64, is_secure: bool) -> Reply {
-    let (name, path) = if is_secure { (SECURE_NAME, "/; Secure") } else { (NAME, "/_cairn/console") };
-    let cookie = format!("{name}={sealed}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Strict");
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::SEE_OTHER;
-    for (name, text) in [(LOCATION, next), (SET_COOKIE, &cookie)] {
-        response.headers_mut().insert(name, HeaderValue::from_str(text).map_err(|_| Code::InvalidArgument)?);
-    }
-    Ok(response)
+fn redirect(next: &str) -> Reply {
+    let response = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, next);
+    response.body(Body::empty()).map_err(|_| Code::InvalidArgument.into())
 }
 
 fn from(service: &Inner, head: &request::Parts) -> Option<Origin> {

@@ -41,6 +41,27 @@ async fn log_in(setup: &Setup, user: &str) -> String {
     cookie.split(';').next().unwrap().to_owned()
 }
 
+async fn token(setup: &Setup, cookie: &str) -> String {
+    let page = browse(setup, "GET", "", cookie, "", "").await.body;
+    page.split("name=\"csrf\" value=\"").nth(1).unwrap().split('"').next().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn nothing_is_changed_without_the_token_of_this_very_login() {
+    let setup = setup_with(Settings::default());
+    let (anna, again) = (log_in(&setup, "anna").await, log_in(&setup, "anna").await);
+    for wrong in [String::new(), "&csrf=".to_owned(), format!("&csrf={}", token(&setup, &again).await)] {
+        let upload = "/upload?bucket=annas&key=k";
+        for (method, path) in
+            [("POST", "/buckets"), ("POST", "/logout"), ("POST", upload), ("PUT", upload), ("DELETE", upload)]
+        {
+            let seen = browse(&setup, method, path, &anna, OWN, &format!("do=make&name=new-bucket{wrong}")).await;
+            assert!(seen.status == StatusCode::FORBIDDEN && seen.body.contains("another login"), "{method} {path}");
+        }
+    }
+    assert!(!setup.fake.0.lock().directory.contains_key("new-bucket"));
+}
+
 #[tokio::test]
 async fn who_is_not_logged_in_gets_the_login_and_nothing_else() {
     let setup = setup_with(Settings::default());
@@ -89,7 +110,7 @@ async fn a_page_shows_what_its_reader_may_see() {
 async fn a_page_of_another_host_changes_nothing_whoever_opens_it() {
     let setup = setup_with(Settings::default());
     let anna = log_in(&setup, "anna").await;
-    let form = "do=make&name=new-bucket";
+    let form = &format!("do=make&name=new-bucket&csrf={}", token(&setup, &anna).await);
     for origin in [
         "",
         "null",

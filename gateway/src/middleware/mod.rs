@@ -6,6 +6,7 @@ mod again;
 mod authenticate;
 mod certificate;
 mod console;
+mod console_oidc;
 mod control;
 mod cors;
 mod form;

@@ -93,7 +93,8 @@ impl Attempt {
         form.extend(basic.is_none().then_some(("client_id", client_id)));
         let tokens: Tokens = fetch::post(&endpoint, basic, encode(&form)).await.map_err(unreachable)?;
         let claims = provider.verify(&tokens.id_token).await?;
-        let is_ours = texts(&claims, "aud").any(|id| id == client_id) && texts(&claims, "azp").all(|id| id == client_id);
+        let is_ours =
+            texts(&claims, "aud").any(|id| id == client_id) && texts(&claims, "azp").all(|id| id == client_id);
         if !is_ours || !texts(&claims, "nonce").eq([self.nonce.as_str()]) {
             return Err(Code::InvalidIdentityToken.into());
         }

@@ -92,7 +92,11 @@ pub(super) async fn get<T: serde::de::DeserializeOwned>(url: &str, fence: Option
 }
 
 /// What the operator's provider answers to a form, which comes with a name and a password if there are any.
-pub(super) async fn post<T: serde::de::DeserializeOwned>(url: &str, basic: Option<(String, String)>, form: String) -> Result<T, String> {
+pub(super) async fn post<T: serde::de::DeserializeOwned>(
+    url: &str,
+    basic: Option<(String, String)>,
+    form: String,
+) -> Result<T, String> {
     let mut request = client(url).map_err(|error| describe(&error))?.post(url).body(form);
     if let Some((name, password)) = basic {
         request = request.basic_auth(name, Some(password));

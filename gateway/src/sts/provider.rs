@@ -160,7 +160,8 @@ impl Provider {
     /// Where browsers are sent to log in, and where codes are exchanged for tokens. The error is for the log.
     pub(super) async fn endpoints(&self) -> Result<(String, String), String> {
         let Discovery { issuer, authorization_endpoint, token_endpoint, .. } = self.discover().await?;
-        let is_good = |url: &String| url.starts_with("https://") || url.starts_with("http://") && issuer.starts_with("http:");
+        let is_good =
+            |url: &String| url.starts_with("https://") || url.starts_with("http://") && issuer.starts_with("http:");
         let both = authorization_endpoint.filter(is_good).zip(token_endpoint.filter(is_good));
         both.ok_or_else(|| "its authorization_endpoint or token_endpoint is missing, or is not https".to_owned())
     }

@@ -86,9 +86,15 @@ pub(super) async fn session(
 }
 
 /// The session without a role that a verified token of the operator's provider is good for.
-pub(super) async fn of_claims(gateway: &Gateway, provider: &Provider, claims: &Claims, seconds: u64) -> Result<Session, S3Error> {
+pub(super) async fn of_claims(
+    gateway: &Gateway,
+    provider: &Provider,
+    claims: &Claims,
+    seconds: u64,
+) -> Result<Session, S3Error> {
     let by = By::Provider { issuer: provider.settings.issuer.clone() };
-    let acts = Acts::Subject { name: subject(claims)?.to_owned(), policies: policies(gateway, provider, claims).await? };
+    let acts =
+        Acts::Subject { name: subject(claims)?.to_owned(), policies: policies(gateway, provider, claims).await? };
     Ok(Session { facts: facts(claims)?, ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?) })
 }
 

@@ -10,6 +10,7 @@ export function send(method, url, { body = null, headers = {}, progress, signal 
     const request = new XMLHttpRequest();
     const abort = () => request.abort();
     request.open(method, url);
+    request.setRequestHeader("x-csrf-token", document.querySelector("input[name=csrf]").value);
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
     request.upload.onprogress = (event) => progress?.(event.loaded);
     request.onloadend = () => {

@@ -1,0 +1,112 @@
+//! The state of the cluster in a few sentences, for who was woken up by it. Pure.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+
+use super::{items, number};
+use crate::console::language::{t, tf, tn};
+use crate::console::words::{duration, grouped};
+
+/// How bad it is, what is to be said first, and the rest.
+pub(super) fn glance(status: &Value) -> (&'static str, &'static str, Vec<String>) {
+    let (nodes, disks) = (items(&status["nodes"]), items(&status["disks"]));
+    let up = |list: &[Value]| list.iter().filter(|one| one["up"] == true).count();
+    let mut more = vec![tf(
+        "Nodes that answer: {up} of {nodes}. Disks: {working} of {disks}.",
+        &[("up", &up(nodes)), ("nodes", &nodes.len()), ("working", &up(disks)), ("disks", &disks.len())],
+    )];
+    let (repairs, misplaced) = (number(status, "queued_repairs"), number(status, "misplaced"));
+    if repairs > 0 {
+        more.push(tn(
+            "Repair: {count} chunk needs another copy.",
+            "Repair: {count} chunks need another copy.",
+            repairs,
+        ));
+    }
+    if misplaced > 0 {
+        more.push(tn("Rebalance: {count} chunk has to move.", "Rebalance: {count} chunks have to move.", misplaced));
+    }
+    if let Some(seconds) = status["seconds_left"].as_u64() {
+        let rate = grouped(number(status, "settled_per_minute"));
+        more.push(tf(
+            "Copying at {rate} a minute, about {time} left.",
+            &[("rate", &rate), ("time", &duration(seconds))],
+        ));
+    } else if repairs + misplaced > 0 {
+        more.push(t("Nothing was copied lately, so the time left is not known.").to_owned());
+    } else if status["checking"] == true {
+        more.push(t("The disks are checking that everything is in its place.").to_owned());
+    }
+    if status["copies"] == 1 {
+        more.push(
+            t("There is one copy of everything: losing this disk loses the data. Three disks keep three.").to_owned(),
+        );
+    }
+    let (mood, headline) = if status["health"] == "unavailable" {
+        ("bad", t("Some buckets cannot be used now."))
+    } else if may_lack_copies(disks, repairs + misplaced > 0 || status["checking"] == true) {
+        ("bad", t("Several disks are missing: some reads and writes may fail."))
+    } else if disks.iter().any(is_nearly_full) {
+        ("fair", t("Everything can be read, but disks are nearly full."))
+    } else if status["health"] == "healthy" {
+        ("good", t("All is well."))
+    } else {
+        ("fair", t("Everything can be read and written."))
+    };
+    (mood, headline, more)
+}
+
+/// Less than a twentieth is free, and less than 100 GiB.
+pub(super) fn is_nearly_full(disk: &Value) -> bool {
+    number(disk, "capacity").saturating_sub(number(disk, "used")) < (number(disk, "capacity") / 20).min(100 << 30)
+}
+
+/// Whether two copies of a chunk may be on disks that are down. With three nodes or more, no node has two. A disk that was
+/// given up counts until what it held is copied.
+fn may_lack_copies(disks: &[Value], is_copying: bool) -> bool {
+    let counted: Vec<_> = disks.iter().filter(|disk| is_copying || disk["state"] != "out").collect();
+    let down: Vec<_> = counted.iter().copied().filter(|disk| disk["up"] != true).collect();
+    let nodes = |disks: &[&Value]| disks.iter().map(|disk| number(disk, "node")).collect::<HashSet<_>>().len();
+    down.len() > 1 && (nodes(&down) > 1 || nodes(&counted) < 3)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Of nodes with two disks each, of which the first ones are down.
+    fn status(nodes: u64, down: u64) -> Value {
+        let disks: Vec<_> = (0..2 * nodes).map(|disk| json!({ "node": disk / 2, "up": disk / 2 >= down })).collect();
+        let nodes: Vec<_> = (0..nodes).map(|node| json!({ "up": node >= down })).collect();
+        json!({
+            "health": "degraded", "copies": 3, "nodes": nodes, "disks": disks,
+            "queued_repairs": 200, "misplaced": 14, "settled_per_minute": 321, "seconds_left": 40,
+        })
+    }
+
+    #[test]
+    fn the_first_words_are_what_a_tired_person_needs() {
+        let (mood, headline, more) = glance(&status(3, 1));
+        assert_eq!(
+            format!("{mood}: {headline} {}", more.join(" ")),
+            "fair: Everything can be read and written. Nodes that answer: 2 of 3. Disks: 4 of 6. \
+             Repair: 200 chunks need another copy. Rebalance: 14 chunks have to move. \
+             Copying at 321 a minute, about 40 seconds left."
+        );
+    }
+
+    #[test]
+    fn nothing_is_promised_that_may_not_hold() {
+        assert_eq!(
+            [(30, 1), (30, 2), (2, 1)].map(|(nodes, down)| glance(&status(nodes, down)).0),
+            ["fair", "bad", "bad"]
+        );
+        let said = |health, used| {
+            glance(&json!({ "health": health, "disks": [{ "up": true, "capacity": 100, "used": used }] })).0
+        };
+        assert_eq!([said("healthy", 50), said("healthy", 99), said("unavailable", 50)], ["good", "fair", "bad"]);
+    }
+}

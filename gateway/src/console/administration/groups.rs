@@ -1,0 +1,77 @@
+//! Groups of users, by the actions of IAM.
+
+use maud::html;
+
+use super::held::Holder;
+use super::{button, crumbs, delete_button, heading, input, members, next_page, offers, paged};
+use crate::console::language::t;
+use crate::console::words::time;
+use crate::console::{Done, Page, Visit, form, link};
+use crate::error::S3Error;
+
+pub(super) async fn list(visit: &Visit<'_>) -> Result<Page, S3Error> {
+    let found = paged(visit, "ListGroups", &[]).await?;
+    let groups = members(&found, "Groups");
+    let content = html! {
+        (heading(visit, ("groups", t("Groups")), offers(visit, "CreateGroup").then_some(t("New group")), html! {
+            (input(visit, t("Name"), "name"))
+            button.main { (t("Make the group")) }
+        }))
+        @if groups.is_empty() {
+            div.empty { p { (t("There are no groups yet. A group gives its policies to all its members.")) } }
+        } @else {
+            table {
+                thead { tr { th { (t("Name")) } th.wide { (t("Made")) } } }
+                tbody { @for group in groups { tr {
+                    td.long { a href=(link("group", &[("name", group.get("GroupName"))])) { (group.get("GroupName")) } }
+                    td.wide { (time(group.get("CreateDate"))) }
+                } } }
+            }
+        }
+        (next_page("groups", &[], found.get("Marker")))
+    };
+    Ok(Page { title: t("Groups").to_owned(), content })
+}
+
+pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
+    let name = visit.param("name");
+    let here = link("group", &[("name", name)]);
+    let found = paged(visit, "GetGroup", &[("GroupName", name)]).await?;
+    let policies = Holder::group(name).cards(visit, &here).await;
+    let content = html! {
+        (crumbs(&link("groups", &[]), t("Groups"), name))
+        h1 { (name) }
+        section.card {
+            h2 { (t("Members")) }
+            ul.entries { @for user in members(&found, "Users") { li {
+                a href=(link("user", &[("name", user.get("UserName"))])) { (user.get("UserName")) }
+                @if offers(visit, "RemoveUserFromGroup") { (button(&here, ("leave", user.get("UserName")), t("Remove"))) }
+            } } }
+            (next_page("group", &[("name", name)], found.get("Marker")))
+            @if offers(visit, "AddUserToGroup") {
+                (form::post(&here, "controls", html! { (input(visit, t("User"), "user")) button name="do" value="join" { (t("Add")) } }))
+            }
+        }
+        (policies)
+        @if offers(visit, "DeleteGroup") {
+            (delete_button(&here, ("delete", ""), t("Delete this group…"), t("It must have no members and no policies.")))
+        }
+    };
+    Ok(Page { title: name.to_owned(), content })
+}
+
+pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
+    let name = visit.query.get("name").unwrap_or(visit.field("name").trim());
+    let group = ("GroupName", name);
+    match visit.field("do") {
+        "make" => drop(visit.iam("CreateGroup", &[group]).await?),
+        "join" => drop(visit.iam("AddUserToGroup", &[group, ("UserName", visit.field("user").trim())]).await?),
+        "leave" => drop(visit.iam("RemoveUserFromGroup", &[group, ("UserName", visit.field("what"))]).await?),
+        "delete" => {
+            visit.iam("DeleteGroup", &[group]).await?;
+            return Ok(Done::Next(link("groups", &[("done", "removed")])));
+        }
+        _ => Holder::group(name).act(visit).await?,
+    }
+    Ok(Done::Next(link("group", &[("name", name), ("done", "saved")])))
+}

@@ -1,0 +1,76 @@
+//! Access keys: those of a user, and one's own.
+
+use maud::{Markup, html};
+
+use super::{button, card, delete_button, members, offers};
+use crate::console::language::t;
+use crate::console::words::time;
+use crate::console::{Done, Page, Visit, link};
+use crate::error::{Code, S3Error};
+use crate::xml::Element;
+
+pub(super) async fn show_own(visit: &Visit<'_>, made: Option<&Element>) -> Result<Page, S3Error> {
+    let found = match visit.iam("ListAccessKeys", &[]).await {
+        Err(error) if made.is_none() => return Err(error),
+        found => found,
+    };
+    let content = html! { h1 { (t("My keys")) } (cards(visit, &link("keys", &[]), &found, made)) };
+    Ok(Page { title: t("My keys").to_owned(), content })
+}
+
+pub(super) async fn act_on_own(visit: &Visit<'_>) -> Result<Done, S3Error> {
+    match act(visit, Vec::new()).await? {
+        Some(made) => show_own(visit, Some(&made)).await.map(Done::Show),
+        None => Ok(Done::Next(link("keys", &[("done", "saved")]))),
+    }
+}
+
+/// A key that was just made is shown with its secret, and never again.
+pub(super) fn cards(visit: &Visit<'_>, here: &str, found: &Result<Element, S3Error>, made: Option<&Element>) -> Markup {
+    html! {
+        @if let Some(key) = made {
+            section.card.glance.good role="status" {
+                h2 { (t("The new key")) }
+                p { (t("Write the secret down now: it is shown only this once.")) }
+                @for (id, label) in [("AccessKeyId", t("Access key")), ("SecretAccessKey", t("Secret key"))] {
+                    label for=(id) { (label) }
+                    div.row { input id=(id) readonly value=(key.get(id)); button type="button" data-copy=(id) { (t("Copy")) } }
+                }
+            }
+        }
+        (card(t("Access keys"), found, |found| html! {
+            ul.entries { @for key in members(found, "AccessKeyMetadata") {
+                @let (id, is_active) = (key.get("AccessKeyId"), key.get("Status") == "Active");
+                li {
+                    span { code { (id) } @if !is_active { " " span.badge.bad { (t("inactive")) } } }
+                    span.hint { (time(key.get("CreateDate"))) }
+                    @if offers(visit, "UpdateAccessKey") {
+                        @if is_active { (button(here, ("key-off", id), t("Deactivate"))) }
+                        @else { (button(here, ("key-on", id), t("Activate"))) }
+                    }
+                    @if offers(visit, "DeleteAccessKey") {
+                        (delete_button(here, ("key-delete", id), t("Delete…"), t("Programs, logins and links that use this key stop working.")))
+                    }
+                }
+            } }
+            @if offers(visit, "CreateAccessKey") { (button(here, ("key", ""), t("Make a key"))) }
+        }))
+    }
+}
+
+/// Does what the form says for the user that `params` name, or for the caller. Returns the key, if one was made.
+pub(super) async fn act<'a>(
+    visit: &'a Visit<'_>,
+    mut params: Vec<(&'a str, &'a str)>,
+) -> Result<Option<Element>, S3Error> {
+    let key = ("AccessKeyId", visit.field("what"));
+    let (action, more) = match visit.field("do") {
+        "key" => ("CreateAccessKey", vec![]),
+        "key-off" => ("UpdateAccessKey", vec![key, ("Status", "Inactive")]),
+        "key-on" => ("UpdateAccessKey", vec![key, ("Status", "Active")]),
+        "key-delete" => ("DeleteAccessKey", vec![key]),
+        _ => return Err(Code::InvalidArgument.into()),
+    };
+    params.extend(more);
+    Ok(visit.iam(action, &params).await?.find("AccessKey").cloned())
+}

@@ -1,0 +1,185 @@
+//! The pages about the cluster and about who may do what, and the parts that they share.
+
+mod audit;
+mod change;
+mod cluster;
+mod explain;
+mod glance;
+mod grants;
+mod groups;
+mod held;
+mod keys;
+mod plots;
+mod policies;
+mod users;
+
+use http::Method;
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::ask::Call;
+use super::language::t;
+use super::{Done, Page, Visit, form, frame, link};
+use crate::audit::Trail;
+use crate::error::{Code, S3Error};
+use crate::gate::{self, ACCOUNT, Pass};
+use crate::request::Request;
+use crate::xml::Element;
+
+pub(super) async fn page(visit: &Visit<'_>, path: &str) -> Result<Page, S3Error> {
+    match path {
+        "cluster" => cluster::show(visit).await,
+        "change" => change::show(visit).await,
+        "explain" => explain::show(visit).await,
+        "audit" => audit::show(visit).await,
+        "users" => users::list(visit).await,
+        "user" => users::show(visit, None).await,
+        "keys" => keys::show_own(visit, None).await,
+        "groups" => groups::list(visit).await,
+        "group" => groups::show(visit).await,
+        "policies" => policies::list(visit).await,
+        "managed-policy" => policies::show(visit).await,
+        "grants" => grants::show(visit).await,
+        _ => Err(S3Error::with(Code::NoSuchKey, t("There is no such page."))),
+    }
+}
+
+pub(super) async fn act(visit: &Visit<'_>, path: &str) -> Result<Done, S3Error> {
+    match path {
+        "change" => change::act(visit).await,
+        "users" | "user" => users::act(visit).await,
+        "keys" => keys::act_on_own(visit).await,
+        "groups" | "group" => groups::act(visit).await,
+        "policies" | "managed-policy" => policies::act(visit).await,
+        "grants" => grants::act(visit).await,
+        _ => Err(Code::MethodNotAllowed.into()),
+    }
+}
+
+/// Links to the places that are open to who is logged in.
+pub(super) fn menu(visit: &Visit<'_>, path: &str) -> Markup {
+    let (caller, request) = (&visit.caller, unlogged(visit));
+    let may = |action: &str, arn: &str| {
+        gate::admit_to_identities(visit.gateway, &request, caller, (action, arn), &[]).is_ok()
+    };
+    let lists = |action: &str, kind: &str| may(action, &format!("arn:aws:iam::{ACCOUNT}:{kind}/"));
+    let places: [(&[&str], &str, bool); 7] = [
+        (&["grants"], t("Grants"), true),
+        (&["keys"], t("My keys"), !caller.is_guest() && may("iam:ListAccessKeys", caller.arn())),
+        (&["users", "user"], t("Users"), lists("iam:ListUsers", "user")),
+        (&["groups", "group"], t("Groups"), lists("iam:ListGroups", "group")),
+        (&["policies", "managed-policy"], t("Policies"), lists("iam:ListPolicies", "policy")),
+        (&["cluster", "change"], t("Cluster"), is_admin(visit)),
+        (&["audit"], t("Audit log"), is_admin(visit)),
+    ];
+    let is_elsewhere = places.iter().any(|(pages, ..)| pages.contains(&path));
+    html! {
+        nav aria-label=(t("Main menu")) {
+            a href=(super::HOME) aria-current=[(!is_elsewhere).then_some("page")] { (t("Buckets")) }
+            @for (pages, name, _) in places.iter().filter(|(.., is_open)| *is_open) {
+                a href=(link(pages[0], &[])) aria-current=[pages.contains(&path).then_some("page")] { (name) }
+            }
+        }
+    }
+}
+
+/// The way from an object's page to the picture of its copies, for who may see it.
+pub(super) fn explain_link(visit: &Visit<'_>, bucket: &str, key: &str) -> Markup {
+    html! { @if is_admin(visit) { a.button href=(link("explain", &[("bucket", bucket), ("key", key)])) { (t("Where it is stored")) } } }
+}
+
+fn admit(visit: &Visit<'_>) -> Result<Pass, S3Error> {
+    gate::admit_to_admin(&visit.caller, "cairn:Admin", visit.trail())
+}
+
+fn is_admin(visit: &Visit<'_>) -> bool {
+    gate::admit_to_admin(&visit.caller, "cairn:Admin", &Trail::default()).is_ok()
+}
+
+/// Whether an action of IAM is worth a button: some policy allows it, for some resource.
+fn offers(visit: &Visit<'_>, action: &str) -> bool {
+    gate::admit_to_table(visit.gateway, &unlogged(visit), &format!("iam:{action}"), "*").is_ok()
+}
+
+/// For asking the gate what it would say.
+fn unlogged(visit: &Visit<'_>) -> Request {
+    Request { trail: Trail::default(), ..visit.request(Call::new(Method::POST, "", "")) }
+}
+
+/// The page of one of IAM's lists that the address asks for.
+async fn paged(visit: &Visit<'_>, action: &str, params: &[(&str, &str)]) -> Result<Element, S3Error> {
+    let mut params = params.to_vec();
+    params.extend(visit.query.get("after").map(|after| ("Marker", after)));
+    visit.iam(action, &params).await
+}
+
+fn next_page(page: &str, params: &[(&str, &str)], after: &str) -> Markup {
+    let params = [params, &[("after", after)]].concat();
+    html! { @if !after.is_empty() { p.pages { a.button href=(link(page, &params)) { (t("Next page")) } } } }
+}
+
+/// A card with what IAM answered. Who may not ask gets none.
+fn card(title: &str, found: &Result<Element, S3Error>, content: impl FnOnce(&Element) -> Markup) -> Markup {
+    match found {
+        Ok(found) => html! { section.card { h2 { (title) } (content(found)) } },
+        Err(error) if error.code == Code::AccessDenied => html! {},
+        Err(error) => frame::trouble(error),
+    }
+}
+
+/// The heading of a list, with the form that adds to it, if that is offered.
+fn heading(visit: &Visit<'_>, (page, title): (&str, &str), new: Option<&str>, fields: Markup) -> Markup {
+    html! {
+        div.head {
+            h1 { (title) }
+            @if let Some(new) = new {
+                details.new open[visit.field("do") == "make"] {
+                    summary.button.main { (new) }
+                    (form::post(&link(page, &[]), "card", html! { (form::hidden("do", "make")) (fields) }))
+                }
+            }
+        }
+    }
+}
+
+fn crumbs(back: &str, list: &str, name: &str) -> Markup {
+    html! { nav.crumbs aria-label=(t("Where you are")) { a href=(back) { (list) } span aria-current="page" { (name) } } }
+}
+
+/// A field for a name, which keeps what was typed when the form is refused.
+fn input(visit: &Visit<'_>, label: &str, name: &str) -> Markup {
+    html! { label { (label) input name=(name) value=(visit.field(name)) required autocapitalize="none" spellcheck="false" autocomplete="off"; } }
+}
+
+/// Posts `do` and `what` to a page.
+fn button(page: &str, (action, what): (&str, &str), label: &str) -> Markup {
+    form::post(page, "inline", html! { (form::hidden("what", what)) button name="do" value=(action) { (label) } })
+}
+
+/// The same for what cannot be undone: it warns first.
+fn delete_button(page: &str, (action, what): (&str, &str), label: &str, warning: &str) -> Markup {
+    let fields = html! { (form::hidden("what", what)) button.bad name="do" value=(action) { (t("Yes, delete it")) } };
+    html! { details.confirm { summary.button.quiet { (label) } p { (warning) } (form::post(page, "", fields)) } }
+}
+
+/// The items of one of IAM's lists.
+fn members<'a>(found: &'a Element, list: &str) -> Vec<&'a Element> {
+    found.find(list).into_iter().flat_map(|list| list.all("member")).collect()
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The item of a list that has an id, or null.
+fn by_id<'a>(list: &'a Value, id: &Value) -> &'a Value {
+    items(list).iter().find(|one| one["id"] == *id).unwrap_or(&Value::Null)
+}
+
+fn number(one: &Value, name: &str) -> u64 {
+    one[name].as_u64().unwrap_or(0)
+}
+
+fn text<'a>(one: &'a Value, name: &str) -> &'a str {
+    one[name].as_str().unwrap_or_default()
+}

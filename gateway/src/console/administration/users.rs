@@ -1,0 +1,105 @@
+//! Users, for root and for whom policies let: by the actions of IAM. Only that a user is disabled IAM does not know; that is
+//! root's, by the admin API.
+
+use http::Method;
+use maud::html;
+
+use super::held::Holder;
+use super::{button, card, crumbs, delete_button, heading, input, is_admin, keys, members, next_page, offers, paged};
+use crate::console::ask::Call;
+use crate::console::language::t;
+use crate::console::words::time;
+use crate::console::{Done, Page, Visit, link};
+use crate::error::S3Error;
+use crate::xml::Element;
+
+pub(super) async fn list(visit: &Visit<'_>) -> Result<Page, S3Error> {
+    let found = paged(visit, "ListUsers", &[]).await?;
+    let users = members(&found, "Users");
+    let content = html! {
+        (heading(visit, ("users", t("Users")), offers(visit, "CreateUser").then_some(t("New user")), html! {
+            (input(visit, t("Name"), "name"))
+            p.hint { (t("A new user may use buckets of its own. Policies say what else it may do.")) }
+            button.main { (t("Make the user")) }
+        }))
+        @if users.is_empty() {
+            div.empty {
+                p { (t("There is nobody but root yet.")) }
+                p.hint { (t("Give each person and each program a user of its own.")) }
+            }
+        } @else {
+            table {
+                thead { tr { th { (t("Name")) } th.wide { (t("Made")) } } }
+                tbody { @for user in users { tr {
+                    td.long { a href=(link("user", &[("name", user.get("UserName"))])) { (user.get("UserName")) } }
+                    td.wide { (time(user.get("CreateDate"))) }
+                } } }
+            }
+        }
+        (next_page("users", &[], found.get("Marker")))
+    };
+    Ok(Page { title: t("Users").to_owned(), content })
+}
+
+/// One user, with a key that was just made.
+pub(super) async fn show(visit: &Visit<'_>, made: Option<&Element>) -> Result<Page, S3Error> {
+    let name = visit.param("name");
+    let (here, user) = (link("user", &[("name", name)]), [("UserName", name)]);
+    // A new secret is shown whatever else fails.
+    if made.is_none() {
+        visit.iam("GetUser", &user).await?;
+    }
+    let keys = keys::cards(visit, &here, &visit.iam("ListAccessKeys", &user).await, made);
+    let policies = Holder::user(name).cards(visit, &here).await;
+    let groups = visit.iam("ListGroupsForUser", &user).await;
+    let known = visit.gateway.user_by_name(name).await.ok().flatten().filter(|_| is_admin(visit));
+    let is_disabled = known.map(|(_, is_disabled)| is_disabled);
+    let content = html! {
+        (crumbs(&link("users", &[]), t("Users"), name))
+        h1 { (name) @if is_disabled == Some(true) { " " span.badge.bad { (t("disabled")) } } }
+        (keys) (policies)
+        (card(t("Groups"), &groups, |found| html! {
+            ul.entries { @for group in members(found, "Groups") {
+                li { a href=(link("group", &[("name", group.get("GroupName"))])) { (group.get("GroupName")) } }
+            } }
+            p.hint { (t("A user also has the policies of its groups. Members are added on a group's page.")) }
+        }))
+        @if let Some(is_disabled) = is_disabled {
+            section.card {
+                p { (t("A disabled user cannot do anything, with any key, and keeps its buckets.")) }
+                @if is_disabled { (button(&here, ("enable", ""), t("Enable this user"))) }
+                @else { (button(&here, ("disable", ""), t("Disable this user"))) }
+            }
+        }
+        @if offers(visit, "DeleteUser") {
+            (delete_button(&here, ("delete", ""), t("Delete this user…"), t("It must have no buckets, policies, groups or further keys.")))
+        }
+    };
+    Ok(Page { title: name.to_owned(), content })
+}
+
+pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
+    let name = visit.param("name");
+    match visit.field("do") {
+        "make" => {
+            let name = visit.field("name").trim();
+            visit.iam("CreateUser", &[("UserName", name), ("OwnBuckets", "true")]).await?;
+            return Ok(Done::Next(link("user", &[("name", name), ("done", "user")])));
+        }
+        "delete" => {
+            visit.iam("DeleteUser", &[("UserName", name)]).await?;
+            return Ok(Done::Next(link("users", &[("done", "removed")])));
+        }
+        action @ ("disable" | "enable") => {
+            let path = format!("users/{}/{action}", crate::admin::checked_user_name(name)?);
+            visit.admin(Call::new(Method::POST, "", &path)).await?;
+        }
+        action if action.starts_with("key") => {
+            if let Some(made) = keys::act(visit, vec![("UserName", name)]).await? {
+                return show(visit, Some(&made)).await.map(Done::Show);
+            }
+        }
+        _ => Holder::user(name).act(visit).await?,
+    }
+    Ok(Done::Next(link("user", &[("name", name), ("done", "saved")])))
+}

@@ -1,0 +1,61 @@
+//! The two requests of a login by OpenID Connect: the button's, and the one with which the browser comes back.
+//!
+//! Both are answered by a page that goes on by itself. A redirect would do for neither: `form-action` forbids that of a form
+//! to another host, and after one that began at another site the browser holds back a `SameSite=Strict` cookie.
+
+use axum::body::Body;
+use http::header::ORIGIN;
+use http::request;
+
+use super::console::{ATTEMPT, count_attempt, is_secure, next_page, read_login, welcome};
+use super::{Inner, Progress};
+use crate::console;
+use crate::console::language::t;
+use crate::error::{Code, S3Error};
+use crate::request::{Params, Reply};
+use crate::sts::{ATTEMPT_SECONDS, Attempt};
+
+/// The longest address of a page that is kept in the attempt's cookie, in bytes.
+const MAX_NEXT_LEN: usize = 2_000;
+
+/// Sends the browser to the provider. The request's `Origin` has been checked.
+pub(super) async fn begin(service: &Inner, head: &request::Parts, body: Body) -> Reply {
+    let form = read_login(service, head, body).await?;
+    let next = Some(next_page(&form)).filter(|next| next.len() <= MAX_NEXT_LEN).unwrap_or("/_cairn/console");
+    let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+    let begun = Attempt::begin(&service.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
+    let (url, sealed) = begun.map_err(explained)?;
+    ATTEMPT.set(console::onward(&url)?, &sealed, ATTEMPT_SECONDS, is_secure(service, head))
+}
+
+/// Takes the provider's code from the browser that was sent there, and from no other.
+pub(super) async fn finish(service: &Inner, head: &request::Parts, query: &Params, progress: &mut Progress) -> Reply {
+    let gateway = &service.gateway;
+    progress.operation = "ConsoleLogin";
+    let open = |sealed| Attempt::open(&gateway.settings().keyring, sealed, query.get("state")?);
+    let attempt = ATTEMPT.values(service, head).into_iter().find_map(open);
+    let denied = |why| S3Error::with(Code::AccessDenied, why);
+    let attempt =
+        attempt.ok_or_else(|| denied(t("This login was not begun in this browser, or took too long. Try again.")))?;
+    let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
+    count_attempt(service, head)?;
+    let login = attempt.finish(gateway, code).await.map_err(explained)?;
+    let is_secure = attempt.redirect_uri.starts_with("https:");
+    let response = ATTEMPT.set(console::onward(&attempt.next)?, "", 0, is_secure)?;
+    welcome(service, response, &login, is_secure, progress).await.map_err(explained)
+}
+
+fn explained(error: S3Error) -> S3Error {
+    let said = match error.code {
+        Code::AccessDenied => t("The identity provider gives you no usable policy of this cluster."),
+        Code::IDPCommunicationError => {
+            t("The identity provider does not answer, or refuses this console. The server's log says more.")
+        }
+        Code::InvalidIdentityToken | Code::ExpiredTokenException => {
+            t("The identity provider's token is not valid for this login.")
+        }
+        Code::PackedPolicyTooLarge => t("The identity provider says more about you than fits into a cookie."),
+        _ => return error,
+    };
+    S3Error::with(error.code, said)
+}
