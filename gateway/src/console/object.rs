@@ -116,6 +116,7 @@ async fn there(
                     label for="seconds" { "A link that is good for" }
                     select id="seconds" name="seconds" { @for (name, seconds) in PERIODS { option value=(seconds) selected[seconds == 86_400] { (name) } } }
                     button { "Make the link" }
+                    @if visit.caller.is_guest() { span.hint { (super::language::t("It expires with your login at the latest.")) } }
                 }))
             }
         }

@@ -130,7 +130,7 @@ impl Login {
     }
 
     /// How long a link can be good, in seconds. A guest's ends with the login: there is no key to take it back by.
-    pub fn longest_link(&self) -> u64 {
+    fn longest_link(&self) -> u64 {
         if self.guest.is_some() { self.expires_ms.saturating_sub(now_ms()) / 1_000 } else { u64::MAX }
     }
 
@@ -142,6 +142,7 @@ impl Login {
     pub fn presign(&self, gateway: &Gateway, request: &Unsigned<'_>, seconds: u64) -> Result<String, S3Error> {
         let settings = gateway.settings();
         let of_key = || Session::begin(self.by.clone(), Acts::User, None, seconds);
+        let seconds = seconds.min(self.longest_link()).max(1);
         let made = self.guest.as_deref().map_or_else(of_key, Guest::session).seal(&settings.keyring)?;
         let mark = if request.raw_query.is_empty() { "" } else { "&" };
         let query = format!("{}{mark}X-Amz-Security-Token={}", request.raw_query, uri_encode(&made.token));

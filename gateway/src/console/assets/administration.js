@@ -23,7 +23,8 @@ async function renew() {
       // The login has ended.
       if (answer.status === 403) return location.reload();
       const page = new DOMParser().parseFromString((await answer.text()).match(/<main.*<\/main>/s)[0], "text/html");
-      for (const part of document.querySelectorAll("[data-live]")) replace(part, page.getElementById(part.id));
+      const parts = live.checked ? document.querySelectorAll("[data-live]") : [];
+      for (const part of parts) replace(part, page.getElementById(part.id));
       stale.hidden = true;
     } catch {
       stale.hidden = false;
