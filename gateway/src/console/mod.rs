@@ -5,11 +5,11 @@
 //! A page has one address. What is posted to it says in the field `do` what is to be done; then the browser is sent on, or
 //! gets the page again with what went wrong.
 
+mod administration;
 mod archive;
 mod ask;
 mod buckets;
 mod choice;
-mod cluster;
 mod copy;
 mod delete;
 mod editor;
@@ -24,17 +24,18 @@ mod objects;
 mod settings;
 mod transfer;
 mod usage;
-mod users;
 mod words;
 
 pub use self::frame::InMemory;
 
 use axum::body::Body;
+use futures::FutureExt;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use maud::Markup;
 
 pub(crate) use self::ask::{Visit, read_form};
-pub(crate) use self::frame::{asset, login, problem};
+pub(crate) use self::form::CSRF_TOKEN;
+pub(crate) use self::frame::{asset, login, onward, problem};
 use crate::error::{Code, S3Error};
 use crate::request::{Params, Reply};
 
@@ -42,7 +43,7 @@ use crate::request::{Params, Reply};
 const HOME: &str = "/_cairn/console";
 
 /// The longest form, in bytes: a page of keys fits, percent-encoded.
-const MAX_FORM_LEN: usize = 1 << 20;
+pub(crate) const MAX_FORM_LEN: usize = 1 << 20;
 
 /// A page that is to be shown.
 struct Page {
@@ -70,7 +71,7 @@ pub(crate) async fn answer(
         (&Method::GET, "zip") => Box::pin(archive::download(&visit)).await,
         (_, "upload") => transfer::upload(&visit, head, body).await,
         (&Method::GET | &Method::HEAD, _) => Ok(show(&visit, path).await),
-        (&Method::POST, _) => post(&mut visit, head, path, body).await,
+        (&Method::POST, _) => post(&mut visit, head, path, body).boxed().await,
         _ => Err(Code::MethodNotAllowed.into()),
     };
     (visit.operation(), reply)
@@ -87,15 +88,13 @@ async fn page(visit: &Visit<'_>, path: &str) -> Result<Page, S3Error> {
         // They were posted; the switch of languages, or a login, comes back without the form.
         "copy" | "move" | "delete" if visit.form.0.is_empty() => buckets::show(visit).await,
         "copy" | "move" => copy::show(visit, path).await,
-        "cluster" => cluster::show(visit).await,
-        "users" => users::list(visit).await,
-        "user" => users::show(visit, None).await,
-        _ => Err(S3Error::with(Code::NoSuchKey, language::t("There is no such page."))),
+        _ => Box::pin(administration::page(visit, path)).await,
     }
 }
 
 async fn show(visit: &Visit<'_>, path: &str) -> Response<Body> {
-    let shown = page(visit, path).await;
+    // With the type erased: the compiler gives up on futures that are nested as deeply as a page is in the server.
+    let shown = page(visit, path).boxed().await;
     let code = visit.problem.as_ref().or(shown.as_ref().err()).map(|error| error.code);
     if let Some(code) = code {
         visit.trail().failed(code);
@@ -106,7 +105,10 @@ async fn show(visit: &Visit<'_>, path: &str) -> Response<Body> {
 }
 
 async fn post(visit: &mut Visit<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {
-    visit.form = read_form(visit.gateway, &visit.caller, &head.headers, body, MAX_FORM_LEN).await?;
+    // A form that has the CSRF token in it has been read for that.
+    if visit.form.0.is_empty() {
+        visit.form = read_form(visit.gateway, &visit.caller, &head.headers, body, MAX_FORM_LEN).await?;
+    }
     let done = match path {
         "" | "buckets" => buckets::act(visit).await,
         "settings" => settings::act(visit).await,
@@ -114,8 +116,7 @@ async fn post(visit: &mut Visit<'_>, head: &request::Parts, path: &str, body: Bo
         "usage" => Box::pin(usage::show(visit)).await.map(Done::Show),
         "copy" | "move" => copy::act(visit, path).await,
         "delete" => delete::act(visit).await,
-        "users" | "user" => users::act(visit).await,
-        _ => Err(Code::MethodNotAllowed.into()),
+        _ => Box::pin(administration::act(visit, path)).await,
     };
     match done {
         Ok(Done::Next(next)) => {

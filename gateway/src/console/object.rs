@@ -143,6 +143,7 @@ async fn there(visit: &Visit<'_>, name: &str, shown: &Shown<'_>, shared: Option<
             h1 { (name) }
             div.actions {
                 a.button.main href=(link("download", place)) download { (t("Download")) }
+                (super::administration::explain_link(visit, bucket, key))
                 @if version.is_empty() { (form::post(&link("delete", &[]), "actions", html! { (choice.fields()) (choice_buttons()) })) }
             }
         }

@@ -20,12 +20,6 @@ pub(super) fn size(bytes: u64) -> String {
     if Language::current() == Language::German { size.replace('.', ",") } else { size }
 }
 
-/// `1 object`, `12,345 objects`.
-pub(super) fn count(number: u64, what: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {what}{plural}", grouped(number))
-}
-
 /// `12,345`.
 pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -78,8 +72,8 @@ mod tests {
     #[test]
     fn numbers_are_grouped_and_times_rounded_down() {
         assert_eq!(
-            (count(1_234_567, "object"), duration(119), duration(7_199)),
-            ("1,234,567 objects".into(), "119 seconds".into(), "119 minutes".into())
+            (grouped(1_234_567), duration(119), duration(7_199)),
+            ("1,234,567".into(), "119 seconds".into(), "119 minutes".into())
         );
     }
 }
