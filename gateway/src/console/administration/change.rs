@@ -26,9 +26,15 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
     let (pass, action) = (admit(visit)?, visit.param("action"));
     let status = admin::status(visit.gateway, pass).await?;
     let unit = named(visit, &status)?;
-    let is_forced = action == "remove" && !unit.is_up && unit.disks.iter().any(|disk| disk["state"] != "out");
-    let (target, change) = admin::cluster_change(unit.kind, &format!("{}/{action}", unit.id), is_forced)?;
-    let after = admin::preview(visit.gateway, pass, target, change).await;
+    let preview = |force| {
+        let asked = admin::cluster_change(unit.kind, &format!("{}/{action}", unit.id), force);
+        asked.map(|(target, change)| admin::preview(visit.gateway, pass, target, change))
+    };
+    let mut after = preview(false)?.await;
+    let is_forced = action == "remove" && !unit.is_up && after.is_err();
+    if is_forced {
+        after = preview(true)?.await;
+    }
     let (verb, effect) = match action {
         "drain" => (
             t("Drain"),

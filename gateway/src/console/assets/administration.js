@@ -8,8 +8,8 @@ function replace(part, fresh) {
   for (const details of fresh.querySelectorAll("details[id]")) {
     details.open = document.getElementById(details.id)?.open ?? details.open;
   }
-  // A screen reader would say the same again.
-  if (part.isEqualNode(fresh)) return;
+  // A screen reader would say the same again; a click that has begun would be lost.
+  if (part.isEqualNode(fresh) || part.matches(":active")) return;
   const name = (element) => element.href ?? element.parentElement.id;
   const focused = part.contains(document.activeElement) && name(document.activeElement);
   part.replaceChildren(...fresh.childNodes);
