@@ -174,6 +174,7 @@ async fn there(visit: &Visit<'_>, name: &str, shown: &Shown<'_>, shared: Option<
                         label for="seconds" { (t("Valid for")) }
                         select id="seconds" name="seconds" { @for (name, seconds) in PERIODS { option value=(seconds) selected[seconds == 86_400] { (t(name)) } } }
                         button name="do" value="share" { (t("Make the link")) }
+                        @if visit.caller.is_guest() { span.hint { (t("It expires with your login at the latest.")) } }
                     }))
                 }
                 @if let Ok(tags) = tags {
