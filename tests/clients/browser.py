@@ -15,7 +15,7 @@ from PIL import Image
 from playwright.sync_api import expect, sync_playwright
 
 PICTURES = pathlib.Path(__file__).parents[2] / "docs/pictures/console"
-DESK = {"width": 1100, "height": 640}
+DESK = {"width": 1100, "height": 720}
 PHONE = {"width": 360, "height": 740}
 AXE = """async () => (await axe.run({resultTypes: ["violations"], preload: false, iframes: false})).violations
     .flatMap(rule => rule.nodes.map(node => `${rule.id}: ${node.html} ${node.failureSummary}`))"""
@@ -71,6 +71,7 @@ def log_in(page, keys):
     page.locator("[name=secret_key]").fill(keys.secret_key)
     page.locator("[name=secret_key]").press("Enter")
     expect(page.get_by_role("heading", name="Buckets")).to_be_visible()
+    page.wait_for_load_state()
 
 
 def look(page, name, docs="desk"):

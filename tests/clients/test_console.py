@@ -394,6 +394,8 @@ def test_an_object_that_is_a_page_cannot_act_as_who_looks_at_it(page, s3, name):
     </script>"""
     s3.put_object(Bucket=name, Key="page.html", Body=script, ContentType="text/html")
     link = s3.generate_presigned_url("get_object", Params={"Bucket": name, "Key": "page.html"})
-    page.goto(link)
-    expect(page).to_have_title("null refused refused")
+    # The same cookies, in a tab where the browser may complain.
+    tab = page.context.new_page()
+    tab.goto(link)
+    expect(tab).to_have_title("null refused refused")
     assert "stolen-bucket" not in [one["Name"] for one in s3.list_buckets()["Buckets"]]
