@@ -32,12 +32,13 @@ pub(super) async fn begin(service: &Inner, head: &request::Parts, body: Body) ->
 pub(super) async fn finish(service: &Inner, head: &request::Parts, query: &Params, progress: &mut Progress) -> Reply {
     let gateway = &service.gateway;
     progress.operation = "ConsoleLogin";
+    let denied = |why| S3Error::with(Code::AccessDenied, why);
+    // Some providers refuse without the state.
+    let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
     let open = |sealed| Attempt::open(&gateway.settings().keyring, sealed, query.get("state")?);
     let attempt = ATTEMPT.values(service, head).into_iter().find_map(open);
-    let denied = |why| S3Error::with(Code::AccessDenied, why);
     let attempt =
         attempt.ok_or_else(|| denied(t("This login was not begun in this browser, or took too long. Try again.")))?;
-    let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
     count_attempt(service, head)?;
     let login = attempt.finish(gateway, code).await.map_err(explained)?;
     let is_secure = attempt.redirect_uri.starts_with("https:");
