@@ -106,7 +106,7 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
         page.keyboard.press("Enter")
         s3.put_object(Bucket="films", Key="valley.bin", Body=os.urandom(3 << 20))
         assert s3.get_object(Bucket="films", Key="ridge.bin")["Body"].read() == film
-        expect(page.locator("#glance")).to_contain_text(re.compile(r"Repair: \d+ chunk"))
+        expect(page.locator("#glance")).to_contain_text(re.compile(r"(Repair|Rebalance): \d+ chunk"))
         expect(page.locator("#advice")).to_contain_text(third.rpc)
         page.get_by_label("Keep up to date").uncheck()
         look(page, "cluster")

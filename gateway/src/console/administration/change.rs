@@ -84,7 +84,7 @@ fn consequences(status: &Value, after: &ClusterMap) -> Markup {
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
     let (now, then) = (number(status, "copies"), after.copies() as u64);
     html! {
-        dl {
+        dl.outcome {
             div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } }
             div { dt { (t("Disks that take data")) } dd { (items(&status["disks"]).iter().filter(|disk| disk["state"] == "active").count()) " → " (active.len()) } }
         }

@@ -92,7 +92,7 @@ fn picture(found: &Value, status: &Value) -> Markup {
     rows.sort_by_key(|(node, _)| (text(node, "rack"), text(node, "address")));
     let longest = rows.iter().map(|(node, _)| text(node, "address").len().max(text(node, "rack").len() + 11)).max();
     let left = 8 * longest.unwrap_or(0) + 12;
-    let step = (CHUNKS / chunks.len().max(1)).clamp(20, 110);
+    let step = (CHUNKS / chunks.len().max(1)).clamp(20, 68);
     let x = |column: usize| left + METADATA + 12 + column * step;
     let range = |first: &Value, last: &Value| {
         format!("{} – {}", size(number(first, "offset")), size(number(last, "offset") + number(last, "length")))
