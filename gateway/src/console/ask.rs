@@ -3,10 +3,11 @@
 
 use axum::body::Body;
 use cairn_storage::types::now_ms;
-use http::header::{CONTENT_LENGTH, HOST, ORIGIN, REFERER, USER_AGENT};
+use http::header::{CONTENT_LENGTH, HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use http_body::Body as _;
 use parking_lot::Mutex;
+use serde_json::Value;
 use std::sync::Arc;
 
 use crate::audit::{End, Trail};
@@ -16,14 +17,15 @@ use crate::data::AnswerRoom;
 use crate::error::{Code, S3Error};
 use crate::gate::{self, Caller};
 use crate::gateway::Gateway;
-use crate::iam;
 use crate::middleware::late::settled;
 use crate::operation::{Target, Version, parse_query};
+use crate::ops::grants;
 use crate::origin::Peer;
 use crate::request::{Content, Params, Reply, Request, SignatureFacts, Unread};
 use crate::router::route;
-use crate::sts::{Login, Signer};
+use crate::sts::Login;
 use crate::xml::Element;
+use crate::{admin, iam};
 
 /// What policies may ask of a request from wherever it comes, and what says so.
 const OF_CLIENT: [HeaderName; 5] = [
@@ -37,6 +39,9 @@ const OF_CLIENT: [HeaderName; 5] = [
 /// The longest document that is read, in bytes: a list of a thousand keys of any length.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
 
+/// The most fields of a form: a hundred lifecycle rules have more than a URL may.
+const MAX_FIELDS: usize = 8_192;
+
 /// What is shorter, in bytes, is part of what a connection costs.
 const SMALL: u64 = 16 << 10;
 
@@ -45,12 +50,11 @@ pub(crate) struct Visit<'a> {
     pub gateway: &'a Gateway,
     pub login: Login,
     pub caller: Caller,
-    access_key: String,
     id: Arc<str>,
     trail: Trail,
     peer: Option<Peer>,
     headers: HeaderMap,
-    /// The scheme and the host that the browser sees; of a post only.
+    /// The scheme and the host at which the browser reaches S3; of a post only.
     pub origin: String,
     pub query: Params,
     /// What was posted.
@@ -97,6 +101,17 @@ impl Call {
         self
     }
 
+    /// With a header that is made of texts.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for what cannot stand in one.
+    pub fn text(self, name: &str, value: &str) -> Result<Self, S3Error> {
+        match (name.try_into(), HeaderValue::from_bytes(value.as_bytes())) {
+            (Ok(name), Ok(value)) if self.headers.len() < MAX_FIELDS => Ok(self.header(name, value)),
+            _ => Err(S3Error::new(Code::InvalidArgument).detail("ArgumentName", name)),
+        }
+    }
+
     /// With a document.
     pub fn send(self, document: String) -> Self {
         let len = HeaderValue::from(document.len());
@@ -112,7 +127,7 @@ impl Call {
 impl<'a> Visit<'a> {
     pub fn new(
         gateway: &'a Gateway,
-        (login, caller, access_key): (Login, Caller, String),
+        (login, caller, origin): (Login, Caller, String),
         (id, trail): (Arc<str>, Trail),
         head: &request::Parts,
         query: Params,
@@ -123,25 +138,9 @@ impl<'a> Visit<'a> {
                 headers.append(name, value.clone());
             }
         }
-        let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default().to_owned();
         let peer = head.extensions.get::<Peer>().copied();
         let (form, told, room) = (Params::default(), Mutex::new(("Console", false)), Mutex::default());
-        Self {
-            gateway,
-            login,
-            caller,
-            access_key,
-            id,
-            trail,
-            peer,
-            headers,
-            origin,
-            query,
-            form,
-            problem: None,
-            told,
-            room,
-        }
+        Self { gateway, login, caller, id, trail, peer, headers, origin, query, form, problem: None, told, room }
     }
 
     pub fn trail(&self) -> &Trail {
@@ -158,13 +157,24 @@ impl<'a> Visit<'a> {
         self.query.get(name).unwrap_or_default()
     }
 
+    /// The bucket in the page's address. Without one, a call would be about the service.
+    pub fn bucket(&self) -> Result<&str, S3Error> {
+        Some(self.param("bucket")).filter(|name| !name.is_empty()).ok_or(Code::InvalidBucketName.into())
+    }
+
+    /// The key in the page's address. Without one, a call would be about the bucket.
+    pub fn key(&self) -> Result<&str, S3Error> {
+        Some(self.param("key")).filter(|key| !key.is_empty()).ok_or(Code::NoSuchKey.into())
+    }
+
     /// A field of the form; empty where it is not there.
     pub fn field(&self, name: &str) -> &str {
         self.form.get(name).unwrap_or_default()
     }
 
+    /// That of [`Self::origin`].
     pub fn host(&self) -> HeaderValue {
-        self.headers.get(HOST).cloned().unwrap_or(HeaderValue::from_static(""))
+        self.origin.split_once("://").and_then(|(_, host)| host.parse().ok()).unwrap_or(HeaderValue::from_static(""))
     }
 
     /// What S3 answers.
@@ -173,12 +183,40 @@ impl<'a> Visit<'a> {
     /// Those of the operation, `AccessDenied` above all.
     pub async fn ask(&self, call: Call) -> Reply {
         let row = route(&call.method, &call.target, &call.headers)?;
-        let name = row.operation.as_str();
+        let answer = |request| gate::answer(self.gateway, row, Request { document_len: row.document_len, ..request });
+        self.recorded(row.operation.as_str(), call, answer).await
+    }
+
+    /// The way to the bucket that the gate would give a call, which is not carried out.
+    ///
+    /// # Errors
+    /// `AccessDenied`, `NoSuchBucket`.
+    pub async fn access(&self, call: Call) -> Result<gate::Access, S3Error> {
+        let row = route(&call.method, &call.target, &call.headers)?;
+        let request = Request { trail: Trail::default(), ..self.request(call) };
+        Box::pin(gate::admit(self.gateway, row, &request, &Version::Current)).await
+    }
+
+    /// A request by which a page asks what it may offer. The audit log does not hear of the answer.
+    pub fn unrecorded(&self) -> Request {
+        Request { trail: Trail::default(), ..self.request(Call::get("", "")) }
+    }
+
+    pub fn detach(&self) -> Detached {
+        Detached { gateway: self.gateway.clone(), like: Request { trail: self.trail.further(), ..self.unrecorded() } }
+    }
+
+    /// Has `answer` answer a call, which the audit log knows by `name`.
+    pub async fn recorded<F: Future<Output = Reply>>(
+        &self,
+        name: &'static str,
+        call: Call,
+        answer: impl FnOnce(Request) -> F,
+    ) -> Reply {
         let (trail, is_further) = self.note(name, !matches!(call.method, Method::GET | Method::HEAD));
         trail.about(&call.method, &call.target);
         trail.operation(name);
-        let request = Request { document_len: row.document_len, trail: trail.clone(), ..self.request(call) };
-        let reply = Box::pin(gate::answer(self.gateway, row, request)).await;
+        let reply = Box::pin(answer(Request { trail: trail.clone(), ..self.request(call) })).await;
         if is_further {
             end(&trail, name, &reply);
         }
@@ -227,7 +265,7 @@ impl<'a> Visit<'a> {
         let is_change = !["Get", "List"].iter().any(|start| action.starts_with(start));
         let (trail, is_further) = self.note(call.name(), is_change);
         let request = Request { trail: trail.clone(), ..self.request(Call::new(Method::POST, "", "")) };
-        let signer = Signer::new(&self.access_key, None)?;
+        let signer = self.login.signer(self.gateway)?;
         let reply = Box::pin(iam::answer(self.gateway, &call, &request, Some(&signer))).await;
         if is_further {
             end(&trail, call.name(), &reply);
@@ -237,9 +275,42 @@ impl<'a> Visit<'a> {
         Ok(answer.children.into_iter().find(|child| child.name.ends_with("Result")).unwrap_or_default())
     }
 
+    /// What the admin API answers; the call's key is the path below its version. The audit log gets a command's line.
+    ///
+    /// # Errors
+    /// Those of the API; `AccessDenied` for all but root.
+    pub async fn admin(&self, call: Call) -> Result<Value, S3Error> {
+        let path = format!("admin/v1/{}", call.target.key);
+        let request = Request { key: path.clone(), ..self.own_request("Admin", path, call) };
+        let pass = gate::admit_to_admin(&self.caller, "cairn:Admin", &request.trail)?;
+        self.json(Box::pin(admin::handle(self.gateway, pass, request)).await).await
+    }
+
+    /// The same of the grants of the call's bucket, or of all where it names none.
+    pub async fn grants(&self, call: Call) -> Result<Value, S3Error> {
+        let request = self.own_request("Grants", format!("grants/{}", call.target.bucket), call);
+        self.json(Box::pin(grants::handle(self.gateway, request)).await).await
+    }
+
+    fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {
+        let (trail, _) = self.note(name, call.method != Method::GET);
+        trail.about(&call.method, &Target { bucket: "_cairn".to_owned(), key, ..Target::default() });
+        Request { document_len: admin::MAX_BODY_LEN, trail, ..self.request(call) }
+    }
+
+    /// Null where there is no body.
+    async fn json(&self, reply: Reply) -> Result<Value, S3Error> {
+        Ok(serde_json::from_slice(&self.whole_body(reply).await?).unwrap_or_default())
+    }
+
+    async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
+        let body = self.whole_body(reply).await?;
+        if body.is_empty() { Ok(Element::default()) } else { Element::parse(&body) }
+    }
+
     /// Reads a document. With its tree it takes about three times its length, which is counted until the next one is read:
     /// a visit that reads many holds room for one.
-    async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
+    async fn whole_body(&self, reply: Reply) -> Result<bytes::Bytes, S3Error> {
         let body = reply?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
         if len > SMALL {
@@ -251,7 +322,7 @@ impl<'a> Visit<'a> {
             tracing::error!(%error, "a document for the console cannot be read");
             Code::InternalError
         })?;
-        if body.is_empty() { Ok(Element::default()) } else { Element::parse(&body) }
+        Ok(body)
     }
 
     /// A request as it comes from the middleware.
@@ -282,6 +353,39 @@ impl<'a> Visit<'a> {
             payload: Payload::Unsigned,
             body: Unread::new(body),
         }
+    }
+}
+
+/// Reads objects for a visitor while the answer is being sent. Each is judged, and has a line in the audit log.
+pub(crate) struct Detached {
+    gateway: Gateway,
+    like: Request,
+}
+
+impl Detached {
+    pub async fn ask(&self, Call { method, target, mut headers, body }: Call) -> Reply {
+        let (row, like) = (route(&method, &target, &headers)?, &self.like);
+        let trail = like.trail.further();
+        trail.about(&method, &target);
+        trail.operation(row.operation.as_str());
+        headers.extend(HeaderMap::clone(&like.headers));
+        let request = Request {
+            id: like.id.clone(),
+            caller: like.caller.clone(),
+            method,
+            bucket: target.bucket,
+            key: target.key,
+            query: target.query.into(),
+            version: Version::Current,
+            headers: headers.into(),
+            trail: trail.clone(),
+            payload: Payload::Unsigned,
+            body: Unread::new(body),
+            ..*like
+        };
+        let reply = Box::pin(gate::answer(&self.gateway, row, request)).await;
+        end(&trail, row.operation.as_str(), &reply);
+        reply
     }
 }
 
@@ -330,5 +434,12 @@ pub(crate) async fn read_form(
         body: Unread::new(body),
     };
     let document = request.read_document(gateway).await?;
-    parse_query(std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?)
+    let mut form = Params::default();
+    for field in std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?.split('&') {
+        if form.0.len() == MAX_FIELDS {
+            return Err(Code::MaxMessageLengthExceeded.into());
+        }
+        form.0.extend(parse_query(field)?.0);
+    }
+    Ok(form)
 }
