@@ -25,10 +25,11 @@ impl Rig {
     async fn start() -> Option<Self> {
         let mut server =
             Server::start(1, &["--chunk-size", "1MiB", "--metadata-groups", "1", "--gc-grace", "1m"]).await;
-        let Some(environment) = clock::environment(&server.path().join("clock")) else {
+        let environment = clock::by_file(&server.path().join("clock"));
+        if environment.is_empty() {
             eprintln!("skipped: it needs libfaketime");
             return None;
-        };
+        }
         command(&server, "config set gc-pressure off").await.expect("it is set");
         server.kill();
         server.environment = environment;
@@ -57,7 +58,7 @@ impl Rig {
 
     async fn pass(&mut self, minutes: u64) {
         self.s3.ahead_ms += minutes * MINUTE_MS;
-        clock::write(&self.server.path().join("clock"), (self.s3.ahead_ms / 1000).cast_signed());
+        clock::write(&self.server.path().join("clock"), &format!("+{}", self.s3.ahead_ms / 1000));
         let then = cairn_gateway::xml::iso_8601(now_ms() + self.s3.ahead_ms);
         eventually("the groups go by the new time", PATIENCE, async || {
             let clocks = command(&self.server, "clock reset").await.unwrap_or_default();
