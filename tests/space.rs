@@ -23,8 +23,8 @@ struct Rig {
 impl Rig {
     /// A server of one disk with a bucket `space`, not under pressure; `None` where its clock cannot be set.
     async fn start() -> Option<Self> {
-        let mut server =
-            Server::start(1, &["--chunk-size", "1MiB", "--metadata-groups", "1", "--gc-grace", "1m"]).await;
+        let arguments = ["--chunk-size", "1MiB", "--metadata-groups", "1", "--gc-grace", "1m", "--body-timeout", "30m"];
+        let mut server = Server::start(1, &arguments).await;
         let environment = clock::by_file(&server.path().join("clock"));
         if environment.is_empty() {
             eprintln!("skipped: it needs libfaketime");

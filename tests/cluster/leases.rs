@@ -97,7 +97,7 @@ async fn act(s3: &S3, history: &History, key: usize, action: Action) -> bool {
 }
 
 /// The index of the node that leads the metadata group.
-async fn leader(cluster: &Cluster) -> usize {
+pub(super) async fn leader(cluster: &Cluster) -> usize {
     let find = async || {
         let status = cluster.status().await?;
         let group = status["groups"].as_array()?.iter().find(|group| group["group"] == 1)?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Cluster;
+use super::leases::leader;
 use crate::harness::{body, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -13,9 +14,10 @@ async fn third_copies_in_flight_leave_a_cluster_healthy() {
     let s3 = cluster.s3();
     s3.create_bucket("steady").await;
     eventually("healthy with a queue", PATIENCE, async || {
-        let late = rand::random_range(0..3);
+        cluster.wait_until_healthy(PATIENCE).await;
+        let late = (leader(&cluster).await + rand::random_range(1..3_usize)) % 3;
         cluster.freeze(late);
-        // It does not end where the node leads the group.
+        // It may not end where the node leads the root group, or has just become the leader.
         drop(
             tokio::time::timeout(Duration::from_secs(1), s3.try_put("steady", "key", body(rand::random(), 20_000)))
                 .await,

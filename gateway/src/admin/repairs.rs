@@ -5,9 +5,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cairn_storage::client::Client;
-use cairn_storage::meta::{Answer, Query};
+use cairn_storage::meta::{Answer, Query, RepairEntry};
 use cairn_storage::placement;
+use cairn_storage::repair::is_late_copy;
 use cairn_storage::types::{ChunkId, ClusterMap, DiskId, GroupId, now_ms};
+use cairn_storage::wire::Stat;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -33,23 +35,49 @@ async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
     if is_stuck || entries.len() >= BACKLOG as usize {
         return false;
     }
-    let mut by_home: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
+    let mut by_home: HashMap<DiskId, Vec<RepairEntry>> = HashMap::new();
     for entry in entries {
         let chunk = ChunkId { group, hash: entry.hash };
-        placement::homes(&chunk, map).into_iter().for_each(|home| by_home.entry(home).or_default().push(chunk));
+        for home in placement::homes(&chunk, map) {
+            by_home.entry(home).or_default().push(entry.clone());
+        }
     }
-    !join_all(by_home.into_iter().map(|(home, chunks)| arrive_at(client, home, chunks))).await.contains(&false)
+    !join_all(by_home.into_iter().map(|(home, queued)| arrive_at(client, group, home, queued))).await.contains(&false)
 }
 
 /// Waits until the disk has the chunks; `false` where it does not answer.
-async fn arrive_at(client: &Client, home: DiskId, mut chunks: Vec<ChunkId>) -> bool {
+async fn arrive_at(client: &Client, group: GroupId, home: DiskId, mut queued: Vec<RepairEntry>) -> bool {
     let Some(disk) = client.repair_disk(home) else { return false };
     loop {
-        let Ok(mut stats) = disk.stat(chunks.clone()).await.map(Vec::into_iter) else { return false };
-        chunks.retain(|_| stats.next().flatten().is_none());
-        if chunks.is_empty() {
+        let chunks = queued.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
+        let Ok(mut stats) = disk.stat(chunks).await.map(Vec::into_iter) else { return false };
+        queued.retain(|entry| !stats.next().flatten().is_some_and(|stat| counts(entry, home, stat)));
+        if queued.is_empty() {
             return true;
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Whether the copy on `home` is taken to be good. A disk also lists a copy that it cannot read. An entry that knows of no good
+/// copy reports damage: a commit always knows of one.
+fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
+    !entry.known.is_empty() && (entry.known.contains(&home) || is_late_copy(stat, entry.queued_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_may_be_unreadable_is_not_taken_for_one_in_flight() {
+        let (good, other) = (DiskId([1; 16]), DiskId([2; 16]));
+        let stored = |stored_ms| Stat { len: 7, stored_ms };
+        let mut entry = RepairEntry { hash: [0; 32], queued_ms: 500_000, known: vec![good] };
+        assert!(counts(&entry, good, stored(0)));
+        assert!(counts(&entry, other, stored(440_000)));
+        assert!(!counts(&entry, other, stored(439_999)));
+        entry.known.clear();
+        assert!(!counts(&entry, other, stored(500_000)));
     }
 }

@@ -264,7 +264,7 @@ fn of_buckets(view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
         Query::Collectable { hashes } => Ok(match referenced(view, hashes)? {
             Some(referenced) => {
                 let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
-                Answer::Collectable { referenced, grace_ms: state.grace_ms }
+                Answer::Collectable { referenced, grace_ms: state.grace_for_disks() }
             }
             None => Answer::Invalid,
         }),

@@ -333,7 +333,7 @@ pub enum Answer {
     Collectable {
         referenced: Vec<bool>,
         /// The grace time of the group at the moment of the answer: until the next one is set no commit is accepted
-        /// whose chunks were touched longer ago than half of it.
+        /// whose chunks were touched longer ago than half of it. `u64::MAX` while the group's time lags behind its log.
         grace_ms: u64,
     },
     BucketSettings {

@@ -32,7 +32,7 @@ pub enum Verdict {
 /// - It is judged by a grace time of at most the greater of G and tc - tq: a shorter one holds for commits before any disk can
 ///   hear of it, and a longer one counts only as the time since it was set. The age is more than half of either: it is refused.
 /// - One that was under way for longer is refused as too old, if G is at least what [`Grace::FLOOR`] gives. Pressure never goes
-///   below that; only a person can.
+///   below that; only a person can. A group whose time lags behind its log cannot tell what is too old, and answers an endless G.
 ///
 /// So nobody needs to have heard of anything: a disk that was away, or a node that has an older map or knows nothing of
 /// pressure, asks first. It is assumed that the disk's clock does not leap ahead meanwhile, and that a leader does not answer
@@ -75,6 +75,11 @@ pub struct Need {
     pub len: Option<u32>,
 }
 
+/// Whether a copy is new enough to count without being read, for a chunk that was queued at `queued_ms`.
+pub fn is_late_copy(stat: Stat, queued_ms: UnixMillis) -> bool {
+    stat.stored_ms.saturating_add(LATE_COPY_MS) >= queued_ms
+}
+
 /// What a chunk needs that was queued at `queued_ms` by somebody who knew of good copies on `known`.
 pub fn need(homes: &[(DiskId, HomeState)], known: &[DiskId], queued_ms: UnixMillis) -> Need {
     let mut need = Need::default();
@@ -84,8 +89,7 @@ pub fn need(homes: &[(DiskId, HomeState)], known: &[DiskId], queued_ms: UnixMill
             HomeState::Missing => need.missing.push(*disk),
             HomeState::Has(stat) => {
                 need.len = Some(stat.len);
-                let is_late_copy = stat.stored_ms.saturating_add(LATE_COPY_MS) >= queued_ms;
-                if !known.contains(disk) && !is_late_copy {
+                if !known.contains(disk) && !is_late_copy(*stat, queued_ms) {
                     need.doubtful.push(*disk);
                 }
             }

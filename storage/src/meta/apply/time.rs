@@ -24,7 +24,7 @@
 //! [`GroupState::high_ms`]: super::super::stored::GroupState::high_ms
 //! [`GroupState::judging_ms`]: super::super::stored::GroupState::judging_ms
 
-use super::Applier;
+use super::{Applier, GroupState};
 use crate::types::UnixMillis;
 
 /// How far one stamp moves the time forward, in milliseconds.
@@ -37,6 +37,14 @@ const CALM_STEP_MS: u64 = 60 * 1000;
 const CATCH_UP: u64 = 2;
 /// September 2020: whose clock says less has not set it yet.
 const FIRST_MS: UnixMillis = 1_600_000_000_000;
+
+impl GroupState {
+    /// The grace time that disks are told, in milliseconds. It is endless while the time catches up with the stamps: a commit
+    /// that was held up for long would not be refused as too old then, so its chunks must stay.
+    pub(in crate::meta) fn grace_for_disks(&self) -> u64 {
+        if self.stamped_ms.saturating_sub(self.time_ms) > SKEW_MS { u64::MAX } else { self.grace_ms }
+    }
+}
 
 impl Applier<'_> {
     /// Takes the stamp of an entry.

@@ -6,6 +6,7 @@ use super::super::super::check::check;
 use super::super::super::command::{
     Batch, Command, DeleteTarget, Envelope, LockChange, NewBody, Outcome, Rejection, WriteCondition,
 };
+use super::super::super::query::{Answer, Query};
 use super::super::super::record::{LockMode, Retention, Setting, Which};
 use super::super::super::testing::{BUCKET, Rig, START_MS, chunks, create_bucket, dump, fresh_store, put};
 use super::*;
@@ -23,6 +24,18 @@ fn time(rig: &Rig) -> UnixMillis {
 fn stamped(rig: &mut Rig, stamped: UnixMillis, command: Command) -> Result<Outcome, Rejection> {
     let envelope = rig.envelope(command);
     rig.apply_stamped(stamped, vec![envelope]).remove(0)
+}
+
+#[test]
+fn disks_collect_nothing_until_the_time_has_caught_up() {
+    let mut rig = old_rig();
+    // The cluster was off for three hours. Then a clock is wrong for one entry.
+    let now = rig.now + 3 * HOUR;
+    for (stamp, grace_ms) in [(now, u64::MAX), (now, u64::MAX), (now, DAY), (u64::MAX, u64::MAX), (now, DAY)] {
+        rig.apply_stamped(stamp, Vec::new());
+        let answer = rig.ask(Query::Collectable { hashes: vec![[1; 32]] });
+        assert_eq!(answer, Answer::Collectable { referenced: vec![false], grace_ms });
+    }
 }
 
 #[test]
