@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cairn_storage::client::Client;
-use cairn_storage::meta::{Answer, Query, RepairEntry};
+use cairn_storage::meta::record::RepairEntry;
+use cairn_storage::meta::{Answer, Query};
 use cairn_storage::placement;
 use cairn_storage::repair::is_late_copy;
 use cairn_storage::types::{ChunkId, ClusterMap, DiskId, GroupId, now_ms};
