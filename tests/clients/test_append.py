@@ -5,11 +5,13 @@ import concurrent.futures
 import hashlib
 import os
 import secrets
+import socket
 import zlib
 
 import pytest
 from conftest import BINARY
 from expect import error
+from test_hostile import lines_of, signed
 from tools import run
 
 SIZES = [0, 10, 16 << 10, 300_000]
@@ -156,3 +158,15 @@ def test_a_quota_bounds_what_is_appended(cluster, s3, bucket):
     append(s3, bucket, "k", 900, b"x" * 100)
     with error("QuotaExceeded", 403):
         append(s3, bucket, "k", 1000, b"x")
+
+
+def test_a_first_append_with_a_condition_overwrites_nothing(service, s3, bucket):
+    asked = {"x-amz-write-offset-bytes": "0", "If-None-Match": '"x"'}
+    headers = lines_of(signed(service, "PUT", f"/{bucket}/k", asked, b"late"))
+    with socket.create_connection(("127.0.0.1", service.port), timeout=60) as late, late.makefile("rb") as answer:
+        late.sendall(f"PUT /{bucket}/k HTTP/1.1\r\n{headers}Content-Length: 4\r\nExpect: 100-continue\r\n\r\n".encode())
+        assert answer.readline().startswith(b"HTTP/1.1 100") and answer.readline() == b"\r\n"
+        s3.put_object(Bucket=bucket, Key="k", Body=b"first")
+        late.sendall(b"late")
+        assert answer.readline().startswith(b"HTTP/1.1 400")
+    assert read(s3, bucket, "k") == b"first"

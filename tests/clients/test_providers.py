@@ -155,6 +155,7 @@ def test_no_role_is_for_all_of_github(iam):
     good, bare = trust(principal, [ASSUME], StringLike={subject: "repo:ours/app:*"}), trust(principal, [ASSUME])
     for wide in [
         *(trust(principal, [ASSUME], StringLike={subject: ["repo:ours/app:*", any]}) for any in ("*", "repo:*", "repo:*/*:*")),
+        *(trust(principal, [ASSUME], StringLike={subject: any}) for any in ("repo:*/app:*", "repo:*:environment:prod", "*:prod")),
         trust(principal, [ASSUME], StringNotEquals={subject: "repo:theirs/app:pull_request"}),
         trust(principal, [ASSUME], Null={subject: "false"}),
         trust(principal, [ASSUME], StringEquals={f"{github}:aud": subject}),

@@ -6,8 +6,10 @@ import os
 import uuid
 
 import pytest
+import requests
 from conftest import BINARY, Service
 from expect import error
+from test_hostile import signed
 from tools import run
 
 
@@ -123,3 +125,23 @@ def test_writers_at_two_gateways_fill_a_users_quota_exactly(owner, quota):
     with concurrent.futures.ThreadPoolExecutor(12) as pool:
         assert sum(pool.map(put, range(100))) == 60
     assert sum(clients[0].list_objects_v2(Bucket=bucket)["KeyCount"] for bucket in buckets) == 60
+
+
+@pytest.mark.parametrize("of_user", [False, True])
+def test_a_body_of_unknown_length_ends_where_the_room_does(cluster, quota, of_user):
+    name = f"streams-{uuid.uuid4().hex[:8]}"
+    service = Service(cluster.server.url, cluster.server.port, cluster.add_user(name), cluster)
+    s3 = service.client()
+    s3.create_bucket(Bucket=name)
+    quota(*["--user"] * of_user, "--bytes", "2MB", name=name)
+
+    def put(target, body, said=None):
+        headers = signed(service, "PUT", target, body=said or body)
+        return requests.put(service.url + target, data=iter([body]), headers=headers, timeout=120)
+
+    upload = s3.create_multipart_upload(Bucket=name, Key="k")["UploadId"]
+    for target in (f"/{name}/k", f"/{name}/k?partNumber=1&uploadId={upload}"):
+        # Read to its end, it would be refused for its hash.
+        assert "QuotaExceeded" in put(target, bytes(2_000_001), b"other").text
+    assert put(f"/{name}/k", bytes(2_000_000)).ok
+    assert put(f"/{name}/k", bytes(2_000_000)).ok, "what is replaced makes room"

@@ -58,7 +58,14 @@ impl Intake {
     pub fn up_to(limit: u64, headers: &HeaderMap, payload: Payload, body: Body) -> Result<Self, S3Error> {
         let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
         let codings = headers.get_all(header::TRANSFER_ENCODING);
-        let is_plain = matches!(payload, Payload::Unsigned | Payload::Sha256(_));
+        // Frames that the signature does not announce would be stored as content.
+        let names_frames = |value: &HeaderValue| {
+            let mut codings = value.as_bytes().split(|byte| *byte == b',');
+            codings.any(|coding| coding.trim_ascii().eq_ignore_ascii_case(b"aws-chunked"))
+        };
+        let is_framed =
+            headers.contains_key(DECODED_LENGTH) || headers.get_all(header::CONTENT_ENCODING).iter().any(names_frames);
+        let is_plain = !is_framed && matches!(payload, Payload::Unsigned | Payload::Sha256(_));
         if is_plain && !headers.contains_key(header::CONTENT_LENGTH) && codings.iter().map(is_chunked).eq([true]) {
             return Ok(Self { limit: Some(limit), ..Self::new(headers, payload, body, 0)? });
         }

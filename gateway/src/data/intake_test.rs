@@ -83,3 +83,17 @@ fn plain(length: u64) -> Intake {
     let headers = HeaderMap::from_iter([(header::CONTENT_LENGTH, HeaderValue::from(length))]);
     Intake::from_headers(&headers, Payload::Unsigned, Body::empty()).unwrap()
 }
+
+#[test]
+fn frames_are_not_taken_for_a_body_of_unknown_length() {
+    let limit = |name: &'static str, value: &'static str| {
+        let mut headers = HeaderMap::new();
+        headers.insert("transfer-encoding", HeaderValue::from_static("chunked"));
+        headers.insert(name, HeaderValue::from_static(value));
+        let intake = Intake::up_to(9, &headers, Payload::Unsigned, Body::empty());
+        intake.map(|intake| intake.limit).map_err(|error| error.code.as_str())
+    };
+    assert_eq!(limit("content-encoding", "gzip"), Ok(Some(9)));
+    assert_eq!(limit("content-encoding", "gzip, aws-chunked"), Err("MissingContentLength"));
+    assert_eq!(limit("x-amz-decoded-content-length", "3"), Err("MissingContentLength"));
+}

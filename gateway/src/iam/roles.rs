@@ -103,8 +103,7 @@ fn trust(ask: &Ask<'_>, parameter: &str) -> Result<String, S3Error> {
     const GITHUB: &str = "token.actions.githubusercontent.com";
     let text = good_policy(ask.text(parameter)?.as_bytes(), Kind::Trust)?;
     // A subject that nobody can have matches only by wildcards in the place of the owner.
-    let strangers = ["repo:\0/\0:ref:refs/heads/main", "repo:\0/\0:pull_request"];
-    let is_narrow = |policy: Policy| policy.keeps_out(GITHUB, &strangers);
+    let is_narrow = |policy: Policy| policy.keeps_out(GITHUB, "repo:\0");
     if !Policy::parse(text.as_bytes(), Kind::Trust).is_ok_and(is_narrow) {
         let problem = format!("Each statement that trusts {GITHUB} needs a condition that narrows {GITHUB}:sub.");
         return Err(S3Error::with(Code::MalformedPolicyDocument, problem));

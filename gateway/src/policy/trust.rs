@@ -9,8 +9,8 @@ use super::statement::{Effect, Statement};
 
 impl Policy {
     /// Whether each statement that allows something to the provider at `host` (in lower case) lists the subjects that it is
-    /// for, and none of `strangers` can be among them.
-    pub fn keeps_out(&self, host: &str, strangers: &[&str]) -> bool {
+    /// for, and none of them can start with `stranger`.
+    pub fn keeps_out(&self, host: &str, stranger: &str) -> bool {
         let (provider, key) = (format!(":oidc-provider/{host}"), format!("{host}:sub"));
         let is_provider =
             |named: &Named| matches!(named, Named::Federated(arn) if arn.to_ascii_lowercase().ends_with(&provider));
@@ -21,7 +21,7 @@ impl Policy {
         // Every token has a subject, so `IfExists` and `ForAllValues` open nothing.
         let narrows = |condition: &Condition| match &condition.test {
             Test::Text(patterns) if *condition.key == key && !condition.not => {
-                !patterns.iter().any(|pattern| strangers.iter().any(|stranger| pattern.may_match(stranger)))
+                !patterns.iter().any(|pattern| pattern.may_match_from(stranger))
             }
             _ => false,
         };

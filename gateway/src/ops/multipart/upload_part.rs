@@ -17,7 +17,6 @@ use crate::sse;
 ///
 /// That there is such an upload, and room in the bucket, is known before the first byte of the body is read.
 pub async fn handle(access: Access, request: Request) -> Reply {
-    let gateway = access.gateway();
     let number = part_number_within(&request.query, access.gateway().settings().bounds.parts)?;
     let Request { query, headers, payload, body, .. } = request;
     let mut intake = Intake::up_to(max_put_length(&access), &headers, payload, body.into_body())?;
@@ -28,9 +27,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     intake.may_inline = false;
     let key = sse::of_upload(&access, &upload, &headers).await?;
     intake.key.clone_from(&key);
-    group::check_room(&access, intake.length, Some((id, number))).await?;
 
-    let stored = gateway.data().store(opened.group, intake).await?;
+    let stored = group::store(&access, opened.group, intake, Some((id, number))).await?;
     let slot = Slot { access: &access, opened: &opened, upload: id, number, key };
     let record = part::put(slot, stored).await?;
     let mut response = Response::new(Body::empty());

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use cairn_storage::meta::command::NewBody;
+use cairn_storage::meta::command::{NewBody, WriteCondition};
 use cairn_storage::meta::query::{ObjectAnswer, Wanted, WantedBytes};
 use cairn_storage::meta::record::{
     Body as Kept, Checksum, ChecksumKind, DirectoryEntry, ETag, Label, VersionRecord, Versioning, Which,
@@ -16,7 +16,7 @@ use cairn_storage::meta::record::{
 use cairn_storage::meta::{Answer, Command, Outcome, Query, Rejection};
 use cairn_storage::types::ManifestId;
 use futures::stream;
-use http::header::{IF_MATCH, IF_NONE_MATCH};
+use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use md5::{Digest, Md5};
 
@@ -174,12 +174,11 @@ pub fn insert_size(answer: &mut HeaderMap, request: &HeaderMap, record: &Version
 
 /// Where there is no object, one is made, unless somebody else makes it first.
 async fn create(access: Access, mut request: Request) -> Reply {
-    let is_plain = !request.headers.contains_key(IF_MATCH) && !request.headers.contains_key(IF_NONE_MATCH);
-    if is_plain {
-        Arc::make_mut(&mut request.headers).insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
-    }
+    let asked_for_absent = conditions::write_condition(&request.headers)? == WriteCondition::Absent;
+    // The request's own condition holds of a missing key, so this one implies it.
+    Arc::make_mut(&mut request.headers).insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
     put_object::put(access, request).await.map_err(|error| match error.code {
-        Code::PreconditionFailed if is_plain => Code::InvalidWriteOffset.into(),
+        Code::PreconditionFailed if !asked_for_absent => Code::InvalidWriteOffset.into(),
         _ => error,
     })
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use cairn_storage::meta::command::{NewBody, WriteCondition};
 use cairn_storage::meta::query::{ObjectAnswer, UploadState, Wanted, WantedBytes};
-use cairn_storage::meta::record::{AnnotationSet, DirectoryEntry, ETag, Usage, Versioning, Which, growth};
+use cairn_storage::meta::record::{AnnotationSet, DirectoryEntry, ETag, Quota, Usage, Versioning, Which, growth};
 use cairn_storage::meta::{Answer, Command, Outcome, Query, Rejection};
-use cairn_storage::types::{BucketId, UploadId, now_ms};
+use cairn_storage::types::{BucketId, GroupId, UploadId, now_ms};
 use http::HeaderMap;
 
 use super::answer::no_such_part;
 use super::version;
-use crate::data::{Since, aged};
+use crate::data::{Intake, Since, Stored, aged};
 use crate::error::{Code, S3Error};
 use crate::gate::Access;
 use crate::lock::Asked;
@@ -124,7 +124,7 @@ pub async fn check_room(access: &Access, length: u64, part: Option<(UploadId, u1
     Err(rejected(Rejection::QuotaExceeded, access.key()))
 }
 
-/// The same of what is appended.
+/// As [`check_room`], of what is appended.
 ///
 /// # Errors
 /// `QuotaExceeded`.
@@ -138,6 +138,48 @@ pub async fn check_growth(access: &Access, length: u64) -> Result<(), S3Error> {
         }
         _ => Ok(()),
     }
+}
+
+/// Stores the body of an object or a part after [`check_room`]. One of unknown length is broken off where the room ends, but
+/// not within its first megabyte.
+///
+/// # Errors
+/// `QuotaExceeded`, and those of the body and the disks.
+pub async fn store(
+    access: &Access,
+    group: GroupId,
+    mut intake: Intake,
+    part: Option<(UploadId, u16)>,
+) -> Result<Stored, S3Error> {
+    check_room(access, intake.length, part).await?;
+    let mut is_capped = false;
+    if let Some(limit) = intake.limit {
+        let room = Box::pin(room(access, part)).await?.max(1 << 20);
+        is_capped = room < limit;
+        intake.limit = Some(limit.min(room));
+    }
+    access.gateway().data().store(group, intake).await.map_err(|error| match error.code {
+        Code::EntityTooLarge if is_capped => rejected(Rejection::QuotaExceeded, access.key()),
+        _ => error,
+    })
+}
+
+/// The most bytes that the quotas of the bucket and its owner leave to a new object, or to a part.
+async fn room(access: &Access, part: Option<(UploadId, u16)>) -> Result<u64, S3Error> {
+    let Answer::Usage(Some(usage)) = access.query(|bucket| Query::Usage { bucket }).await?.1 else {
+        return Ok(u64::MAX);
+    };
+    let goes = replaced(access, part).await?;
+    let owner = access.found().entry.owner;
+    // Where another group does not answer, the write may still need none.
+    let all = shares::all(access.gateway().client(access.pass()), owner).await.unwrap_or_default();
+    let left = |quota: Quota, held: (u64, u64)| {
+        let bytes = quota.bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(held.1).saturating_add(goes.1));
+        if quota.has_room(held, growth((u64::from(part.is_none()), 0), goes)) { bytes } else { 0 }
+    };
+    let of_owner = all.iter().flatten().next().map_or(u64::MAX, |share| left(share.quota, shares::held(&all)));
+    let of_bucket = left(usage.quota, (usage.objects, usage.bytes));
+    Ok(if usage.counts_from.is_some() { of_owner } else { of_owner.min(of_bucket) })
 }
 
 /// Whether the bucket and its owner may hold so many objects and bytes more.

@@ -33,7 +33,6 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 
 /// Puts a whole object.
 pub(super) async fn put(access: Access, request: Request) -> Reply {
-    let gateway = access.gateway();
     if request.version != Version::Current {
         return Err(S3Error::with(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
@@ -58,9 +57,8 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         let current = group::current_etag(&access).await?;
         condition.judge(current.as_ref()).map_err(|rejection| group::rejected(rejection, access.key()))?;
     }
-    group::check_room(&access, intake.length, None).await?;
 
-    let stored = gateway.data().store(access.entry().group, intake).await?;
+    let stored = group::store(&access, access.entry().group, intake, None).await?;
     let kept = sse::kept(sealing.as_ref(), attributes, stored.seal)?;
     let checksum = sse::kept_checksum(sealing.as_ref().map(Sealing::key).as_ref(), stored.checksum.as_ref())?;
     let command = |bucket, body| {
