@@ -1,5 +1,6 @@
 """Starts the real binary, once behind its own S3 port and once behind a separate gateway, for the tests of clients."""
 
+import collections
 import dataclasses
 import json
 import os
@@ -20,12 +21,18 @@ BINARY = os.environ.get("CAIRN_BINARY", "cairn")
 REGION = "us-east-1"
 # Below it are the websites of buckets.
 WEBSITES = "web.example.org"
+# The ports given out last, which may not be bound yet.
+RECENT_PORTS = collections.deque(maxlen=100)
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    while True:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            port = probe.getsockname()[1]
+        if port not in RECENT_PORTS:
+            RECENT_PORTS.append(port)
+            return port
 
 
 @dataclasses.dataclass

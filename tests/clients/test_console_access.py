@@ -90,6 +90,7 @@ def test_a_user_from_its_making_to_its_deletion(page, store):
     anna = new_key(page)
     look(page, "user")
     assert read(store, anna)
+    unfold(page, "Deactivate…")
     for off, on in [("Deactivate", "Activate"), ("Disable this user", "Enable this user")]:
         press(page, off)
         cannot_read(store, anna, "InvalidAccessKeyId")

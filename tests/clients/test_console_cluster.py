@@ -8,6 +8,7 @@ import subprocess
 import time
 
 import pytest
+from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
 from browser import chromium, log_in, look, window  # noqa: F401
@@ -53,6 +54,27 @@ def wait_for(node, is_wanted):
         time.sleep(0.2)
 
 
+def patiently(call, **arguments):
+    """Repeats a request while a group has no leader."""
+    deadline = time.monotonic() + 120
+    while True:
+        try:
+            return call(**arguments)
+        except ClientError as refusal:
+            if refusal.response["ResponseMetadata"]["HTTPStatusCode"] != 503 or time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
+
+
+def reload_until(page, *wanted):
+    """Until each locator has its count: on a page that is rendered once, a disk that was slow stays down."""
+    deadline = time.monotonic() + 120
+    while any(locator.count() != count for locator, count in wanted):
+        assert time.monotonic() < deadline, page.inner_text("main")
+        time.sleep(0.2)
+        page.reload()
+
+
 def is_spread(status):
     node_of = {disk["id"]: disk["node"] for disk in status["disks"]}
     spread = all(len({node_of.get(voter["disk"]) for voter in group["voters"]}) == 3 for group in status["groups"])
@@ -63,9 +85,9 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
     first, second, third = nodes
     status = wait_for(first, is_spread)
     s3 = Service(first.url, first.port, ROOT, None).client()
-    s3.create_bucket(Bucket="films")
+    patiently(s3.create_bucket, Bucket="films")
     film = os.urandom(6 << 20)
-    s3.put_object(Bucket="films", Key="ridge.bin", Body=film)
+    patiently(s3.put_object, Bucket="films", Key="ridge.bin", Body=film)
     with window(chromium, first.url) as page:
         log_in(page, ROOT)
         follow(page, "Cluster")
@@ -91,7 +113,7 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
         follow(page, "Cluster")
         for verb, disks, state in [("Drain", "4 → 3", "draining"), ("Undrain", "3 → 4", "active")]:
             follow(page, f"{verb}… Disk {disk[:8]}")
-            expect(page.get_by_text(disks)).to_be_visible()
+            reload_until(page, (page.get_by_text(disks), 1))
             press(page, verb)
             wait_for(first, lambda now: any(one["id"] == disk and one["state"] == state for one in now["disks"]))
         search(page, f"who=root&operation=Admin&key=admin/v1/disks/{disk}", 2)
@@ -104,8 +126,8 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
         # What was folded and focused has stayed so.
         expect(page.locator(".machine details:not([open]) summary")).to_be_focused()
         page.keyboard.press("Enter")
-        s3.put_object(Bucket="films", Key="valley.bin", Body=os.urandom(3 << 20))
-        assert s3.get_object(Bucket="films", Key="ridge.bin")["Body"].read() == film
+        patiently(s3.put_object, Bucket="films", Key="valley.bin", Body=os.urandom(3 << 20))
+        assert patiently(s3.get_object, Bucket="films", Key="ridge.bin")["Body"].read() == film
         expect(page.locator("#glance")).to_contain_text(re.compile(r"(Repair|Rebalance): \d+ chunk"))
         expect(page.locator("#advice")).to_contain_text(third.rpc)
         page.get_by_label("Keep up to date").uncheck()
@@ -113,8 +135,13 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
 
         page.goto(f"{HOME}/object?bucket=films&key=ridge.bin")
         follow(page, "Where it is stored")
-        expect(page.get_by_role("img", name="MiB: does not answer")).to_have_count(6)
-        expect(page.get_by_role("img", name="MiB: intact")).to_have_count(12)
+        reload_until(
+            page,
+            (page.get_by_role("img", name="MiB: does not answer"), 6),
+            (page.get_by_role("img", name="MiB: intact"), 12),
+            # Each survivor is needed for a majority.
+            (page.get_by_text("The object could not be read."), 2),
+        )
         look(page, "explain")
 
         follow(page, "Cluster")
@@ -124,6 +151,7 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
         expect(page.get_by_role("alert")).to_contain_text("Nothing was changed.")
         press(page, "Remove", force=third.rpc)
         expect(page.locator("#glance")).to_contain_text("Nodes that answer: 2 of 2.")
+        expect(page.locator("#advice")).to_contain_text("Warning: fewer than three nodes take data")
 
         first.child.kill()
         expect(page.get_by_text("This page is out of date")).to_be_visible()

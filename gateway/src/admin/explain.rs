@@ -3,7 +3,7 @@
 //! `{"bucket", "key", "group", "etag", "size", "modified", "inline", "chunks": [{"offset", "length", "hash", "copies":
 //! [{"disk", "node", "home", "state"}]}], "next", "nodes": [{"node", "lost", "last_copy", "groups"}]}`. `next` is where to go
 //! on. `nodes` says what of these chunks would be lost, or down to one copy, without the node, and whether the object's
-//! group or the root group would have no majority.
+//! group or the root group would have no majority of voters that are up.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ pub async fn explain(gateway: &Gateway, pass: Pass, request: &Request) -> Result
         "inline": matches!(record.body, Body::Inline(_)),
         "chunks": spans.iter().zip(&copies).map(|(span, copies)| chunk(&map, span, copies)).collect::<Vec<_>>(),
         "next": (end < record.size && !spans.is_empty()).then_some(end),
-        "nodes": nodes(&map, entry.group, &copies),
+        "nodes": nodes(&map, entry.group, &copies, |disk| gateway.client(pass).is_up(disk)),
     }))
 }
 
@@ -101,7 +101,7 @@ fn chunk(map: &ClusterMap, span: &ChunkSpan, copies: &Copies) -> Value {
 }
 
 /// For each node, what would be missing without it.
-fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies]) -> Vec<Value> {
+fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies], is_up: impl Fn(DiskId) -> bool) -> Vec<Value> {
     let node_of = |disk: DiskId| map.disk(disk).map(|entry| entry.node);
     let mut without: BTreeMap<NodeId, (u64, u64)> = map.nodes.iter().map(|node| (node.id, (0, 0))).collect();
     for copies in copies {
@@ -116,7 +116,7 @@ fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies]) -> Vec<Value> {
     }
     let loses_majority = |node: NodeId, group: &GroupId| {
         let voters = map.group(*group).map_or(&[][..], |entry| &entry.replicas);
-        let left = voters.iter().filter(|(_, disk)| node_of(*disk) != Some(node)).count();
+        let left = voters.iter().filter(|(_, disk)| is_up(*disk) && node_of(*disk) != Some(node)).count();
         left * 2 <= voters.len()
     };
     let groups = |node| {

@@ -33,6 +33,13 @@ pub(super) async fn finish(service: &Inner, head: &request::Parts, query: &Param
     let gateway = &service.gateway;
     progress.operation = "ConsoleLogin";
     let denied = |why| S3Error::with(Code::AccessDenied, why);
+    // Anybody can send this, so it is logged no more often than an address may try to log in.
+    if let Some(error) = query.get("error")
+        && count_attempt(service, head).is_ok()
+    {
+        let error: String = error.chars().take(64).collect();
+        tracing::warn!(?error, "a browser came back from the identity provider with an error");
+    }
     // Some providers refuse without the state.
     let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
     let open = |sealed| Attempt::open(&gateway.settings().keyring, sealed, query.get("state")?);

@@ -70,6 +70,14 @@ pub(crate) struct Provider {
     keys: Arc<RwLock<Option<Keys>>>,
     /// When it was last asked. Whoever asks has the lock; the others wait for what comes of it.
     asked: Arc<Mutex<Option<Instant>>>,
+    /// Locked in the same way.
+    discovered: Arc<Mutex<Option<Discovered>>>,
+}
+
+/// What came of asking for the endpoints, and when.
+struct Discovered {
+    endpoints: Result<(String, String), String>,
+    at: Instant,
 }
 
 #[derive(Clone)]
@@ -93,7 +101,7 @@ struct KeySet {
 
 impl Provider {
     pub(super) fn new(settings: Oidc, fence: Option<Fence>) -> Self {
-        Self { settings, fence, keys: Arc::default(), asked: Arc::default() }
+        Self { settings, fence, keys: Arc::default(), asked: Arc::default(), discovered: Arc::default() }
     }
 
     /// Checks a token: who has signed it, for whom and for when it is.
@@ -158,7 +166,23 @@ impl Provider {
     }
 
     /// Where browsers are sent to log in, and where codes are exchanged for tokens. The error is for the log.
+    /// Anybody can begin a login, so both an answer and a failure are kept for [`PAUSE`].
     pub(super) async fn endpoints(&self) -> Result<(String, String), String> {
+        let mut discovered = self.discovered.clone().lock_owned().await;
+        if let Some(known) = discovered.as_ref().filter(|known| known.at.elapsed() < PAUSE) {
+            return known.endpoints.clone();
+        }
+        let provider = self.clone();
+        // To its end, as for the keys.
+        let fetch = tokio::spawn(async move {
+            let endpoints = provider.fetch_endpoints().await;
+            *discovered = Some(Discovered { endpoints: endpoints.clone(), at: Instant::now() });
+            endpoints
+        });
+        fetch.await.map_err(|error| error.to_string())?
+    }
+
+    async fn fetch_endpoints(&self) -> Result<(String, String), String> {
         let Discovery { issuer, authorization_endpoint, token_endpoint, .. } = self.discover().await?;
         let is_good =
             |url: &String| url.starts_with("https://") || url.starts_with("http://") && issuer.starts_with("http:");

@@ -21,7 +21,7 @@ const FILTERS: [(&str, &str, &[&str]); 5] = [
 ];
 
 const KINDS: [(&str, &str); 5] = [
-    ("", msg("All but page views")),
+    ("", msg("API calls, logins and errors")),
     ("changes", msg("Changes")),
     ("denied", msg("Denied requests")),
     ("failed", msg("Errors")),

@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
-use cairn_storage::types::{ClusterMap, DiskState};
+use cairn_storage::types::{ClusterMap, DiskId, DiskState};
 use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::cluster::Unit;
-use super::{admit, crumbs, input, items, number};
+use super::{admit, by_id, crumbs, input, items, number};
 use crate::admin;
 use crate::console::ask::Call;
 use crate::console::language::{t, tf, tn};
@@ -64,8 +64,11 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
                 }
                 Ok(after) => {
                     (consequences(&status, after))
+                    @if action == "drain" && may_lack_room(&status, &unit) {
+                        p.notice.caution { (t("The other disks may not have enough room for its data.")) }
+                    }
                     (form::post(&unit.link(action), "", html! {
-                        @if is_forced {
+                        @if is_forced || action == "remove" && may_hold_last_copy(&status, &unit) {
                             p.notice.bad { (t("It was not drained. Data that has no copy elsewhere will be lost.")) }
                             (input(visit, &tf("Type {name} to confirm", &[("name", &unit.name)]), "force"))
                         }
@@ -79,16 +82,36 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
     Ok(Page { title, content })
 }
 
+fn takes_data(disk: &Value) -> bool {
+    disk["state"] == "active" && disk["up"] == true
+}
+
+/// An estimate: the bytes are those of file systems, which disks may share with each other and with other files.
+fn may_lack_room(status: &Value, unit: &Unit<'_>) -> bool {
+    let others = items(&status["disks"]).iter().filter(|disk| takes_data(disk) && !unit.disks.contains(disk));
+    let free = others.map(|disk| number(disk, "capacity").saturating_sub(number(disk, "used")));
+    let used = unit.disks.iter().map(|disk| number(disk, "used"));
+    used.fold(0, u64::saturating_add) > free.fold(0, u64::saturating_add)
+}
+
+/// The admin API lets a disk go that was given up, even before its chunks have been copied again.
+fn may_hold_last_copy(status: &Value, unit: &Unit<'_>) -> bool {
+    let is_copying = number(status, "queued_repairs") > 0 || number(status, "misplaced") > 0;
+    let is_unknown = status["checking"] == true || status["health"] == "unavailable";
+    (is_copying || is_unknown) && unit.disks.iter().any(|disk| disk["state"] == "out")
+}
+
 fn consequences(status: &Value, after: &ClusterMap) -> Markup {
-    let active: Vec<_> = after.disks.iter().filter(|disk| disk.state == DiskState::Active).collect();
+    let is_up = |id: DiskId| by_id(&status["disks"], &Value::from(id.to_string()))["up"] == true;
+    let active: Vec<_> = after.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
     let (now, then) = (number(status, "copies"), after.copies() as u64);
     html! {
         dl.outcome {
             div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } }
-            div { dt { (t("Disks that take data")) } dd { (items(&status["disks"]).iter().filter(|disk| disk["state"] == "active").count()) " → " (active.len()) } }
+            div { dt { (t("Disks that take data")) } dd { (items(&status["disks"]).iter().filter(|disk| takes_data(disk)).count()) " → " (active.len()) } }
         }
-        @if then < now || nodes < 3 && items(&status["nodes"]).len() >= 3 {
+        @if then < now || active.len() < after.copies() || nodes < 3 && items(&status["nodes"]).len() >= 3 {
             p.notice.caution { (t("Afterwards, one more failure can stop the cluster. Add a replacement first if you can.")) }
         }
     }
@@ -98,13 +121,48 @@ pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
     let status = admin::status(visit.gateway, admit(visit)?).await?;
     let unit = named(visit, &status)?;
     let mut call = Call::new(Method::POST, "", &format!("{}/{}/{}", unit.kind, unit.id, visit.param("action")));
-    // What has come back since the page was shown is not forced out.
-    if let Some(typed) = visit.form.get("force").filter(|_| !unit.is_up) {
+    if let Some(typed) = visit.form.get("force") {
         if typed.trim() != unit.name {
             return Err(S3Error::with(Code::InvalidArgument, t("That is not its name. Nothing was changed.")));
         }
-        call = call.with("force", "");
+        // What has come back since the page was shown is not forced out.
+        if !unit.is_up {
+            call = call.with("force", "");
+        }
     }
     visit.admin(call).await?;
     Ok(Done::Next(link("cluster", &[("done", "saved")])))
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_storage::types::{DiskEntry, NodeId};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_that_is_down_takes_no_data_and_offers_no_room() {
+        let entry = |node| DiskEntry { id: DiskId::random(), node: NodeId(node), weight: 1, state: DiskState::Active };
+        let mut after = ClusterMap { disks: (0..4).map(entry).collect(), ..ClusterMap::default() };
+        after.disks[0].state = DiskState::Draining;
+        let disk = |disk: &DiskEntry| json!({ "id": disk.id.to_string(), "state": "active", "up": true, "capacity": 10, "used": 7 });
+        let mut status = json!({ "copies": 3, "disks": after.disks.iter().map(disk).collect::<Vec<_>>() });
+        for (is_down, disks) in [(false, "4 → 3"), (true, "3 → 2")] {
+            status["disks"][3]["up"] = Value::Bool(!is_down);
+            let said = consequences(&status, &after).into_string();
+            assert!(said.contains(disks) && said.contains("one more failure") == is_down, "{said}");
+            assert_eq!(may_lack_room(&status, &Unit::disk(&status["disks"][0])), is_down);
+        }
+    }
+
+    #[test]
+    fn a_disk_that_was_given_up_matters_until_the_copying_is_done() {
+        let (out, draining) = (json!({ "state": "out" }), json!({ "state": "draining" }));
+        for status in [json!({ "queued_repairs": 1 }), json!({ "misplaced": 1 }), json!({ "checking": true })] {
+            assert!(may_hold_last_copy(&status, &Unit::disk(&out)));
+            assert!(!may_hold_last_copy(&status, &Unit::disk(&draining)));
+        }
+        assert!(!may_hold_last_copy(&json!({ "health": "degraded" }), &Unit::disk(&out)));
+    }
 }

@@ -16,7 +16,10 @@ pub(super) fn glance(status: &Value) -> (&'static str, &'static str, Vec<String>
         "Nodes that answer: {up} of {nodes}. Disks: {working} of {disks}.",
         &[("up", &up(nodes)), ("nodes", &nodes.len()), ("working", &up(disks)), ("disks", &disks.len())],
     )];
-    let (repairs, misplaced) = (number(status, "queued_repairs"), number(status, "misplaced"));
+    let is_healthy = status["health"] == "healthy";
+    // What a healthy cluster has queued are third copies in flight.
+    let repairs = if is_healthy { 0 } else { number(status, "queued_repairs") };
+    let misplaced = number(status, "misplaced");
     if repairs > 0 {
         more.push(tn(
             "Repair: {count} chunk needs another copy.",
@@ -27,7 +30,7 @@ pub(super) fn glance(status: &Value) -> (&'static str, &'static str, Vec<String>
     if misplaced > 0 {
         more.push(tn("Rebalance: {count} chunk has to move.", "Rebalance: {count} chunks have to move.", misplaced));
     }
-    if let Some(seconds) = status["seconds_left"].as_u64() {
+    if let Some(seconds) = status["seconds_left"].as_u64().filter(|_| !is_healthy) {
         let rate = grouped(number(status, "settled_per_minute"));
         more.push(tf(
             "Copying at {rate} a minute, about {time} left.",
@@ -49,7 +52,7 @@ pub(super) fn glance(status: &Value) -> (&'static str, &'static str, Vec<String>
         ("bad", t("Several disks are missing: some reads and writes may fail."))
     } else if disks.iter().any(is_nearly_full) {
         ("fair", t("Everything can be read, but disks are nearly full."))
-    } else if status["health"] == "healthy" {
+    } else if is_healthy && items(&status["warnings"]).is_empty() {
         ("good", t("All is well."))
     } else {
         ("fair", t("Everything can be read and written."))
@@ -96,6 +99,12 @@ mod tests {
              Repair: 200 chunks need another copy. Rebalance: 14 chunks have to move. \
              Copying at 321 a minute, about 40 seconds left."
         );
+    }
+
+    #[test]
+    fn copies_in_flight_are_not_called_repairs() {
+        let (mood, _, more) = glance(&json!({ "health": "healthy", "queued_repairs": 5, "seconds_left": 1 }));
+        assert_eq!((mood, more.len()), ("good", 1), "{more:?}");
     }
 
     #[test]

@@ -45,7 +45,13 @@ pub(super) fn cards(visit: &Visit<'_>, here: &str, found: &Result<Element, S3Err
                     span { code { (id) } @if !is_active { " " span.badge.bad { (t("inactive")) } } }
                     span.hint { (time(key.get("CreateDate"))) }
                     @if offers(visit, "UpdateAccessKey") {
-                        @if is_active { (button(here, ("key-off", id), t("Deactivate"))) }
+                        @if is_active {
+                            details.confirm {
+                                summary.button.quiet { (t("Deactivate…")) }
+                                p { (t("Programs, logins and links that use this key stop working.")) }
+                                (button(here, ("key-off", id), t("Deactivate")))
+                            }
+                        }
                         @else { (button(here, ("key-on", id), t("Activate"))) }
                     }
                     @if offers(visit, "DeleteAccessKey") {
