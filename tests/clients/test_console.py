@@ -1,6 +1,7 @@
 """Objects at the console, in a real browser, as a user and as the administrator."""
 
 import io
+import json
 import os
 import re
 import struct
@@ -201,7 +202,12 @@ def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, n
     go(page, "objects", bucket=name)
     page.evaluate("sessionStorage.hold = 1")
     page.locator("#files").set_input_files(file)
-    page.evaluate("async () => { while (!JSON.stringify(localStorage).includes('etag')) await new Promise(go => setTimeout(go, 50)) }")
+    page.evaluate("""async () => {
+        for (const deadline = Date.now() + 180_000; !JSON.stringify(localStorage).includes("etag"); ) {
+            if (Date.now() > deadline) throw new Error("the first part has not arrived");
+            await new Promise(go => setTimeout(go, 50));
+        }
+    }""")
     page.get_by_role("button", name="Pause").click()
     expect(page.get_by_text("Paused")).to_be_visible()
     page.evaluate("sessionStorage.hold = sessionStorage.sent = ''")
@@ -399,3 +405,78 @@ def test_an_object_that_is_a_page_cannot_act_as_who_looks_at_it(page, s3, name):
     tab.goto(link)
     expect(tab).to_have_title("null refused refused")
     assert "stolen-bucket" not in [one["Name"] for one in s3.list_buckets()["Buckets"]]
+
+
+def test_a_folder_or_key_longer_than_any_key_is_refused(page, name):
+    assert go(page, "objects", bucket=name, folder="a" * 1023 + "/").status == 200
+    for place, field in [("objects", "folder"), ("objects", "new"), ("object", "key")]:
+        assert go(page, place, bucket=name, **{field: "a/" * 513}).status == 400, field
+
+
+def suspend_over_a_version(s3, name):
+    for status in ["Enabled", "Suspended"]:
+        s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": status})
+        s3.put_object(Bucket=name, Key="a", Body=status.encode())
+
+
+def test_what_destroys_a_null_version_warns_first(page, s3, name):
+    suspend_over_a_version(s3, name)
+    go(page, "object", bucket=name, key="a")
+    warnings = page.get_by_text("While versioning is suspended").filter(visible=True)
+    for count, summary in enumerate(["Edit metadata", "Restore…"], 1):
+        page.get_by_text(summary).click()
+        expect(warnings).to_have_count(count)
+    press(page, "Restore")
+    assert read(s3, name, "a") == b"Enabled"
+    press(page, "Rename or move…")
+    expect(warnings).to_have_count(1)
+
+
+def test_undeleting_over_a_null_marker_is_a_conditional_write(page, s3, name):
+    suspend_over_a_version(s3, name)
+    s3.delete_object(Bucket=name, Key="a")
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{name}/*"}
+    deny["Condition"] = {"Null": {"s3:if-none-match": "true"}}
+    s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+    go(page, "object", bucket=name, key="a")
+    press(page, "Undelete")
+    assert read(s3, name, "a") == b"Enabled"
+
+
+def test_a_zip_ends_with_its_login(site, page, s3, name):
+    # The first is more than the sockets buffer, so the second is opened after the logout.
+    for key, size in [("a", 3 * PART), ("b", 1)]:
+        s3.put_object(Bucket=name, Key=key, Body=bytes(size))
+    page.context.clear_cookies()
+    log_in(page, site.keys)
+    cookies = {one["name"]: one["value"] for one in page.context.cookies()}
+    with requests.get(f"{site.url}/_cairn/console/zip?bucket={name}", cookies=cookies, stream=True) as answer:
+        assert answer.status_code == 200
+        press(page, "Log out")
+        with pytest.raises((requests.exceptions.ChunkedEncodingError, requests.ConnectionError)):
+            list(answer.iter_content(1 << 20))
+
+
+def test_a_drop_that_is_being_read_keeps_the_page_and_tells_of_its_failure(page, name):
+    go(page, "objects", bucket=name)
+    page.evaluate("""() => {
+        const entry = { name: "slow", createReader: () => ({ readEntries: (_, reject) => (window.fail = reject) }) };
+        const dataTransfer = { types: ["Files"], items: [{ webkitGetAsEntry: () => entry }] };
+        dispatchEvent(Object.assign(new Event("drop"), { dataTransfer }));
+    }""")
+    page.locator("#files").set_input_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"a"})
+    expect(page.locator(".transfer")).to_contain_text("Uploaded.")
+    page.evaluate("fail(new Error('unreadable'))")
+    expect(page.get_by_role("alert")).to_have_text("slow: unreadable")
+
+
+def test_a_move_can_skip_taken_names_and_keeps_their_sources(page, s3, name):
+    put_many(s3, name, ["from/a", "from/b", "to/a"])
+    go(page, "objects", bucket=name)
+    page.get_by_label("Choose the folder from/").check()
+    press(page, "Rename or move…")
+    page.get_by_label("New name").fill("to")
+    page.get_by_label("Skip names").check()
+    page.get_by_role("button", name="Move 2 objects").click()
+    expect(page.get_by_text("Moved.")).to_be_visible()
+    assert {key: read(s3, name, key) for key in keys(s3, name)} == {"from/a": b"from/a", "to/a": b"to/a", "to/b": b"from/b"}

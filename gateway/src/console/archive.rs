@@ -3,7 +3,7 @@
 //! The folder is listed first. If an object then cannot be read as it was listed, the body ends with an error before the
 //! central directory, so that no archive with a hole looks whole.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
@@ -27,17 +27,28 @@ use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::request::Reply;
 
-/// The memory for the directory of one archive, and for those of all that are under way, in bytes. An entry is taken to need
-/// [`ENTRY_LEN`] and five copies of its key.
+/// The memory for the directories of one user's archives, and for those of all that are under way, in bytes. An entry is
+/// taken to need [`ENTRY_LEN`] and five copies of its key.
 const MAX_ROOM: usize = 96 << 20;
 static ROOM: Semaphore = Semaphore::const_new(256 << 20);
 const ENTRY_LEN: usize = 600;
+
+/// Takes `len` bytes of a user's [`MAX_ROOM`].
+fn take_share(arn: &str, len: u32) -> Result<OwnedSemaphorePermit, Code> {
+    static SHARES: Mutex<BTreeMap<String, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
+    let mut shares = SHARES.lock();
+    // A permit holds a reference to its semaphore.
+    shares.retain(|_, share| Arc::strong_count(share) > 1);
+    let share = shares.entry(arn.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(MAX_ROOM))).clone();
+    share.try_acquire_many_owned(len).map_err(|_| Code::SlowDown)
+}
 
 /// # Errors
 /// Those of ListObjectsV2 and of the first GetObject; `InvalidRequest` for too many objects; `SlowDown`.
 pub(super) async fn download(visit: &Visit<'_>) -> Reply {
     let (bucket, folder) = (visit.bucket()?, visit.param("folder"));
     let mut room = ROOM.try_acquire().map_err(|_| Code::SlowDown)?;
+    let mut share = take_share(visit.caller.arn(), 1)?;
     let (mut entries, mut next) = (Vec::new(), String::new());
     loop {
         let listed = list(visit, bucket, folder, (&next, 1_000, true)).await?;
@@ -48,6 +59,7 @@ pub(super) async fn download(visit: &Visit<'_>) -> Reply {
                 t("There are too many objects for one archive. Download the subfolders one by one."),
             ));
         }
+        share.merge(take_share(visit.caller.arn(), len as u32)?);
         room.merge(ROOM.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
         entries.extend(listed.objects);
         next = listed.next;
@@ -70,7 +82,7 @@ pub(super) async fn download(visit: &Visit<'_>) -> Reply {
         object: Body::empty().into_data_stream(),
         writer: Some(ZipWriter::new_stream(sink.clone())),
         sink,
-        _room: room,
+        _room: (room, share),
     };
     let pieces = futures::stream::try_unfold(archive, |mut archive| async move {
         let piece = archive.next().await.inspect_err(|error| tracing::info!(%error, "a zip archive was broken off"))?;
@@ -104,7 +116,7 @@ struct Archive {
     /// `None` at the end.
     writer: Option<ZipWriter<StreamWriter<Sink>>>,
     sink: Sink,
-    _room: SemaphorePermit<'static>,
+    _room: (SemaphorePermit<'static>, OwnedSemaphorePermit),
 }
 
 impl Archive {
@@ -118,12 +130,12 @@ impl Archive {
                 .last_modified_time(modified(&entry.modified).unwrap_or_default())
                 .large_file(entry.size >= u64::from(u32::MAX));
             if entry.key.ends_with('/') && entry.size == 0 {
-                writer.add_directory(self.names.of(&entry.key, true), options)?;
+                writer.add_directory(self.names.of(&entry.key, true, &[]), options)?;
                 self.object = Body::empty().into_data_stream();
             } else {
                 let call = Call::get(&self.bucket, &entry.key).text("if-match", &entry.etag)?;
                 self.object = self.reader.ask(call).await?.into_body().into_data_stream();
-                writer.start_file(self.names.of(&entry.key, false), options)?;
+                writer.start_file(self.names.of(&entry.key, false, self.entries.as_slice()), options)?;
             }
         } else if let Some(writer) = self.writer.take() {
             writer.finish()?;
@@ -142,18 +154,23 @@ fn modified(iso: &str) -> Option<DateTime> {
 struct Names {
     folder: String,
     top: String,
+    /// In lower case, as Windows and macOS ignore case.
     taken: HashSet<String>,
 }
 
 impl Names {
-    fn of(&mut self, key: &str, is_directory: bool) -> String {
+    /// A file leaves its name to a folder among the `later` entries, which are sorted.
+    fn of(&mut self, key: &str, is_directory: bool, later: &[Entry]) -> String {
         let mut parts = vec![self.top.clone()];
         parts.extend(key.strip_prefix(&self.folder).unwrap_or(key).split('/').map(harmless));
         if is_directory {
             parts.pop();
         }
         let mut name = parts.join("/");
-        while !self.taken.insert(name.clone()) {
+        let below = format!("{key}/");
+        let next = later.get(later.partition_point(|entry| entry.key < below));
+        let mut is_folder = next.is_some_and(|entry| entry.key.starts_with(&below));
+        while std::mem::take(&mut is_folder) || !self.taken.insert(name.to_lowercase()) {
             name = format!("{name}~{}", self.taken.len());
         }
         name
@@ -166,4 +183,24 @@ fn harmless(name: &str) -> String {
         return "_".to_owned();
     }
     name.replace(|letter: char| letter.is_control() || matches!(letter, '\\' | ':'), "_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_archives_of_one_user_leave_room_for_others() {
+        let all = take_share("anna", MAX_ROOM as u32).unwrap();
+        assert!(take_share("anna", 1).is_err() && take_share("ben", 1).is_ok());
+        drop(all);
+        assert!(take_share("anna", 1).is_ok());
+    }
+
+    #[test]
+    fn a_file_is_numbered_beside_a_folder_or_another_case_of_its_name() {
+        let mut names = Names { folder: String::new(), top: "top".to_owned(), taken: HashSet::new() };
+        let later = [Entry { key: "b/c".to_owned(), size: 0, etag: String::new(), modified: String::new() }];
+        assert_eq!(["A", "a", "b"].map(|key| names.of(key, false, &later)), ["top/A", "top/a~1", "top/b~2"]);
+    }
 }

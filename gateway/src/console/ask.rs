@@ -3,6 +3,7 @@
 
 use axum::body::Body;
 use cairn_storage::types::now_ms;
+use futures::FutureExt;
 use http::header::{CONTENT_LENGTH, HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use http_body::Body as _;
@@ -18,7 +19,7 @@ use crate::error::{Code, S3Error};
 use crate::gate::{self, Caller};
 use crate::gateway::Gateway;
 use crate::middleware::late::settled;
-use crate::operation::{Target, Version, parse_query};
+use crate::operation::{MAX_KEY_LEN, Target, Version, parse_query};
 use crate::ops::grants;
 use crate::origin::Peer;
 use crate::request::{Content, Params, Reply, Request, SignatureFacts, Unread};
@@ -164,7 +165,11 @@ impl<'a> Visit<'a> {
 
     /// The key in the page's address. Without one, a call would be about the bucket.
     pub fn key(&self) -> Result<&str, S3Error> {
-        Some(self.param("key")).filter(|key| !key.is_empty()).ok_or(Code::NoSuchKey.into())
+        match self.param("key") {
+            "" => Err(Code::NoSuchKey.into()),
+            key if key.len() > MAX_KEY_LEN => Err(Code::KeyTooLongError.into()),
+            key => Ok(key),
+        }
     }
 
     /// A field of the form; empty where it is not there.
@@ -203,7 +208,11 @@ impl<'a> Visit<'a> {
     }
 
     pub fn detach(&self) -> Detached {
-        Detached { gateway: self.gateway.clone(), like: Request { trail: self.trail.further(), ..self.unrecorded() } }
+        Detached {
+            gateway: self.gateway.clone(),
+            login: self.login.clone(),
+            like: Request { trail: self.trail.further(), ..self.unrecorded() },
+        }
     }
 
     /// Has `answer` answer a call, which the audit log knows by `name`.
@@ -356,22 +365,25 @@ impl<'a> Visit<'a> {
     }
 }
 
-/// Reads objects for a visitor while the answer is being sent. Each is judged, and has a line in the audit log.
+/// Reads objects for a visitor while the answer is being sent. Each is judged by the rights that the login has by then,
+/// and has a line in the audit log.
 pub(crate) struct Detached {
     gateway: Gateway,
+    login: Login,
     like: Request,
 }
 
 impl Detached {
     pub async fn ask(&self, Call { method, target, mut headers, body }: Call) -> Reply {
         let (row, like) = (route(&method, &target, &headers)?, &self.like);
+        let (caller, _) = self.login.find(&self.gateway).boxed().await?.ok_or(Code::AccessDenied)?;
         let trail = like.trail.further();
         trail.about(&method, &target);
         trail.operation(row.operation.as_str());
         headers.extend(HeaderMap::clone(&like.headers));
         let request = Request {
             id: like.id.clone(),
-            caller: like.caller.clone(),
+            caller,
             method,
             bucket: target.bucket,
             key: target.key,

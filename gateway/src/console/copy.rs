@@ -12,17 +12,18 @@ use super::choice::{Choice, TURN};
 use super::form::{self, hidden};
 use super::language::{t, tf};
 use super::listing::list;
-use super::{Done, Page, Visit, link};
+use super::{Done, Page, Visit, history, link};
 use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::sse;
 
-/// How many objects are copied between two looks at the clock.
-const STEP: usize = 20;
+/// How many objects are copied between two looks at the clock. Each may have 5 GiB, while the browser hears nothing.
+const STEP: usize = 1;
 
 /// The question, with the count. `action` is `copy` or `move`.
 pub(super) async fn show(visit: &Visit<'_>, action: &str) -> Result<Page, S3Error> {
     let choice = Choice::posted(visit)?;
+    let warning = if action == "move" { history::loss_warning(visit, &choice.bucket).await } else { None };
     let (number, list) = choice.count(visit).await?;
     let title = match action {
         "move" => tf("Move {what}", &[("what", &number)]),
@@ -38,6 +39,8 @@ pub(super) async fn show(visit: &Visit<'_>, action: &str) -> Result<Page, S3Erro
                 label { (t("Into the bucket")) input name="into" value=(visit.form.get("into").unwrap_or(&choice.bucket)) required autocapitalize="none" spellcheck="false"; }
                 label { (label) input name="to" value=(visit.form.get("to").unwrap_or(stem(&choice))) autocapitalize="none" spellcheck="false"; }
                 p.hint { (t("It stops at a name that is taken. Metadata and tags go along; earlier versions stay where they are.")) }
+                label.check { input type="checkbox" name="skip" checked[visit.form.has("skip")]; (t("Skip names that are taken, and keep their sources")) }
+                @if let Some(warning) = warning { p.notice { (warning) } }
                 div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(choice.back("")) { (t("Cancel")) } }
             }))
         }
@@ -64,10 +67,11 @@ pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error
         _ => {}
     }
     let (mut at, mut after) = (visit.field("at").parse().unwrap_or(0_usize), visit.field("after").to_owned());
+    let skips = visit.form.has("skip");
     let (began, mut done) = (Instant::now(), 0);
     while let Some(name) = names.get(at) {
         if began.elapsed() >= TURN {
-            let more = html! { (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after)) };
+            let more = html! { (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after)) @if skips { (hidden("skip", "on")) } };
             return Ok(choice.go_on(visit, action, done, more));
         }
         let mut keys = vec![(*name).to_owned()];
@@ -89,6 +93,12 @@ pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error
             // The object that stands for a folder has no name at the top of a bucket.
             if !new.is_empty() {
                 let sent = Box::pin(transfer(visit, (&choice.bucket, &key), (into, &new), action == "move")).await;
+                // A source is missing where an earlier attempt has moved it.
+                let may_be_taken =
+                    sent.as_ref().is_err_and(|error| matches!(error.code, Code::PreconditionFailed | Code::NoSuchKey));
+                if skips && may_be_taken && visit.ask(Call::new(Method::HEAD, into, &new)).await.is_ok() {
+                    continue;
+                }
                 sent.map_err(|error| stopped(error, &new))?;
                 done += 1;
             }

@@ -18,6 +18,9 @@ use crate::xml::Element;
 const MAX_ROWS: usize = 100;
 const MAX_VALUES: usize = 2_000;
 
+/// The most XML elements, or lines of fields, that are posted. Each takes some 200 bytes of memory.
+const MAX_ELEMENTS: usize = 50_000;
+
 /// The path of an element below its parent (`A/B`), its label, and how it is edited.
 pub(super) struct Field(pub &'static str, pub &'static str, pub Input);
 
@@ -273,7 +276,7 @@ fn join_filters(element: &mut Element) {
 pub(super) fn show(fields: &[Field], stored: &Element, form: &Params) -> Markup {
     let mut simple = stored.clone();
     simplify(&mut simple);
-    let values = match form.has("seen") {
+    let values = match form.has("seen") && !is_too_large(form) {
         true => (!form.has("xml")).then(|| Values::posted(form)),
         false => Values::of(fields, &simple),
     };
@@ -287,11 +290,22 @@ pub(super) fn show(fields: &[Field], stored: &Element, form: &Params) -> Markup 
     }
 }
 
+fn is_too_large(form: &Params) -> bool {
+    let elements: usize = match form.get("xml") {
+        Some(text) => text.matches('<').count() - text.matches("</").count(),
+        None => form.0.iter().map(|(_, value)| value.lines().count()).sum(),
+    };
+    elements > MAX_ELEMENTS
+}
+
 /// The document that was posted, and whether anything is filled in.
 ///
 /// # Errors
-/// `MalformedXML`.
+/// `MalformedXML`; `MaxMessageLengthExceeded` beyond [`MAX_ELEMENTS`].
 pub(super) fn posted(fields: &[Field], root: &str, form: &Params) -> Result<(Element, bool), S3Error> {
+    if is_too_large(form) {
+        return Err(Code::MaxMessageLengthExceeded.into());
+    }
     if let Some(text) = form.get("xml") {
         return Ok((Element::parse(text.as_bytes())?, true));
     }
@@ -317,6 +331,16 @@ pub(super) fn check_unchanged(visit: &Visit<'_>, stored: &str) -> Result<(), S3E
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_form_of_too_many_elements_is_refused() {
+        for (name, element) in [(".A", "a\n"), ("xml", "<a/>")] {
+            let mut form = Params::default();
+            form.0.push((name.to_owned(), format!("<D>{}</D>", element.repeat(MAX_ELEMENTS))));
+            let error = posted(&[Field("A", "", Input::Lines(""))], "D", &form).err().unwrap();
+            assert_eq!(error.code, Code::MaxMessageLengthExceeded);
+        }
+    }
 
     #[test]
     fn a_form_is_refused_for_a_document_of_which_it_would_lose_a_part() {

@@ -33,7 +33,16 @@ pub(super) async fn of(visit: &Visit<'_>, bucket: &str, key: &str, after: &str) 
     Ok(found)
 }
 
-pub(super) fn table(bucket: &str, key: &str, found: &Versions) -> Markup {
+/// The warning that a write or a delete replaces the null version; also for a visitor who may not read the bucket's status.
+pub(super) async fn loss_warning(visit: &Visit<'_>, bucket: &str) -> Option<&'static str> {
+    let found = Box::pin(visit.read(Call::get(bucket, "").with("versioning", ""))).await.ok();
+    let warning = t(
+        "While versioning is suspended, this destroys any version of the key that was written without versioning. It cannot be undone.",
+    );
+    found.is_none_or(|found| found.get("Status") == "Suspended").then_some(warning)
+}
+
+pub(super) fn table(bucket: &str, key: &str, found: &Versions, warning: Option<&str>) -> Markup {
     let here = [("bucket", bucket), ("key", key)];
     let objects: Vec<_> = found.past.iter().filter(|one| one.size.is_some()).map(|one| &one.version).collect();
     html! {
@@ -58,7 +67,11 @@ pub(super) fn table(bucket: &str, key: &str, found: &Versions) -> Markup {
                             td.end {
                                 (form::post(&link("object", &here), "inline", html! {
                                     (hidden("version", &one.version))
-                                    @if one.size.is_some() && !one.is_current { button.quiet name="do" value="restore" { (t("Restore")) } }
+                                    @if one.size.is_some() && !one.is_current {
+                                        @if let Some(warning) = warning {
+                                            details.inline { summary.button.quiet { (t("Restore")) "…" } p { (warning) } button.bad name="do" value="restore" { (t("Restore")) } }
+                                        } @else { button.quiet name="do" value="restore" { (t("Restore")) } }
+                                    }
                                     details.inline { summary.button.quiet { (t("Remove…")) } p { (t("This cannot be undone.")) } button.bad name="do" value="remove" { (t("Remove for good")) } }
                                 }))
                             }
@@ -77,8 +90,12 @@ pub(super) fn table(bucket: &str, key: &str, found: &Versions) -> Markup {
 
 /// Makes a copy of a version the current one.
 pub(super) async fn restore(visit: &Visit<'_>, bucket: &str, key: &str, version: &str) -> Result<(), S3Error> {
+    copy_version(visit, Call::new(Method::PUT, bucket, key), (bucket, key, version)).await
+}
+
+async fn copy_version(visit: &Visit<'_>, put: Call, (bucket, key, version): (&str, &str, &str)) -> Result<(), S3Error> {
     let head = visit.ask(Call::new(Method::HEAD, bucket, key).of_version(version)).await?.into_parts().0.headers;
-    visit.read(copy::from(Call::new(Method::PUT, bucket, key), (bucket, key, version), &head)?).await.map(drop)
+    visit.read(copy::from(put, (bucket, key, version), &head)?).await.map(drop)
 }
 
 /// Removes the delete markers above the newest version.
@@ -88,7 +105,8 @@ pub(super) async fn undelete(visit: &Visit<'_>, bucket: &str, key: &str) -> Resu
     for marker in &past[..newest] {
         // By now this id could be that of an object which somebody has put.
         if marker.version == "null" {
-            return restore(visit, bucket, key, &past[newest].version).await;
+            let put = Call::new(Method::PUT, bucket, key).text("if-none-match", "*")?;
+            return copy_version(visit, put, (bucket, key, past[newest].version.as_str())).await;
         }
         visit.read(Call::new(Method::DELETE, bucket, key).of_version(&marker.version)).await?;
     }

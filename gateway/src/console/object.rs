@@ -100,13 +100,14 @@ impl<'a> Shown<'a> {
 
 pub(super) async fn show(visit: &Visit<'_>, shared: Option<&str>) -> Result<Page, S3Error> {
     let (bucket, key) = (visit.bucket()?, visit.key()?);
+    let warning = history::loss_warning(visit, bucket).await;
     let past = history::of(visit, bucket, key, visit.param("after")).await.ok();
     let past = past
         .filter(|found| found.past.iter().any(|one| one.version != "null" || !one.is_current || one.size.is_none()));
     let folder = folder_of(key);
     let name = key.strip_prefix(folder).filter(|name| !name.is_empty()).unwrap_or(key);
     let main = match Shown::read(visit, bucket, key, visit.param("version")).await {
-        Ok(shown) => there(visit, name, &shown, shared).await,
+        Ok(shown) => there(visit, name, &shown, shared, warning).await,
         Err(error) if error.code == Code::NoSuchKey && past.is_some() => html! {
             div.head { h1 { (name) } (undelete_button(bucket, key)) }
             p.notice { (t("This object was deleted.")) }
@@ -116,7 +117,7 @@ pub(super) async fn show(visit: &Visit<'_>, shared: Option<&str>) -> Result<Page
     let content = html! {
         (crumbs(bucket, folder, Some(key)))
         (main)
-        @if let Some(past) = past { (history::table(bucket, key, &past)) }
+        @if let Some(past) = past { (history::table(bucket, key, &past, warning)) }
     };
     Ok(Page { title: name.to_owned(), content })
 }
@@ -126,7 +127,13 @@ pub(super) fn folder_of(key: &str) -> &str {
     key.trim_end_matches(|letter| letter != '/')
 }
 
-async fn there(visit: &Visit<'_>, name: &str, shown: &Shown<'_>, shared: Option<&str>) -> Markup {
+async fn there(
+    visit: &Visit<'_>,
+    name: &str,
+    shown: &Shown<'_>,
+    shared: Option<&str>,
+    warning: Option<&str>,
+) -> Markup {
     let place = &shown.place;
     let [(_, bucket), (_, key), (_, version)] = *place;
     let tags = visit.read(Call::get(bucket, key).with("tagging", "").of_version(version)).await;
@@ -160,6 +167,7 @@ async fn there(visit: &Visit<'_>, name: &str, shown: &Shown<'_>, shared: Option<
                     details.add open[visit.field("do") == "metadata"] {
                         summary { (t("Edit metadata")) }
                         p.hint { (t("Saving copies the object onto itself. The copy has a new date, and no ACL or lock but the bucket's default.")) }
+                        @if let Some(warning) = warning { p.notice { (warning) } }
                         (form::post(&here, "", html! {
                             (editor::show(metadata::FIELDS, &metadata::document(&shown.head), draft("metadata")))
                             button name="do" value="metadata" { (t("Save metadata")) }

@@ -8,7 +8,8 @@ use super::listing::{Entry, list, versions};
 use super::words::{size, time};
 use super::{HOME, Page, Visit, form, link};
 use crate::auth::sign::uri_encode;
-use crate::error::S3Error;
+use crate::error::{Code, S3Error};
+use crate::operation::MAX_KEY_LEN;
 
 /// How many entries a page has. All of them fit into one form.
 const ENTRIES: usize = 200;
@@ -19,6 +20,10 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Page, S3Error> {
         "" => visit.param("folder").to_owned(),
         new => format!("{}{new}/", visit.param("folder")),
     };
+    // The links to its ancestors grow with the square of its length.
+    if folder.len() > MAX_KEY_LEN {
+        return Err(Code::KeyTooLongError.into());
+    }
     let folder = folder.as_str();
     let prefix = format!("{folder}{filter}");
     let list = if is_deleted {

@@ -114,12 +114,12 @@ impl Login {
         (rest.is_empty() && login.expires_ms > now_ms()).then_some(login)
     }
 
-    /// Who it is now, and by which key, if by any; `None` where the key is gone or has another secret, and after a logout.
+    /// Who it is now, and by which key, if by any; `None` where the key is gone or has another secret, and once it has ended.
     ///
     /// # Errors
     /// `ServiceUnavailable`.
     pub async fn find(&self, gateway: &Gateway) -> Result<Option<(Caller, String)>, S3Error> {
-        if gateway.0.logged_out.get(&self.csrf_token()).is_some() {
+        if self.expires_ms <= now_ms() || gateway.0.logged_out.get(&self.csrf_token()).is_some() {
             return Ok(None);
         }
         let Some(maker) = maker(gateway, &self.by).await? else { return Ok(None) };
@@ -171,6 +171,7 @@ mod tests {
 
         let past = Login { expires_ms: now_ms() - 1, ..login.clone() };
         assert!(Login::open(keyring, &past.seal(keyring).unwrap()).is_none(), "it has ended");
+        assert!(past.find(&gateway).await.unwrap().is_none());
         assert!(Login::open(keyring, &sealed.replace(|_: char| true, "A")).is_none());
         assert!(Login::open(keyring, "").is_none());
 

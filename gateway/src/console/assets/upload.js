@@ -5,7 +5,9 @@ const make = (kind, properties) => Object.assign(document.createElement(kind), p
 
 /** The lines that are not finished, by key. One that is left from before a reload has no file. */
 const lines = new Map();
-const isBusy = () => [...lines.values()].some((line) => line.file);
+/** How many dropped entries are being read, or could not be: their message has to stay. */
+let unread = 0;
+const isBusy = () => unread > 0 || [...lines.values()].some((line) => line.file);
 let hasUploaded = false;
 
 class Line {
@@ -71,13 +73,15 @@ class Line {
     this.#leave();
   }
 
-  /** Shows the folder anew, unless something is running, is paused or has failed. */
   #leave() {
     lines.delete(this.key);
-    if (!hasUploaded || isBusy()) return;
-    const { bucket, folder } = this.place;
-    location.assign(`?${new URLSearchParams({ bucket, folder, done: "uploaded" })}`);
+    refresh(this.place);
   }
+}
+
+/** Shows the folder anew, unless something is running, is paused or has failed. */
+function refresh({ bucket, folder }) {
+  if (hasUploaded && !isBusy()) location.assign(`?${new URLSearchParams({ bucket, folder, done: "uploaded" })}`);
 }
 
 function take(section, files) {
@@ -123,7 +127,16 @@ export function offerUploads(section) {
     event.preventDefault();
     mark(false);
     const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry()).filter(Boolean);
-    take(section, (await Promise.all(entries.map((entry) => below(entry)))).flat());
+    unread += entries.length;
+    for (const entry of entries) {
+      try {
+        take(section, await below(entry));
+        unread -= 1;
+      } catch (error) {
+        section.append(make("p", { className: "notice bad", role: "alert", textContent: `${entry.name}: ${error.message}` }));
+      }
+    }
+    refresh(section.dataset);
   });
   addEventListener("beforeunload", (event) => isBusy() && event.preventDefault());
 }

@@ -17,6 +17,7 @@ use super::language::{t, tf};
 use super::objects::tabs;
 use super::{Done, Page, Visit, form, link};
 use crate::error::{Code, S3Error};
+use crate::request::Params;
 use crate::table::RESOURCE_TAGS;
 use crate::xml::Element;
 
@@ -48,7 +49,10 @@ pub(super) async fn act(visit: &Visit<'_>) -> Result<Done, S3Error> {
         ("quota", "save") => Box::pin(quota::set(visit, bucket, quota::wanted(visit)?)).await?,
         (_, "save") => id = Box::pin(Setting::named(name)?.save(visit, bucket)).await?,
         (_, "remove") if Setting::named(name)?.kept != Kept::Permanent => {
-            drop(visit.read(Setting::named(name)?.call(Method::DELETE, bucket, visit.param("id"))).await?)
+            let setting = Setting::named(name)?;
+            let stored = setting.stored(visit, bucket, visit.param("id")).await?;
+            editor::check_unchanged(visit, &xml(&stored))?;
+            visit.read(setting.call(Method::DELETE, bucket, visit.param("id"))).await?;
         }
         _ => return Err(Code::InvalidArgument.into()),
     }
@@ -161,6 +165,8 @@ impl Setting {
 
     async fn show(&self, visit: &Visit<'_>, bucket: &str) -> Result<Markup, S3Error> {
         let stored = self.stored(visit, bucket, visit.param("id")).await?;
+        let nothing = Params::default();
+        let draft = if visit.field("do") == "remove" { &nothing } else { &visit.form };
         let is_lifecycle = self.name == "lifecycle";
         let above = if self.kept == Kept::ById {
             self.index(visit, bucket).await?
@@ -174,11 +180,11 @@ impl Setting {
         };
         Ok(html! {
             (above)
-            (form::post(&here(visit), "card", html! { (editor::show(self.fields, &stored, &visit.form)) (buttons(is_lifecycle)) }))
+            (form::post(&here(visit), "card", html! { (editor::show(self.fields, &stored, draft)) (buttons(is_lifecycle)) }))
             @if self.kept != Kept::Permanent && !stored.children.is_empty() {
                 details.card {
                     summary { (t("Remove this configuration…")) }
-                    (form::post(&here(visit), "", html! { button.bad name="do" value="remove" { (t("Remove for good")) } }))
+                    (form::post(&here(visit), "", html! { (editor::seen(draft, &xml(&stored))) button.bad name="do" value="remove" { (t("Remove for good")) } }))
                 }
             }
         })
@@ -188,6 +194,10 @@ impl Setting {
     async fn save(&self, visit: &Visit<'_>, bucket: &str) -> Result<String, S3Error> {
         let (document, is_filled) = editor::posted(self.fields, self.root, &visit.form)?;
         let id = document.get("Id");
+        if !["", id].contains(&visit.param("id")) {
+            let problem = t("The name cannot be changed. Make a new configuration and remove this one.");
+            return Err(S3Error::with(Code::InvalidArgument, problem));
+        }
         let stored = self.stored(visit, bucket, id).await?;
         if id == visit.param("id") || !stored.children.is_empty() {
             editor::check_unchanged(visit, &xml(&stored))?;
