@@ -47,7 +47,7 @@ pub struct Options {
     /// Leaves the settings of buckets alone; the buckets must be there.
     #[arg(long)]
     pub without_settings: bool,
-    /// Goes by listings alone: misses changes of metadata, tags and locks, and saves two requests a version.
+    /// Goes by listings alone: misses changes of metadata, tags and locks, and saves three requests a version.
     #[arg(long)]
     pub quick: bool,
     /// At the end, compares every version in both stores, and writes the result to FILE and its signature to FILE.sig.
@@ -61,4 +61,11 @@ pub struct Options {
     pub read_all: bool,
     #[command(flatten)]
     pub endpoint: Endpoint,
+}
+
+impl Options {
+    /// Whether the target is to end up with nothing but what the source has.
+    pub fn mirrors(&self) -> bool {
+        self.delete && self.overwrite
+    }
 }

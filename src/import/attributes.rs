@@ -128,29 +128,26 @@ impl<'a> Place<'a> {
         Ask { method, bucket: self.bucket, key: self.key, query, headers: HeaderMap::new() }
     }
 
-    /// From the answer to a GET or HEAD; tags take another request.
-    pub async fn attributes(self, answer: &HeaderMap) -> Result<Attributes> {
+    /// From the answer to a GET or HEAD; tags take another request, which is saved if the answer `counts_tags` and has none.
+    /// Cairn always counts them; not all stores do for a HEAD.
+    pub async fn attributes(self, answer: &HeaderMap, counts_tags: bool) -> Result<Attributes> {
         let is_kept = |name: &str| KEPT.contains(&name) || name.starts_with("x-amz-meta-");
         let kept = answer.iter().filter(|(name, _)| is_kept(name.as_str()));
         let metadata = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let tags = if answer.contains_key("x-amz-tagging-count") { self.tags().await? } else { Tags::new() };
+        let may_have_tags = !counts_tags || answer.contains_key("x-amz-tagging-count");
+        let tags = if may_have_tags { self.tags().await? } else { Tags::new() };
         let legal_hold = answer.get(LEGAL_HOLD).is_some_and(|status| status == "ON");
         Ok(Attributes { metadata, tags, retention: Retention::of(answer), legal_hold })
     }
 
     /// The attributes of this version, and of its copy.
     pub async fn beside(self, copy: Self) -> Result<(Attributes, Attributes)> {
-        let (mut own, other) = tokio::try_join!(self.head(), copy.head())?;
-        // Not all stores count tags in the answer to a HEAD.
-        if own.tags.is_empty() && !other.tags.is_empty() {
-            own.tags = self.tags().await?;
-        }
-        Ok((own, other))
+        tokio::try_join!(self.head(false), copy.head(true))
     }
 
-    async fn head(self) -> Result<Attributes> {
+    async fn head(self, counts_tags: bool) -> Result<Attributes> {
         let head = self.store.ask(&self.request(Method::HEAD, None), b"").await?;
-        self.attributes(head.headers()).await
+        self.attributes(head.headers(), counts_tags).await
     }
 
     async fn tags(self) -> Result<Tags> {

@@ -93,7 +93,7 @@ impl Way {
 
     async fn copy_whole(&self, key: &str, version: &Version, guard: Option<&Guard>) -> Result<Option<Guard>> {
         let answer = self.source.read(&self.read(key, version, &[], None), version.size).await?;
-        let (mut headers, has_placeholder) = self.said(key, version, answer.headers()).await?;
+        let (mut headers, has_placeholder) = self.said(key, version, Method::GET, answer.headers()).await?;
         headers.extend(guard.map(Guard::header));
         let (body, md5) = hashed(answer);
         let ask = Ask { method: Method::PUT, bucket: &self.bucket, key, headers, ..Ask::default() };
@@ -114,7 +114,7 @@ impl Way {
         let lengths = self.lengths(key, version, count).await?;
         let head = Ask { method: Method::HEAD, ..self.read(key, version, &[], None) };
         let head = self.source.ask(&head, b"").await?;
-        let (headers, has_placeholder) = self.said(key, version, head.headers()).await?;
+        let (headers, has_placeholder) = self.said(key, version, Method::HEAD, head.headers()).await?;
         let query = vec![("uploads", String::new())];
         let begin = Ask { method: Method::POST, bucket: &self.bucket, key, query, headers };
         let begun = self.target.ask(&begin, b"").await?.bytes().await?;
@@ -237,8 +237,14 @@ impl Way {
     }
 
     /// What the source says of the object, as a write says it, and whether its retention is a [`PLACEHOLDER`].
-    async fn said(&self, key: &str, version: &Version, answer: &HeaderMap) -> Result<(HeaderMap, bool)> {
-        let mut attributes = self.in_source(key, &version.id).attributes(answer).await?;
+    async fn said(
+        &self,
+        key: &str,
+        version: &Version,
+        method: Method,
+        answer: &HeaderMap,
+    ) -> Result<(HeaderMap, bool)> {
+        let mut attributes = self.in_source(key, &version.id).attributes(answer, method == Method::GET).await?;
         let has_placeholder = self.avoids_default && attributes.retention.is_none();
         if has_placeholder {
             let until = OffsetDateTime::now_utc().replace_nanosecond(0)? + PLACEHOLDER;

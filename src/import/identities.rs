@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
-use cairn_gateway::policy::builtin;
+use cairn_gateway::policy::{Kind, builtin};
 use cairn_gateway::sealed;
 use http::Method;
 use serde_json::{Value, json};
@@ -15,7 +15,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Counts;
+use super::arguments::Options;
 use super::export::{Export, Group, Mapping, ServiceAccount, User, meaning};
+use super::policy::translate;
 use crate::admin::{array, text};
 use crate::store::{Ask, Store, code_of};
 
@@ -81,7 +83,8 @@ struct Identities<'a> {
 ///
 /// # Errors
 /// The source gives no export, or the target no list of its keys.
-pub(super) async fn take_over(source: &Store, target: &Store, overwrite: bool, counts: &Counts) -> Result<()> {
+pub(super) async fn take_over(source: &Store, target: &Store, options: &Options, counts: &Counts) -> Result<()> {
+    let overwrite = options.overwrite;
     let answer = Admin::of(source).call(Method::GET, "export-iam", &[], b"").await;
     let mut export = Export::read(answer.context("the export needs MinIO, and its root's keys")?).await?;
     // MinIO denies everything to the members of a disabled group; Cairn only ignores the group's policies.
@@ -92,11 +95,6 @@ pub(super) async fn take_over(source: &Store, target: &Store, overwrite: bool, c
                 counts.problem(format!("user {member}: it is taken as disabled, as its group {name} is"));
             }
         }
-    }
-    // MinIO's spelling of `Id`, which means nothing.
-    let narrowing = export.service_accounts.values_mut().filter_map(|account| account.session_policy.as_mut());
-    for policy in export.policies.values_mut().chain(narrowing).filter_map(Value::as_object_mut) {
-        policy.remove("ID");
     }
     let export = &export;
     let (policies, groups, users) = Default::default();
@@ -121,13 +119,15 @@ pub(super) async fn take_over(source: &Store, target: &Store, overwrite: bool, c
     for (name, user) in &export.users {
         if all.count("user", name, all.user(name, user).await) {
             all.users.insert(name);
+        } else if overwrite && let Err(error) = all.disable(name).await {
+            counts.failed(format!("user {name}: it cannot be disabled: {error:#}"));
         }
     }
     for (name, account) in &export.service_accounts {
         let is_roots = account.parent == source.credentials().access_key && !export.users.contains_key(&account.parent);
         all.count("service account", name, all.service_account(name, account, is_roots).await);
     }
-    all.name_the_others().await
+    all.name_the_others(options.mirrors()).await
 }
 
 /// Each of the methods for one identity answers whether it has changed anything.
@@ -149,6 +149,7 @@ impl Identities<'_> {
     }
 
     async fn policy(&self, name: &str, policy: &Value) -> Result<bool> {
+        let policy = &translate(policy, Kind::Identity)?;
         match self.admin.get("info-canned-policy", &[("name", name)]).await? {
             Some(present) if meaning(&present) == meaning(policy) => return Ok(false),
             Some(_) => self.may_replace()?,
@@ -216,6 +217,14 @@ impl Identities<'_> {
         Ok(true)
     }
 
+    /// A user of an earlier run must not keep rights that it may have lost since. This stops its service accounts, too.
+    async fn disable(&self, name: &str) -> Result<()> {
+        if self.admin.get("user-info", &[("accessKey", name)]).await?.is_some() {
+            self.admin.put("set-user-status", &[("accessKey", name), ("status", "disabled")], b"").await?;
+        }
+        Ok(())
+    }
+
     async fn service_account(&self, name: &str, account: &ServiceAccount, is_roots: bool) -> Result<bool> {
         let ServiceAccount { parent, secret_key, status, .. } = account;
         let expires = expiry(account.expiration.as_deref())?;
@@ -228,13 +237,15 @@ impl Identities<'_> {
         // To MinIO, a policy without version and statements is none.
         let policy = account.session_policy.as_ref();
         let policy = policy.filter(|policy| policy["Version"] != "" || !policy["Statement"].is_null());
+        // A failure waits until the key of an earlier run is removed.
+        let policy = policy.map(|policy| translate(policy, Kind::Session)).transpose();
         if let Some(present) = present {
             let narrowed =
                 serde_json::from_str(text(&present, "policy")).ok().filter(|_| present["impliedPolicy"] == false);
             let is_enabled = self.export.users.get(parent).is_none_or(|user| user.status == "enabled");
             if present["accountStatus"] == *status
                 && (is_roots || present["parentUser"] == *parent)
-                && narrowed.as_ref().map(meaning) == policy.map(meaning)
+                && policy.as_ref().is_ok_and(|policy| narrowed.as_ref().map(meaning) == policy.as_ref().map(meaning))
                 && expiry(present["expiration"].as_str())? == expires
                 && self.has_secret(name, secret_key, is_enabled && status == "on" && !has_expired).await?
             {
@@ -250,7 +261,7 @@ impl Identities<'_> {
                 "accessKey": name,
                 "secretKey": secret_key,
                 "status": status,
-                "policy": policy,
+                "policy": policy?,
                 "expiration": account.expiration,
                 "name": account.name,
                 "description": account.description,
@@ -274,18 +285,20 @@ impl Identities<'_> {
     }
 
     /// A key that was revoked in the source since an earlier run looks like one that was made here, so a person must decide.
-    async fn name_the_others(&self) -> Result<()> {
+    async fn name_the_others(&self, mirrors: bool) -> Result<()> {
         let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
-        for (name, _) in users.as_object().into_iter().flatten() {
+        for (name, user) in users.as_object().into_iter().flatten() {
             if !self.export.users.contains_key(name) {
-                self.counts.problem(format!("user {name}: it is here, and not in the source"));
+                let fails = mirrors && user["status"] != "disabled";
+                self.counts.leftover(format!("user {name}: it is here, and not in the source"), fails);
             }
         }
         let keys = self.admin.get("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
         for key in keys.as_object().into_iter().flatten().flat_map(|(_, user)| array(user, "serviceAccounts")) {
             let name = text(key, "accessKey");
             if !self.export.service_accounts.contains_key(name) {
-                self.counts.problem(format!("service account {name}: it is here, and not in the source"));
+                let fails = mirrors && key["accountStatus"] != "off";
+                self.counts.leftover(format!("service account {name}: it is here, and not in the source"), fails);
             }
         }
         Ok(())

@@ -8,12 +8,13 @@ mod export;
 mod identities;
 mod list;
 mod plan;
+mod policy;
 mod report;
 mod settings;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -52,13 +53,15 @@ struct Counts {
     newer: AtomicU64,
     deleted: AtomicU64,
     failed: AtomicU64,
+    /// How many problems were held against [`TOLD`].
+    capped: AtomicUsize,
     problems: Mutex<Vec<String>>,
 }
 
 impl Counts {
     fn problem(&self, what: String) {
         let mut problems = self.problems.lock();
-        match problems.len() {
+        match self.capped.fetch_add(1, Relaxed) {
             ..TOLD => problems.push(what),
             TOLD => problems.push("and more".to_owned()),
             _ => {}
@@ -71,6 +74,12 @@ impl Counts {
             true => self.problems.lock().push(what),
             false => self.problem(what),
         }
+    }
+
+    /// An identity or a setting that only the target has. It may grant what the source has revoked, so each is told.
+    fn leftover(&self, what: String, fails: bool) {
+        self.failed.fetch_add(u64::from(fails), Relaxed);
+        self.problems.lock().push(what);
     }
 
     fn to_json(&self) -> Value {
@@ -118,13 +127,13 @@ pub async fn run(asked: Import) -> Result<()> {
     bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
     bar.enable_steady_tick(Duration::from_millis(200));
     // First, as the policies of buckets may name users.
-    if is_minio && let Err(error) = identities::take_over(&source, &target, options.overwrite, &counts).await {
+    if is_minio && let Err(error) = identities::take_over(&source, &target, &options, &counts).await {
         counts.failed(format!("identities: {error:#}"));
     }
     let (buckets, mut ways) = (if buckets.is_empty() { &there } else { buckets }, Vec::new());
     for bucket in buckets {
         // One bucket is in no other's way.
-        match take_over(&source, &target, bucket, &options, &counts, &bar).await {
+        match take_over(&source, &target, bucket, &options, is_minio, &counts, &bar).await {
             Ok(way) => ways.push(way),
             Err(error) => counts.failed(format!("{bucket}: {error:#}")),
         }
@@ -155,11 +164,12 @@ async fn take_over(
     target: &Arc<Store>,
     bucket: &str,
     options: &Options,
+    is_minio: bool,
     counts: &Arc<Counts>,
     bar: &ProgressBar,
 ) -> Result<Way> {
     let Options { workers, delete, overwrite, without_settings, quick, .. } = *options;
-    let mut settings = Settings::new(source, target, bucket, overwrite);
+    let mut settings = Settings::new(source, target, bucket, overwrite, is_minio);
     if !without_settings {
         settings.begin().await?;
     }
@@ -182,6 +192,9 @@ async fn take_over(
     }
     settings.problems.iter().for_each(|what| counts.failed(format!("{bucket}: {what}")));
     settings.notes.iter().for_each(|what| counts.problem(format!("{bucket}: {what}")));
+    for setting in settings.leftovers {
+        counts.leftover(format!("{bucket}: {setting}: it is set here, and not in the source"), options.mirrors());
+    }
     copied.map(|()| run.way)
 }
 

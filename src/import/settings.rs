@@ -2,9 +2,11 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use cairn_gateway::policy::Kind;
 use cairn_gateway::xml::event_name;
 use http::{HeaderMap, HeaderValue, Method};
 
+use super::policy::translate;
 use crate::store::{Ask, Store, code_of, with_md5};
 
 /// A subresource, and what a document must contain to say anything.
@@ -47,13 +49,17 @@ pub struct Settings<'a> {
     pub problems: Vec<String>,
     /// What a person should know, though nothing has failed.
     pub notes: Vec<String>,
+    /// The subresources that are set in the target alone; looked for with `overwrite` only.
+    pub leftovers: Vec<&'static str>,
+    is_minio: bool,
     /// How the target's versions are to be kept when all are there.
     versioning: Option<Bytes>,
 }
 
 impl<'a> Settings<'a> {
-    pub fn new(source: &'a Store, target: &'a Store, bucket: &'a str, overwrite: bool) -> Self {
-        Self { source, target, bucket, overwrite, problems: Vec::new(), notes: Vec::new(), versioning: None }
+    pub fn new(source: &'a Store, target: &'a Store, bucket: &'a str, overwrite: bool, is_minio: bool) -> Self {
+        let (problems, notes, leftovers) = Default::default();
+        Self { source, target, bucket, overwrite, problems, notes, leftovers, is_minio, versioning: None }
     }
 
     /// Makes the bucket where it is not there, with the settings that go before objects.
@@ -117,18 +123,18 @@ impl<'a> Settings<'a> {
     async fn take_over(&mut self, settings: &[Setting]) -> bool {
         let mut is_done = true;
         for setting in settings {
-            match (read(self.target, self.bucket, *setting).await, read(self.source, self.bucket, *setting).await) {
+            match (read(self.target, self.bucket, *setting).await, self.wanted(*setting).await) {
                 (Ok(there), Ok(Some(document))) if there.is_none() || self.overwrite => {
                     let document = match (setting.0, document.strip_prefix(b"{\"ID\":")) {
                         ("notification", _) => self.known_events(&document),
-                        // MinIO's spelling.
+                        // MinIO's spelling, where it is imported like any other store.
                         ("policy", Some(rest)) => [b"{\"Id\":".as_slice(), rest].concat().into(),
                         _ => document,
                     };
                     is_done &= self.set(setting.0, &document).await;
                 }
                 (Ok(Some(_)), Ok(None)) if self.overwrite && !GUARDS.contains(setting) => {
-                    self.notes.push(format!("{}: it is set here, and not in the source", setting.0));
+                    self.leftovers.push(setting.0);
                 }
                 // A cluster that encrypts everything says so of each bucket.
                 (Ok(Some(there)), Ok(Some(here)))
@@ -144,6 +150,16 @@ impl<'a> Settings<'a> {
             }
         }
         is_done
+    }
+
+    /// What the source has set, with a policy of MinIO translated.
+    async fn wanted(&self, setting: Setting) -> Result<Option<Bytes>> {
+        match read(self.source, self.bucket, setting).await? {
+            Some(policy) if self.is_minio && setting.0 == "policy" => {
+                Ok(Some(translate(&serde_json::from_slice(&policy)?, Kind::Bucket)?.to_string().into()))
+            }
+            document => Ok(document),
+        }
     }
 
     /// Notifications without the events that Cairn never sends, for one of which it would refuse all: `mc event add` asks

@@ -180,6 +180,48 @@ def test_changes_of_metadata_and_tags_alone_are_followed(stores):
     assert [new.get_object_tagging(**at)["TagSet"] for at in (tagged, untagged)] == [tagging(a="2")["TagSet"], []]
 
 
+def test_tags_are_found_where_a_head_does_not_count_them(stores, monkeypatch, tmp_path):
+    old, new = (store.service.client() for store in stores)
+    old.create_bucket(Bucket="uncounted")
+    at, url, key = {"Bucket": "uncounted", "Key": "parts"}, stores[0].service.url, tmp_path / "key.pem"
+    upload = at | {"UploadId": old.create_multipart_upload(**at, Tagging="a=1")["UploadId"]}
+    part = {"PartNumber": 1, "ETag": old.upload_part(**upload, PartNumber=1, Body=b"1")["ETag"]}
+    old.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    tools.run("openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", key)
+
+    class Uncounting(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            answer = requests.request(self.command, url + self.path, headers=dict(self.headers), timeout=60)
+            self.send_response_only(answer.status_code)
+            for name, value in answer.headers.items():
+                if name.lower() not in ("x-amz-tagging-count", "transfer-encoding", "connection"):
+                    self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(answer.content)
+
+        do_HEAD = do_GET
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Uncounting) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        monkeypatch.setattr(stores[0].service, "url", f"http://127.0.0.1:{proxy.server_port}")
+        run(stores, "uncounted")
+        assert new.get_object_tagging(**at)["TagSet"] == tagging(a="1")["TagSet"]
+        new.delete_object_tagging(**at)
+        flags = ["uncounted", "--report", tmp_path / "report", "--signing-key", key]
+        assert run(stores, *flags, "--quick", ok=False)["problems"] == ["uncounted/parts: the tags differ"]
+        assert run(stores, *flags, "--overwrite")["versions_updated"] == 1
+        proxy.shutdown()
+
+
+def test_all_settings_that_only_the_target_has_are_listed(stores):
+    old, new = (store.service.client() for store in stores)
+    for s3 in (old, new):
+        s3.create_bucket(Bucket="left")
+    new.put_bucket_tagging(Bucket="left", Tagging=tagging(a="1"))
+    # Other problems are cut off after 100.
+    assert run(stores, *["left"] * 102, "--overwrite")["problems"] == ["left: tagging: it is set here, and not in the source"] * 102
+
+
 def test_locks_are_followed_and_loosened_only_with_delete(stores):
     old, new = (store.service.client() for store in stores)
     old.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)

@@ -193,15 +193,27 @@ def test_minio_is_taken_over_while_it_is_written_to(minio, mc, new, tmp_path):
     assert not answers(f"{new.url}/plain/dir.txt")
 
 
+def allowed(call, **at):
+    try:
+        call(Bucket="shared", **at)
+    except ClientError as refusal:
+        assert refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 403
+        return False
+    return True
+
+
 def rights(service, name, secret=None):
-    """Which of the objects `a` and `b` a key reads."""
-    s3, readable = service.client(Keys(name, secret or f"{name}-secret")), ""
-    for key in "ab":
-        try:
-            readable += s3.get_object(Bucket="shared", Key=key)["Body"].read().decode()
-        except ClientError as refusal:
-            assert refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 403
-    return readable
+    """Which of the objects `a` and `b` a key reads, with or without naming the version."""
+    get = service.client(Keys(name, secret or f"{name}-secret")).get_object
+    return "".join(key for key in "ab" if allowed(get, Key=key) or allowed(get, Key=key, VersionId="null"))
+
+
+def statement(effect, key, **more):
+    return {"Effect": effect, "Action": ["s3:GetObject", "s3:PutObject"], "Resource": f"arn:aws:s3:::shared/{key}"} | more
+
+
+def document(*statements):
+    return json.dumps({"Version": "2012-10-17", "Id": "a", "Statement": statements})
 
 
 @pytest.fixture
@@ -211,9 +223,8 @@ def policy(minio, mc, tmp_path):
     for key in "ab":
         there.put_object(Bucket="shared", Key=key, Body=key)
 
-    def create(name, effect, key):
-        statement = {"Effect": effect, "Action": ["s3:GetObject", "s3:PutObject"], "Resource": f"arn:aws:s3:::shared/{key}"}
-        (tmp_path / name).write_text(json.dumps({"Version": "2012-10-17", "Id": "a", "Statement": [statement]}))
+    def create(name, effect, key, **more):
+        (tmp_path / name).write_text(document(statement(effect, key, **more)))
         mc(f"admin policy create old {name} {tmp_path / name}")
         return tmp_path / name
 
@@ -263,6 +274,72 @@ def test_nobody_comes_without_a_policy_that_denies(minio, mc, policy, new):
     problems = take_over(minio, new, ok=False)["problems"]
     assert [line.split(":")[0] for line in problems] == ["policy not~a", "group barred", "user bob", "service account bobs"]
     assert rights(new, "bob") == rights(new, "bobs") == ""
+
+
+def test_what_minio_denies_is_denied_here(minio, mc, policy, new, tmp_path):
+    policy("ann", "Deny", "a", Action=["s3:*Object", "s3:GetObjectTagging"])
+    policy("bob", "Deny", "*", Action="s3:*")
+    policy("cyd", "Deny", "a", Condition={"StringEquals": {"aws:userid": "cyd"}})
+    policy("dan", "Deny", "${aws:userid}")
+    policy("eve", "Deny", "a/*", Action="s3:*")
+    users = ["ann", "bob", "cyd", "dan", "eve"]
+    for user in users:
+        mc(f"admin user add old {user} {user}-secret")
+        mc(f"admin policy attach old readwrite {user} --user {user}")
+    no_reads = tmp_path / "no-reads"
+    no_reads.write_text(document(statement("Allow", "*", Action="s3:*"), statement("Deny", "*")))
+    mc(f"admin user svcacct add old eve --policy {no_reads} --access-key eves --secret-key eves-secret")
+    take_over(minio, new)
+    assert take_over(minio, new)["identities_copied"] == 0
+    for service in (minio, new):
+        assert [rights(service, name) for name in [*users, "eves"]] == ["b", "", "b", "ab", "ab", ""]
+        ann, bob, _, dan, eve = (service.client(Keys(name, f"{name}-secret")) for name in users)
+        assert not allowed(ann.delete_object, Key="a", VersionId="null")
+        assert not allowed(ann.get_object_tagging, Key="a", VersionId="null")
+        assert not allowed(bob.list_objects_v2) and not allowed(bob.delete_bucket_lifecycle)
+        assert not allowed(dan.put_object, Key="dan")
+        assert allowed(eve.list_objects_v2)
+
+
+def test_a_bucket_policy_denies_versions_too(minio, policy, new):
+    public = statement("Allow", "*", Principal="*", Action="s3:*")
+    minio.client().put_bucket_policy(Bucket="shared", Policy=document(public, statement("Deny", "a", Principal="*", Action="s3:GetObject")))
+    take_over(minio, new)
+    for service in (minio, new):
+        eventually(lambda: answers(f"{service.url}/shared/b?versionId=null"))
+        assert not answers(f"{service.url}/shared/a?versionId=null")
+
+
+def test_a_user_of_an_earlier_run_is_disabled_when_its_policy_is_refused(minio, mc, policy, new):
+    mc("admin user add old bob bob-secret")
+    mc("admin policy attach old readwrite --user bob")
+    mc("admin user svcacct add old bob --access-key bobs --secret-key bobs-secret")
+    take_over(minio, new)
+    policy("both", "Deny", "a", Condition={"StringLike": {"aws:userid": "b*", "aws:username": "*b"}})
+    mc("admin policy attach old both --user bob")
+    assert "policy both: a condition has both aws:userid and aws:username" in take_over(minio, new, ok=False)["problems"]
+    assert rights(new, "bob") == rights(new, "bobs") == "ab"
+    take_over(minio, new, "--overwrite", ok=False)
+    eventually(lambda: rights(new, "bob") == rights(new, "bobs") == "")
+
+
+def test_the_switch_fails_while_what_was_revoked_is_in_force_here(minio, mc, policy, new, tmp_path):
+    mc("admin user add old bob bob-secret")
+    mc("admin user svcacct add old bob --access-key bobs --secret-key bobs-secret")
+    mc("anonymous set download old/shared")
+    take_over(minio, new)
+    mc("admin user rm old bob")
+    mc("anonymous set none old/shared")
+    key, report = tmp_path / "key.pem", tmp_path / "report"
+    run("openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", key)
+    told = take_over(minio, new, "--delete", "--overwrite", "--report", report, "--signing-key", key, ok=False)
+    assert [line.split(": it is")[0] for line in told["problems"]] == ["user bob", "service account bobs", "shared: policy"]
+    assert told["failed"] == 3 and not json.loads(report.read_text().splitlines()[-1])["complete"]
+    mc(f"alias set --api s3v4 -- new {new.url} {new.keys.access_key} {new.keys.secret_key}")
+    mc("admin user svcacct disable new bobs")
+    mc("admin user disable new bob")
+    new.client().delete_bucket_policy(Bucket="shared")
+    switch(minio, new, tmp_path)
 
 
 def test_notifications_fail_the_import_until_their_target_is_here(minio, mc, webhook, new, store):

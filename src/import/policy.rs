@@ -1,0 +1,73 @@
+//! MinIO's policies in AWS's terms, which are Cairn's: taken word for word, some would deny less here.
+
+use anyhow::{Result, ensure};
+use cairn_gateway::policy::Kind;
+use globset::{Glob, GlobSet};
+use serde_json::Value;
+
+/// In MinIO these also cover requests that name a version. AWS has an action with `ObjectVersion` for each.
+const VERSIONED: &[&str] = &[
+    "s3:DeleteObject",
+    "s3:DeleteObjectTagging",
+    "s3:GetObject",
+    "s3:GetObjectAttributes",
+    "s3:GetObjectTagging",
+    "s3:PutObjectTagging",
+];
+
+/// Translates a policy as MinIO gives it out: statements, actions and resources are always arrays.
+///
+/// # Errors
+/// One condition operator has both `aws:userid` and `aws:username`, which become the same key.
+pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
+    // To MinIO, a user's id is its name.
+    let mut policy: Value = serde_json::from_str(&policy.to_string().replace("${aws:userid}", "${aws:username}"))?;
+    if let Some(fields) = policy.as_object_mut()
+        && let Some(id) = fields.remove("ID")
+    {
+        fields.insert("Id".to_owned(), id);
+    }
+    for statement in policy.get_mut("Statement").and_then(Value::as_array_mut).into_iter().flatten() {
+        // Only lists that take rights away grow.
+        let (actions, resources) =
+            if statement["Effect"] == "Deny" { ("Action", "Resource") } else { ("NotAction", "NotResource") };
+        extend(statement.get_mut(actions), version_actions);
+        if kind != Kind::Bucket {
+            extend(statement.get_mut(resources), bucket_of);
+        }
+        let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
+        for keys in operators.filter_map(|(_, keys)| keys.as_object_mut()) {
+            if let Some(values) = keys.remove("aws:userid") {
+                let other = keys.insert("aws:username".to_owned(), values);
+                ensure!(other.is_none(), "a condition has both aws:userid and aws:username");
+            }
+        }
+    }
+    Ok(policy)
+}
+
+/// Adds to a list what its items imply.
+fn extend<I: IntoIterator<Item = String>>(list: Option<&mut Value>, implied: impl Fn(&str) -> I) {
+    let Some(Value::Array(list)) = list else { return };
+    let more: Vec<_> = list.iter().filter_map(Value::as_str).flat_map(implied).map(Value::from).collect();
+    for item in more {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+}
+
+/// The actions on versions that a pattern covers in MinIO only. Cairn refuses a pattern that is no glob.
+fn version_actions(pattern: &str) -> Vec<String> {
+    let Ok(glob) = Glob::new(pattern).and_then(|glob| GlobSet::builder().add(glob).build()) else {
+        return Vec::new();
+    };
+    let covered = VERSIONED.iter().filter(|action| glob.is_match(action));
+    covered.map(|action| action.replace("Object", "ObjectVersion")).filter(|action| !glob.is_match(action)).collect()
+}
+
+/// The bucket of `BUCKET/*`: MinIO matches a user's request for a bucket as `BUCKET/`.
+fn bucket_of(resource: &str) -> Option<String> {
+    let (bucket, key) = resource.split_once('/')?;
+    key.bytes().all(|byte| byte == b'*').then(|| bucket.to_owned())
+}
