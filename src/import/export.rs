@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-use anyhow::{Context, Result, bail, ensure};
-use flate2::bufread::DeflateDecoder;
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -77,17 +76,11 @@ impl Export {
 
 fn file<T: DeserializeOwned>(zip: &[u8], name: &str) -> Result<T> {
     let path = format!("iam-assets/{name}.json");
-    let archive = rawzip::ZipArchive::from_slice(zip)?;
-    let mut entries = archive.entries();
-    while let Some(entry) = entries.next_entry()? {
-        if entry.file_path().as_ref() == path.as_bytes() {
-            let (entry, mut text) = (archive.get_entry(entry.wayfinder())?, Vec::new());
-            entry.verifying_reader(DeflateDecoder::new(entry.data())).take(MAX_LEN as u64).read_to_end(&mut text)?;
-            // The parser's message could quote a secret.
-            return serde_json::from_slice(&text).ok().with_context(|| format!("{path} is not understood"));
-        }
-    }
-    bail!("the export has no {path}")
+    let (mut archive, mut text) = (zip::ZipArchive::new(std::io::Cursor::new(zip))?, Vec::new());
+    let entry = archive.by_name(&path).with_context(|| format!("the export has no {path}"))?;
+    entry.take(MAX_LEN as u64).read_to_end(&mut text)?;
+    // The parser's message could quote a secret.
+    serde_json::from_slice(&text).ok().with_context(|| format!("{path} is not understood"))
 }
 
 /// What a policy says, whatever its order and spelling: MinIO shuffles actions and resources each time it is asked.
