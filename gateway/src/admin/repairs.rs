@@ -8,7 +8,6 @@ use cairn_storage::client::Client;
 use cairn_storage::meta::record::RepairEntry;
 use cairn_storage::meta::{Answer, Query};
 use cairn_storage::placement;
-use cairn_storage::repair::is_late_copy;
 use cairn_storage::types::{ChunkId, ClusterMap, DiskId, GroupId, now_ms};
 use cairn_storage::wire::Stat;
 use futures::future::join_all;
@@ -63,7 +62,7 @@ async fn arrive_at(client: &Client, group: GroupId, home: DiskId, mut queued: Ve
 /// Whether the copy on `home` is taken to be good. A disk also lists a copy that it cannot read. An entry that knows of no good
 /// copy reports damage: a commit always knows of one.
 fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
-    !entry.known.is_empty() && (entry.known.contains(&home) || is_late_copy(stat, entry.queued_ms))
+    !entry.known.is_empty() && (entry.known.contains(&home) || stat.is_late_copy(entry.queued_ms))
 }
 
 #[cfg(test)]

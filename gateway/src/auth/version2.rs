@@ -41,6 +41,7 @@ const SUBRESOURCES: &[&str] = &[
     "annotationName",
     "attributes",
     "cors",
+    "default-storage-class",
     "defaultObjectAcl",
     "delete",
     "encryption",

@@ -28,7 +28,6 @@ use crate::client::{Client, DiskError, RepairService};
 use crate::types::{ChunkId, DiskId, Epoch, GroupId, Pressure};
 
 pub use pace::Pace;
-pub use plan::is_late_copy;
 pub use pressure::fetch_grace;
 pub use progress::WalkProgress;
 pub use scrub::{Scrub, scrub_disk};

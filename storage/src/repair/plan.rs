@@ -4,10 +4,6 @@ use crate::chunk::ChunkInfo;
 use crate::types::{DiskId, UnixMillis};
 use crate::wire::Stat;
 
-/// A copy that was written at most so long before its chunk was queued is taken for the late one that the queue is
-/// about, milliseconds.
-const LATE_COPY_MS: u64 = 60_000;
-
 /// What is to be done with a chunk of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -75,11 +71,6 @@ pub struct Need {
     pub len: Option<u32>,
 }
 
-/// Whether a copy is new enough to count without being read, for a chunk that was queued at `queued_ms`.
-pub fn is_late_copy(stat: Stat, queued_ms: UnixMillis) -> bool {
-    stat.stored_ms.saturating_add(LATE_COPY_MS) >= queued_ms
-}
-
 /// What a chunk needs that was queued at `queued_ms` by somebody who knew of good copies on `known`.
 pub fn need(homes: &[(DiskId, HomeState)], known: &[DiskId], queued_ms: UnixMillis) -> Need {
     let mut need = Need::default();
@@ -89,7 +80,7 @@ pub fn need(homes: &[(DiskId, HomeState)], known: &[DiskId], queued_ms: UnixMill
             HomeState::Missing => need.missing.push(*disk),
             HomeState::Has(stat) => {
                 need.len = Some(stat.len);
-                if !known.contains(disk) && !is_late_copy(*stat, queued_ms) {
+                if !known.contains(disk) && !stat.is_late_copy(queued_ms) {
                     need.doubtful.push(*disk);
                 }
             }

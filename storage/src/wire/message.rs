@@ -253,6 +253,17 @@ pub struct Stat {
     pub stored_ms: UnixMillis,
 }
 
+impl Stat {
+    /// A copy that was written at most so long before its chunk was queued is taken for the late one that the queue is
+    /// about, milliseconds.
+    const LATE_COPY_MS: u64 = 60_000;
+
+    /// Whether the copy is new enough to count without being read, for a chunk that was queued for repair at `queued_ms`.
+    pub fn is_late_copy(self, queued_ms: UnixMillis) -> bool {
+        self.stored_ms.saturating_add(Self::LATE_COPY_MS) >= queued_ms
+    }
+}
+
 /// The header that names a typed error; the body of such an answer is a text for the log.
 pub const ERROR_HEADER: &str = "x-cairn-error";
 
