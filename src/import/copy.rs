@@ -192,7 +192,10 @@ impl Way {
     /// Whether the target has it by now.
     pub async fn has(&self, key: &str, version: &Version) -> bool {
         let ask = Ask { method: Method::HEAD, bucket: &self.bucket, key, ..Ask::default() };
-        self.target.ask(&ask, b"").await.is_ok_and(|head| etag_of(&head) == version.etag)
+        match self.target.ask(&ask, b"").await {
+            Ok(head) => !version.is_marker && etag_of(&head) == version.etag,
+            Err(error) => version.is_marker && code_of(&error) == Some("404 Not Found"),
+        }
     }
 
     /// How long the parts are; where the source does not tell, equally long ones, of whole MiB as most clients have them.

@@ -133,7 +133,11 @@ async fn transfer(
     }
     visit.read(from(put()?, (bucket, key, ""), &head)?).await?;
     if is_move {
-        visit.read(Call::new(Method::DELETE, bucket, key).text("if-match", header(&head, "etag"))?).await?;
+        let deleted = visit.read(Call::new(Method::DELETE, bucket, key).text("if-match", header(&head, "etag"))?).await;
+        // A source that has changed must not be skipped as a name that is taken.
+        deleted.map_err(
+            |error| if error.code == Code::PreconditionFailed { Code::OperationAborted.into() } else { error },
+        )?;
     }
     Ok(())
 }
