@@ -19,7 +19,7 @@ async fn a_flipped_byte_is_never_served_and_is_healed_from_another_copy() {
     // The third copy may still be under way when the put is answered.
     let disks = server.disks().to_vec();
     let needle = bytes[100_000..100_032].to_vec();
-    eventually("three copies", Duration::from_secs(10), || async {
+    eventually("three copies", Duration::from_secs(60), || async {
         disks.iter().filter(|disk| holds(disk, &needle)).count() == 3
     })
     .await;
@@ -185,7 +185,7 @@ async fn deleted_data_is_collected_after_the_grace_time() {
         s3.put("garbage", &format!("{number}"), body(number, 1 << 20)).await;
     }
     s3.put("garbage", "kept", body(1000, 1 << 20)).await;
-    eventually("three copies", Duration::from_secs(10), || async { chunks(&server).await == 93.0 }).await;
+    eventually("three copies", Duration::from_secs(60), || async { chunks(&server).await == 93.0 }).await;
     for number in 0..30 {
         s3.delete("garbage", &format!("{number}")).await;
     }

@@ -1,7 +1,8 @@
 """Starts the real binary, once behind its own S3 port and once behind a separate gateway, for the tests of clients."""
 
-import collections
+import contextlib
 import dataclasses
+import itertools
 import json
 import os
 import pathlib
@@ -21,18 +22,18 @@ BINARY = os.environ.get("CAIRN_BINARY", "cairn")
 REGION = "us-east-1"
 # Below it are the websites of buckets.
 WEBSITES = "web.example.org"
-# The ports given out last, which may not be bound yet.
-RECENT_PORTS = collections.deque(maxlen=100)
+# Below the ports that Linux gives to outgoing connections, and above those that Chromium refuses.
+PORTS = range(11_000, 31_000)
+PORT_INDEXES = itertools.count(os.getpid() * 977)
 
 
 def free_port() -> int:
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        if port not in RECENT_PORTS:
-            RECENT_PORTS.append(port)
-            return port
+    """A port that is unused, and that the kernel gives to nobody while its server starts or restarts."""
+    for index in itertools.islice(PORT_INDEXES, len(PORTS)):
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("", PORTS[index % len(PORTS)]))
+            return probe.getsockname()[1]
+    raise RuntimeError("no port is free")
 
 
 @dataclasses.dataclass
@@ -68,7 +69,7 @@ class Process:
             except OSError:
                 # All that requests raises is one; so is a certificate that was not made yet.
                 pass
-            time.sleep(0.05)
+            time.sleep(0.02)
         raise RuntimeError(f"cairn is not ready after {seconds} s:\n{self.log.read_text()[-4000:]}")
 
     def stop(self):
@@ -77,9 +78,13 @@ class Process:
             try:
                 self.child.wait(40)
             except subprocess.TimeoutExpired:
-                self.child.kill()
-                self.child.wait()
+                self.kill()
         return self.child.returncode
+
+    def kill(self):
+        """For a process whose exit code, log and disks are of no more interest."""
+        self.child.kill()
+        self.child.wait()
 
 
 class Cluster:

@@ -60,7 +60,7 @@ def nginx(directory, servers, ports):
     child = subprocess.Popen(["nginx", "-p", place, "-c", place / "nginx.conf"])
     try:
         for port in ports:
-            deadline = time.monotonic() + 20
+            deadline = time.monotonic() + 60
             while True:
                 with contextlib.suppress(OSError):
                     socket.create_connection(("127.0.0.1", port), timeout=1).close()

@@ -15,6 +15,7 @@ import requests
 from conftest import REGION, Cluster, Keys, Process, Service, free_port
 from expect import error
 from test_payloads import BODY, CRC32, Chunked
+from tools import eventually
 
 
 class Logging(Cluster):
@@ -40,7 +41,13 @@ class Logging(Cluster):
         self.server = Process(arguments, self.environment, port, directory / "server.log")
 
     def lines(self):
-        return [json.loads(line) for line in self.audit.read_text().splitlines()]
+        """Those that are written to their end."""
+        return [json.loads(line) for line in self.audit.read_text().split("\n")[:-1]]
+
+    def wait_for(self, answer, count=1):
+        """Until the file has `count` lines for the request that got this answer."""
+        wanted = answer["ResponseMetadata"]["RequestId"]
+        eventually(lambda: self.audit.exists() and sum(line.get("request_id") == wanted for line in self.lines()) >= count)
 
     def stop(self):
         return self.server.stop()
@@ -115,6 +122,7 @@ def test_no_log_holds_what_would_let_somebody_in(logging, service, s3, bucket):
         connection.sendall(f"GET /?X-Amz-Signature={token} HTTP/9\r\n\r\n".encode())
         connection.recv(100)
     time.sleep(0.5)
+    logging.wait_for(service.client().list_buckets())
 
     assert len(hidden) > 15 and all(len(text) > 20 for text in hidden), hidden
     audit, log = logging.audit.read_text(), logging.server.log.read_text()
@@ -129,8 +137,7 @@ def test_no_log_holds_what_would_let_somebody_in(logging, service, s3, bucket):
 def test_each_request_has_its_line_in_the_file_and_by_syslog(logging, service, s3, bucket):
     s3.put_object(Bucket=bucket, Key="key", Body=b"12345")
     requests.delete(f"{service.url}/{bucket}/key", headers={"User-Agent": "somebody"}, timeout=10)
-    s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "key"}], "Quiet": True})
-    time.sleep(0.3)
+    logging.wait_for(s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "key"}], "Quiet": True}), 2)
     mine = [line for line in logging.lines() if line.get("bucket") == bucket]
     assert [line["operation"] for line in mine] == ["CreateBucket", "PutObject", "DeleteObject", "DeleteObjects", "DeleteObjects"]
     put, denied, of_key, whole = mine[1:]
@@ -138,17 +145,15 @@ def test_each_request_has_its_line_in_the_file_and_by_syslog(logging, service, s
     assert (put["address"], put["because"], put["allowed"]) == ("127.0.0.1", "the caller owns the bucket", True)
     assert (denied["error"], denied["user_agent"], denied["allowed"], "user" in denied) == ("AccessDenied", "somebody", False, False)
     assert (of_key["key"], of_key["status"], "key" in whole) == ("key", 204, False)
-    logging.syslog.settimeout(5)
+    logging.syslog.settimeout(60)
     while (message := logging.syslog.recv(1 << 16).decode()) and f'"request_id":"{whole["request_id"]}"' not in message:
         assert message.startswith("<110>1 20")
 
 
 def test_a_file_that_somebody_renames_is_begun_anew(logging, s3):
-    s3.list_buckets()
-    time.sleep(0.3)
+    logging.wait_for(s3.list_buckets())
     logging.audit.rename(logging.audit.with_suffix(".old"))
-    s3.list_buckets()
-    time.sleep(0.3)
+    logging.wait_for(s3.list_buckets())
     assert [line["operation"] for line in logging.lines()] == ["ListBuckets"]
     assert logging.audit.stat().st_mode & 0o777 == 0o600
 

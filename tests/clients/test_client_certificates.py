@@ -109,7 +109,7 @@ def test_open_connections_and_resumed_sessions_outlast_neither_user_nor_certific
         answer.begin()
         return answer.read().decode()
 
-    context = context_of(authority.issue("anna", seconds=5))
+    context = context_of(authority.issue("anna", seconds=8))
     with connect(context) as brief, connect(context_of(authority.issue("carl"))) as carls:
         assert "annas" in buckets(brief)
         server.command("user", "add", "carl")

@@ -116,7 +116,7 @@ def test_a_grant_ends_by_itself_or_is_revoked_and_is_listed_until_then(service, 
     def listed(*arguments):
         return [(grant["user"], grant["key"], grant["right"]) for grant in cairn("grants", *arguments)["grants"]]
 
-    ends = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=4)
+    ends = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=8)
     until = ends.strftime("%Y-%m-%dT%H:%M:%SZ")
     cairn("grant", name, "read", f"s3://{bucket}/a", "--until", until)
     assert [grant["until"] for grant in cairn("grants", f"s3://{bucket}")["grants"]] == [until.replace("Z", ".000Z")]

@@ -165,11 +165,12 @@ def test_a_narrowed_key_of_root_is_no_administrator(cluster, cairn, service, fil
 
 def test_a_key_ends_by_itself(cairn, service, someone):
     name, _ = someone
-    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 3))
+    ends = int(time.time()) + 8
+    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
     made = cairn("key", "add", name, "--expires", soon)
     client = service.client(Keys(made["access_key"], made["secret_key"]))
     client.list_buckets()
-    time.sleep(4)
+    time.sleep(max(0, ends + 1 - time.time()))
     with error("InvalidAccessKeyId", 403):
         client.list_buckets()
 

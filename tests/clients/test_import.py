@@ -152,7 +152,7 @@ def test_keys_that_a_list_of_versions_leaves_out_are_copied(stores, monkeypatch)
             self.wfile.write(body)
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Forgetful) as proxy:
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
         monkeypatch.setattr(stores[0].service, "url", f"http://127.0.0.1:{proxy.server_port}")
         run(stores, "gaps")
         proxy.shutdown()
@@ -202,7 +202,7 @@ def test_tags_are_found_where_a_head_does_not_count_them(stores, monkeypatch, tm
         do_HEAD = do_GET
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Uncounting) as proxy:
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
         monkeypatch.setattr(stores[0].service, "url", f"http://127.0.0.1:{proxy.server_port}")
         run(stores, "uncounted")
         assert new.get_object_tagging(**at)["TagSet"] == tagging(a="1")["TagSet"]

@@ -54,7 +54,7 @@ def kes(tmp_path):
         server.identity.chmod(0o600)
         url = f"https://127.0.0.1:{server.server_port}"
         server.flags = [f"--kes-url={url}", f"--kes-identity={server.identity}", f"--kes-ca={authority.file}"]
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         yield server
         server.shutdown()
 

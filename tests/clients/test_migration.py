@@ -32,7 +32,7 @@ def webhook():
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Takes) as server:
         server.url, server.posted = f"http://127.0.0.1:{server.server_port}", []
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         yield server
         server.shutdown()
 

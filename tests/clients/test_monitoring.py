@@ -32,7 +32,7 @@ class Refuses(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def refusing():
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuses) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
 

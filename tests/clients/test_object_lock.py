@@ -70,7 +70,7 @@ def test_governance_is_bypassed_by_who_may_and_asks_for_it(s3, lockable):
 
 def test_compliance_is_bypassed_by_nobody_until_it_ends(s3, cluster, service, lockable):
     version = s3.put_object(
-        Bucket=lockable, Key="k", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon(4)
+        Bucket=lockable, Key="k", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon(8)
     )["VersionId"]
     root = service.client(cluster.root)
     for client in (s3, root):
@@ -83,7 +83,7 @@ def test_compliance_is_bypassed_by_nobody_until_it_ends(s3, cluster, service, lo
     # A delete marker deletes nothing.
     marker = s3.delete_object(Bucket=lockable, Key="k")["VersionId"]
     s3.delete_object(Bucket=lockable, Key="k", VersionId=marker)
-    longer = {"Mode": "COMPLIANCE", "RetainUntilDate": soon(5)}
+    longer = {"Mode": "COMPLIANCE", "RetainUntilDate": soon(9)}
     s3.put_object_retention(Bucket=lockable, Key="k", Retention=longer)
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
@@ -92,7 +92,7 @@ def test_compliance_is_bypassed_by_nobody_until_it_ends(s3, cluster, service, lo
             break
         except s3.exceptions.ClientError as refused:
             assert refused.response["Error"]["Code"] == "AccessDenied"
-            time.sleep(0.5)
+            time.sleep(0.1)
     s3.delete_bucket(Bucket=lockable)
 
 

@@ -68,7 +68,7 @@ def site(tmp_path_factory):
         server.socket = context.wrap_socket(server.socket, server_side=True)
         server.url = f"https://127.0.0.1:{server.server_port}"
         server.leaf, server.authority, server.stranger = leaf, authority.file, stranger.file
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         yield server
         server.shutdown()
 

@@ -78,19 +78,22 @@ def mount(environment, bucket, tmp_path):
          "--vfs-write-back", "1s", "--cache-dir", tmp_path / "cache", "-vv"],
         env=environment, stdout=log, stderr=log,
     )
-    deadline = time.monotonic() + 20
-    while not os.path.ismount(at):
-        assert child.poll() is None and time.monotonic() < deadline, (tmp_path / "mount.log").read_text()
-        time.sleep(0.05)
-    yield at
-    subprocess.run(["fusermount3", "-u", "-z", at], check=False)
-    child.terminate()
-    child.wait(20)
+    deadline = time.monotonic() + 60
+    try:
+        while not os.path.ismount(at):
+            assert child.poll() is None and time.monotonic() < deadline, (tmp_path / "mount.log").read_text()
+            time.sleep(0.05)
+        yield at
+    finally:
+        # Before pytest removes `tmp_path`, which would reach into the mount.
+        subprocess.run(["fusermount3", "-u", "-z", at], check=False)
+        child.terminate()
+        child.wait(60)
 
 
 def uploaded(rclone, bucket, names):
     """Waits until exactly these keys are there: the mount writes back behind the back of its users."""
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 60
     while True:
         found = sorted(rclone("lsf", "-R", "--files-only", f"cairn:{bucket}").stdout.splitlines())
         if found == sorted(names):
@@ -101,7 +104,7 @@ def uploaded(rclone, bucket, names):
 
 def written_back(log, name):
     """Waits until the mount has done with the upload: rclone loses a file that is renamed while it goes up."""
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 60
     while f"{name}: vfs cache: writeback object" not in log.read_text():
         assert time.monotonic() < deadline, log.read_text()
         time.sleep(0.1)

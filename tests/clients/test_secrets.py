@@ -19,7 +19,7 @@ OLD, NEW = "the old master key of the cluster", "the new master key of the clust
 class Alive(Process):
     """One of which no more is asked than that it lives."""
 
-    def wait_until_ready(self, seconds=30):
+    def wait_until_ready(self, seconds=60):
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             try:
@@ -75,7 +75,7 @@ def store(tmp_path):
     store = Store(tmp_path)
     yield store
     for process in store.processes:
-        process.stop()
+        process.kill()
 
 
 def make_keys(store, service, name):

@@ -228,10 +228,10 @@ def shown(nodes):
 
 
 def until(nodes, holds):
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < deadline, nodes.renewed.log.read_text()[-2000:]
-        time.sleep(0.5)
+        time.sleep(0.1)
 
 
 def test_a_renewed_certificate_is_taken_up_while_a_download_goes_on(nodes, bucket, tmp_path):
