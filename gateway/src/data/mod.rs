@@ -39,7 +39,7 @@ use self::read::{Reader, Run};
 pub use self::room::AnswerRoom;
 use self::room::Room;
 pub use self::settings::DataSettings;
-pub(crate) use self::since::Since;
+pub use self::since::Since;
 use self::store::Terms;
 use self::write::Writer;
 use crate::error::{Code, S3Error};
@@ -70,6 +70,8 @@ pub struct Stored {
     pub checksum: Option<Checksum>,
     /// For the command that makes it visible.
     pub body: NewBody,
+    /// From just before the age in `body` was measured: the two together leave out no pause of this process.
+    pub since: Since,
     /// What opens an inline body that was encrypted.
     pub seal: Option<Seal>,
 }
@@ -174,7 +176,8 @@ impl DataPath {
 
     /// After `Rejection::TouchTooOld`: touches the body's chunks again where they lie, and renews what `body` says of
     /// them. `ServiceUnavailable` where too few disks still have one of them: the client has to send it again.
-    pub async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<(), S3Error> {
+    /// Answers the new [`Stored::since`].
+    pub async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
         self.0.writer.retouch(group, body).await
     }
 }

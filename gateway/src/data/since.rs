@@ -5,8 +5,8 @@ use cairn_storage::types::now_ms;
 use tokio::time::Instant;
 
 /// A moment.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Since {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Since {
     counted: Instant,
     wall_ms: u64,
 }

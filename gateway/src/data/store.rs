@@ -50,7 +50,7 @@ pub(super) async fn store(
     let digests = Digests::new(terms.sha256.is_some(), terms.checksum.algorithm);
     let inline = terms.may_inline && terms.length <= shared.settings.inline_max as u64;
     let mut seal = None;
-    let (hashes, size, body) = if inline || terms.length == 0 {
+    let (hashes, size, (body, since)) = if inline || terms.length == 0 {
         let (hashes, mut bytes) = whole(shared, &mut source, digests, &terms).await?;
         terms.judge(source, &hashes)?;
         let size = bytes.len() as u64;
@@ -58,7 +58,7 @@ pub(super) async fn store(
             seal = Some(key.seal_inline(&mut bytes).ok_or(Code::InternalError)?);
         }
         let inline = NewBody::Inline { id: ManifestId::random(), bytes: bytes.freeze() };
-        (hashes, size, if size == 0 { NewBody::Empty } else { inline })
+        (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, Since::now()))
     } else {
         let mut cutter = Cutter::new(shared.clone(), group, digests, &terms);
         cutter.take_all(&mut source, terms.is_exact).await?;
@@ -67,14 +67,14 @@ pub(super) async fn store(
         terms.judge(source, &hashes)?;
         let written = writes.finish().await?;
         let body = match size {
-            0 => NewBody::Empty,
+            0 => (NewBody::Empty, Since::now()),
             _ => shared.writer.body(written, shared.settings.third_copy_wait).await?,
         };
         (hashes, size, body)
     };
     metrics::counter!("cairn_received_bytes_total").increment(size);
     let md5 = terms.key.as_ref().map_or(hashes.md5, |key| key.etag(hashes.md5));
-    Ok(Stored { size, md5, checksum: hashes.checksum, body, seal })
+    Ok(Stored { size, md5, checksum: hashes.checksum, body, since, seal })
 }
 
 impl Terms {

@@ -131,7 +131,7 @@ impl Writer {
     /// The body made of these chunks, in order, as far as is known when `patience` has passed for copies still under
     /// way. Their homes are those of the newest map: what the chunks of a long upload lack by then is to be repaired.
     /// `ServiceUnavailable` where so many of their disks were removed meanwhile that a chunk has no quorum any more.
-    pub(super) async fn body(&self, mut chunks: Vec<Written>, patience: Duration) -> Result<NewBody, S3Error> {
+    pub(super) async fn body(&self, mut chunks: Vec<Written>, patience: Duration) -> Result<(NewBody, Since), S3Error> {
         let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
         if !rest.is_empty() {
             let _ = timeout(patience, futures::future::join_all(rest)).await;
@@ -155,22 +155,24 @@ impl Writer {
             placed.push((acknowledged, homes(chunk)));
         }
         let (disks, acknowledged, homes) = name_disks(&placed);
+        let since = Since::now();
         let chunks_age_ms = chunks.iter().map(|chunk| chunk.began.age_ms()).max().unwrap_or(0);
-        Ok(NewBody::Chunks {
+        let body = NewBody::Chunks {
             id: ManifestId::random(),
             chunks: chunks.into_iter().map(|chunk| chunk.entry).collect(),
             disks,
             acknowledged,
             homes,
             oldest_touch_age_ms: chunks_age_ms,
-        })
+        };
+        Ok((body, since))
     }
 
     /// See `DataPath::retouch`. Asks the disks that are named and today's homes, and for chunks for which these do not
     /// suffice all others: a body of many disks does not name all of them.
-    pub(super) async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<(), S3Error> {
+    pub(super) async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
         let NewBody::Chunks { chunks, disks, acknowledged, homes, oldest_touch_age_ms, .. } = body else {
-            return Ok(());
+            return Ok(Since::now());
         };
         let began = Since::now();
         let map = self.client.map();
@@ -206,8 +208,8 @@ impl Writer {
             return Err(Code::ServiceUnavailable.into());
         }
         (*disks, *acknowledged, *homes) = name_disks(&placed);
-        *oldest_touch_age_ms = began.age_ms();
-        Ok(())
+        *oldest_touch_age_ms = 0;
+        Ok(began)
     }
 
     /// How often an upload calls [`Writer::keep`], in milliseconds.

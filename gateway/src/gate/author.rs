@@ -2,8 +2,8 @@
 
 use cairn_storage::client::ServiceError;
 use cairn_storage::meta::record::Setting;
-use cairn_storage::meta::{Command, Outcome, Rejection};
-use cairn_storage::types::BucketId;
+use cairn_storage::meta::{Command, Envelope, Outcome, Rejection};
+use cairn_storage::types::{BucketId, OperationId};
 
 use super::access::Access;
 use super::bucket::Bucket;
@@ -14,6 +14,7 @@ impl Access {
         &self,
         found: &Bucket,
         judged: Vec<(BucketId, u64)>,
+        operation: OperationId,
         command: Command,
     ) -> Result<Result<Outcome, Rejection>, ServiceError> {
         let settings = self.gateway().settings();
@@ -23,7 +24,7 @@ impl Access {
             .then(|| Box::new(self.circumstances().author(self.caller(), &settings.trusted_proxies)));
         let tells = author.is_some();
         let client = self.gateway().client(self.pass());
-        let answer = client.command_of(author, judged, found.entry.group, command).await;
+        let answer = client.send(found.entry.group, Envelope { operation, command, judged, author }).await;
         if tells {
             settings.events.wake();
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_storage::meta::{Command, Outcome, Rejection};
-use cairn_storage::types::BucketId;
+use cairn_storage::types::{BucketId, OperationId};
 
 use super::access::Access;
 use super::bucket::Bucket;
@@ -28,7 +28,9 @@ impl Access {
         let own = (entry.id, found.epoch.unwrap_or(u64::MAX));
         for attempt in 0..MAX_TRIES {
             let judged = std::iter::once(own).chain(source).collect();
-            let growth = match self.send(found, judged, command()?).await? {
+            // Before the command reads the age of its chunks, so that a pause of this process counts for one or the other.
+            let operation = OperationId::new();
+            let growth = match self.send(found, judged, operation, command()?).await? {
                 Err(Rejection::ShareExceeded(objects, bytes)) => (objects, bytes),
                 result => return Ok(result),
             };

@@ -27,17 +27,19 @@ use crate::audit::Trail;
 use crate::auth::Payload;
 use crate::data::{DataPath, DataSettings};
 use crate::error::S3Error;
-use crate::gate::{self, Caller, Identity, Pass};
+use crate::gate::{self, Access, Caller, Identity, Pass};
 use crate::gateway::{Gateway, Settings};
 use crate::operation::{Target, Version};
 use crate::request::{Request, Unread};
 use crate::router::route;
+use crate::table::Row;
 use crate::testing::settings;
 
 /// A gateway, a user, and the bucket `bucket`.
 pub struct Cluster {
     pub gateway: Gateway,
     pub caller: Caller,
+    back: Arc<Back>,
     _dir: TempDir,
 }
 
@@ -62,7 +64,7 @@ impl Cluster {
         let families = column_families(&rocksdb::Cache::new_lru_cache(8 << 20));
         let db = Arc::new(rocksdb::DB::open_cf_with_opts(&options, dir.path(), families).unwrap());
         let groups = [ROOT_GROUP, GroupId(1), GroupId(2)].map(|id| GroupStore::open(db.clone(), id).unwrap());
-        let back = Arc::new(Back { groups, log: Mutex::new(0), disks: Default::default() });
+        let back = Arc::new(Back { groups, log: Mutex::new(0), issued_ms: Mutex::new(0), disks: Default::default() });
         let client = Client::new(back.clone(), back.clone());
         let data = DataPath::new(client.clone(), DataSettings::default());
         let gateway = Gateway::new(client, data, settings);
@@ -80,7 +82,7 @@ impl Cluster {
             created_ms: 0,
         };
         root(RootCommand::AddUser { user: user.clone() }).await.unwrap().unwrap();
-        let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), _dir: dir };
+        let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), back, _dir: dir };
         cluster.send("PUT", "/bucket", &[], "").await.unwrap();
         cluster
     }
@@ -93,7 +95,19 @@ impl Cluster {
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
     ) -> Result<Seen, S3Error> {
-        let body = body.into();
+        let (row, request) = self.request(method, target, headers, body.into())?;
+        let (head, body) = gate::answer(&self.gateway, row, request).await?.into_parts();
+        let body = body.collect().await.unwrap().to_bytes();
+        Ok(Seen { status: head.status, headers: head.headers, body })
+    }
+
+    fn request(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<(&'static Row, Request), S3Error> {
         let method: Method = method.parse().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let host = headers.iter().find(|(name, _)| *name == "host").map_or("localhost", |(_, host)| *host);
@@ -121,12 +135,25 @@ impl Cluster {
             payload: Payload::Unsigned,
             body: Unread::new(Body::from(body)),
         };
-        let (head, body) = gate::answer(&self.gateway, row, request).await?.into_parts();
-        let body = body.collect().await.unwrap().to_bytes();
-        Ok(Seen { status: head.status, headers: head.headers, body })
+        Ok((row, request))
     }
 
-    /// The same for what must fail: S3's name of the error.
+    /// The way to the group of `bucket`.
+    pub async fn access(&self) -> Access {
+        let (_, request) = self.request("PUT", "/bucket", &[], Bytes::new()).unwrap();
+        gate::admit_to_grants(&self.gateway, &request, "bucket").await.unwrap()
+    }
+
+    /// When the last command was issued.
+    pub fn issued_ms(&self) -> u64 {
+        *self.back.issued_ms.lock()
+    }
+
+    pub fn drop_all_chunks(&self) {
+        self.back.disks.iter().for_each(|disk| disk.0.lock().clear());
+    }
+
+    /// As `send`, for what must fail: S3's name of the error.
     pub async fn fail(&self, method: &str, target: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> String {
         self.send(method, target, headers, body).await.unwrap_err().code.as_str().to_owned()
     }
@@ -152,6 +179,7 @@ impl Seen {
 struct Back {
     groups: [GroupStore; 3],
     log: Mutex<u64>,
+    issued_ms: Mutex<u64>,
     disks: [Arc<Disk>; 3],
 }
 
@@ -176,6 +204,7 @@ impl MetaService for Back {
     ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
         let mut log = self.log.lock();
         *log += 1;
+        *self.issued_ms.lock() = envelope.operation.issued_ms;
         let entry = (*log, Batch { stamped_ms: now_ms(), envelopes: vec![envelope] });
         let result = self.group(group).apply(&[entry], b"").unwrap().remove(0).remove(0);
         async move { Ok(result) }.boxed()

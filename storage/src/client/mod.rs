@@ -181,6 +181,11 @@ impl Client {
         self.meta.command(group, Envelope { operation: OperationId::new(), command, judged, author }).await
     }
 
+    /// Sends a command under an operation id that the caller has issued.
+    pub async fn send(&self, group: GroupId, envelope: Envelope) -> Result<Result<Outcome, Rejection>, ServiceError> {
+        self.meta.command(group, envelope).await
+    }
+
     /// Asks a group; linearizable.
     pub async fn query(&self, group: GroupId, query: Query) -> Result<Answer, ServiceError> {
         self.meta.query(group, query).await

@@ -63,8 +63,8 @@ pub enum NewBody {
         /// For each chunk, a bit for each of `disks` that is a home of it (its first places in the placement order).
         /// What is not acknowledged by all its homes is queued for repair.
         homes: Vec<u32>,
-        /// How long ago, in milliseconds, the oldest of these chunks was put or touched. Apply refuses more than half
-        /// the grace time.
+        /// How long ago, in milliseconds, the oldest of these chunks was put or touched, measured after the operation
+        /// was issued. Apply refuses more than half the grace time.
         oldest_touch_age_ms: u64,
     },
 }

@@ -6,6 +6,7 @@ use cairn_storage::meta::{Command, Outcome, Rejection};
 use futures::{StreamExt, future, stream};
 
 use super::{ATTEMPTS, Change, Text, insert_version};
+use crate::data::Since;
 use crate::data::checksum::{self, Asked};
 use crate::error::{Code, S3Error};
 use crate::gate::Access;
@@ -32,12 +33,13 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let object = change.object().await?;
         let sealing = Annotated::open(&access, &object).await?.sealing(&access).await?;
         let (bytes, len) = (stream::once(future::ok(text.clone())).boxed(), text.len() as u64);
+        let since = Since::now();
         let (content, checksum) = Text { bytes, len, algorithm, may_inline: true }.store(&access, &sealing).await?;
         let command = |bucket, body| match sealing.holds(&access) {
             true => change.command(bucket, &object, Some(NewContent { body, ..content.clone() })),
             false => Command::Nothing,
         };
-        match group::publish(&access, access.entry(), content.body.clone(), command).await? {
+        match group::publish(&access, access.entry(), content.body.clone(), since, command).await? {
             Ok(Outcome::Version(object)) => {
                 let mut document = Document::new("PutObjectAnnotationOutput");
                 document.text("Key", access.key()).text("AnnotationName", &change.name);

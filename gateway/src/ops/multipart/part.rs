@@ -40,7 +40,7 @@ pub async fn put(slot: Slot<'_>, stored: Stored) -> Result<PartRecord, S3Error> 
         checksum: checksum.clone(),
         body,
     };
-    match group::publish(slot.access, slot.opened, stored.body.clone(), command).await? {
+    match group::publish(slot.access, slot.opened, stored.body.clone(), stored.since, command).await? {
         Ok(Outcome::Part(record)) => Ok(PartRecord { checksum: stored.checksum, ..*record }),
         Ok(outcome) => Err(group::unexpected(&outcome)),
         Err(rejection) => Err(group::rejected(rejection, slot.access.key())),

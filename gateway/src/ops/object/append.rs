@@ -22,7 +22,7 @@ use md5::{Digest, Md5};
 
 use super::answer::{insert_checksum, insert_etag, insert_expiration};
 use super::{check_object_length, check_put_length, conditions, group, put_object};
-use crate::data::{Intake, Since, aged, checksum};
+use crate::data::{Intake, aged, checksum};
 use crate::error::{Code, S3Error};
 use crate::gate::Access;
 use crate::operation::Version;
@@ -103,18 +103,16 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 
     let data = access.gateway().data();
     let stored = data.store(opened.group, intake).await?;
-    let since_stored = Since::now();
     // Parts are in chunks. These are touched last: where they are too old, those of the body are, too.
     let moved = match object.bytes {
         WantedBytes::Inline { bytes, .. } if matches!(record.body, Kept::Inline(_)) => {
             let length = bytes.len() as u64;
             let bytes = stream::once(std::future::ready(Ok(bytes)));
             let asked = checksum::Asked::default();
-            Some(data.store_stream(opened.group, bytes, length, asked, false, key.clone()).await?.body)
+            Some(data.store_stream(opened.group, bytes, length, asked, false, key.clone()).await?)
         }
         _ => None,
     };
-    let since = Since::now();
     let etag = ETag { md5: joined(&record.etag, &stored.md5), parts: Some(count + 1) };
     let whole = whole_checksum(&record, stored.checksum.as_ref(), stored.size);
     let kept = |checksum: Option<&Checksum>| sse::kept_checksum(key.as_ref(), checksum);
@@ -129,7 +127,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
             key: access.key().to_owned(),
             condition: condition.clone(),
             version: record.version,
-            moved: moved.as_ref().map(|moved| aged(moved, &since)),
+            moved: moved.as_ref().map(|moved| aged(&moved.body, &moved.since)),
             size: stored.size,
             part_checksum: part_checksum.clone(),
             body,
@@ -140,7 +138,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         // What is encrypted stays so, by its own key.
         if key.is_some() { command } else { sse::guarded(&access, None, command) }
     };
-    match group::publish(&access, &opened, aged(&stored.body, &since_stored), command).await? {
+    match group::publish(&access, &opened, stored.body.clone(), stored.since, command).await? {
         Ok(Outcome::Version(record)) => {
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());

@@ -23,7 +23,6 @@ use super::source::{CopySource, MAX_COPY_LEN};
 use super::{attributes, conditions, group, places, version};
 use crate::acl;
 use crate::data::checksum::{self, Asked};
-use crate::data::{Since, aged};
 use crate::error::{Code, S3Error};
 use crate::gate::{self, Access};
 use crate::lock;
@@ -276,7 +275,7 @@ impl Copy<'_> {
         let key = sealing.map(Sealing::key);
         let stored = data.store_stream(access.entry().group, stream, length, asked, true, key.clone()).await?;
         // After the body, which may take long, and is touched again where they do.
-        let (since, mut annotations) = (Since::now(), None);
+        let mut annotations = None;
         if wish.copies_annotations(&record) {
             annotations = Box::pin(annotations::Copied::store((self.source, &record), (access, sealing))).await?;
             if annotations.is_none() {
@@ -305,7 +304,7 @@ impl Copy<'_> {
             };
             sse::guarded(access, sealing, command)
         };
-        let result = match group::publish(access, access.entry(), aged(&stored.body, &since), command).await? {
+        let result = match group::publish(access, access.entry(), stored.body.clone(), stored.since, command).await? {
             Err(Rejection::PreconditionFailed | Rejection::NoSuchKey) if condition != wish.condition => {
                 Err(Rejection::SourceChanged)
             }

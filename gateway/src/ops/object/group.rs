@@ -214,6 +214,7 @@ async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<(u64
 }
 
 /// Sends the command that makes a stored body visible. Chunks that were put too long ago are touched again.
+/// `since` is the body's [`Stored::since`].
 ///
 /// Chunks belong to a group. Where the bucket of `opened` is gone and its name is another bucket's by now, that one
 /// gets the body only if it is of the same group.
@@ -224,12 +225,11 @@ pub async fn publish(
     access: &Access,
     opened: &DirectoryEntry,
     mut body: NewBody,
+    mut since: Since,
     command: impl Fn(BucketId, NewBody) -> Command,
 ) -> Result<Result<Outcome, Rejection>, S3Error> {
     let in_group = matches!(body, NewBody::Chunks { .. });
     let mut expected = opened.id;
-    // Of what `body` says of its age.
-    let mut since = Since::now();
     for _ in 0..MAX_TRIES {
         let guarded = |bucket| {
             if in_group && bucket != expected { Command::Nothing } else { command(bucket, aged(&body, &since)) }
@@ -238,10 +238,7 @@ pub async fn publish(
         match result {
             Ok(Outcome::Done) if entry.id != expected && entry.group == opened.group => expected = entry.id,
             Ok(Outcome::Done) if entry.id != expected => break,
-            Err(Rejection::TouchTooOld) => {
-                access.gateway().data().retouch(opened.group, &mut body).await?;
-                since = Since::now();
-            }
+            Err(Rejection::TouchTooOld) => since = access.gateway().data().retouch(opened.group, &mut body).await?,
             result => return Ok(result),
         }
     }
@@ -278,3 +275,7 @@ pub fn unexpected(answer: &impl std::fmt::Debug) -> S3Error {
 pub fn no_such_key(key: &str) -> S3Error {
     S3Error::from(Code::NoSuchKey).detail("Key", key)
 }
+
+#[cfg(test)]
+#[path = "group_test.rs"]
+mod tests;

@@ -81,7 +81,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         };
         sse::guarded(&access, sealing.as_ref(), command)
     };
-    match group::publish(&access, access.entry(), stored.body.clone(), command).await? {
+    match group::publish(&access, access.entry(), stored.body.clone(), stored.since, command).await? {
         Ok(Outcome::Version(record)) => {
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
