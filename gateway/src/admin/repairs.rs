@@ -59,10 +59,9 @@ async fn arrive_at(client: &Client, group: GroupId, home: DiskId, mut queued: Ve
     }
 }
 
-/// Whether the copy on `home` is taken to be good. A disk also lists a copy that it cannot read. An entry that knows of no good
-/// copy reports damage: a commit always knows of one.
+/// Whether the copy on `home` is taken to be good.
 fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
-    !entry.known.is_empty() && (entry.known.contains(&home) || stat.is_late_copy(entry.queued_ms))
+    stat.is_trusted(home, &entry.known, entry.queued_ms)
 }
 
 #[cfg(test)]

@@ -589,6 +589,6 @@ pub struct DirectoryEntry {
 pub struct RepairEntry {
     pub hash: [u8; 32],
     pub queued_ms: UnixMillis,
-    /// The disks that are known to have had it.
+    /// The disks that are known to have had it. Empty after a report of damage: then every copy is in doubt.
     pub known: Vec<DiskId>,
 }

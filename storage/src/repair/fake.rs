@@ -37,6 +37,9 @@ pub struct Cluster {
     pub silent_groups: Mutex<HashSet<GroupId>>,
     pub referenced: Mutex<HashSet<[u8; 32]>>,
     pub queue: Mutex<Vec<RepairEntry>>,
+    /// Whether the groups' time is behind, and whether they know: they learn it from a command.
+    pub lags: Mutex<bool>,
+    knows_of_lag: Mutex<bool>,
 }
 
 pub struct Fake {
@@ -89,6 +92,7 @@ impl MetaService for Cluster {
         _: GroupId,
         envelope: Envelope,
     ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+        *self.knows_of_lag.lock() = *self.lags.lock();
         if let Command::FinishRepair { done } = envelope.command {
             self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
         }
@@ -103,8 +107,9 @@ impl MetaService for Cluster {
             let known = self.referenced.lock();
             hashes.iter().map(|hash| known.contains(hash)).collect()
         };
+        let grace_ms = if *self.knows_of_lag.lock() { u64::MAX } else { GRACE_MS };
         let answer = match query {
-            Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms: GRACE_MS },
+            Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms },
             Query::Referenced { hashes } => Answer::Referenced(referenced(hashes)),
             Query::Repairs { .. } => Answer::Repairs(self.queue.lock().clone()),
             other => panic!("{other:?}"),

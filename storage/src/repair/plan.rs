@@ -17,22 +17,22 @@ pub enum Verdict {
 }
 
 /// Judges a chunk by what its group says. `referenced` and `grace_ms` must be one answer of the group, asked after `info`
-/// was read and after it was `now`.
+/// was read and after it was `now`. For a drop, a command sent after `now` must have gone through the group's log before the
+/// question. Without that barrier the group's time may be that of before an outage, and a commit may still wait in its log.
 ///
 /// Why no live chunk is dropped, however the group's grace time shrinks and grows. Let the chunk be touched at t0, condemned
 /// after that, and dropped because a question at tq found it condemned for the grace time G that the group had at tq; so
 /// tq >= t0 + G.
 /// - A commit before tq is seen by the question.
-/// - A commit at tc > tq tells the age that its chunk had when it was sent. If it was under way for less than G / 2, that is
-///   more than G / 2 + (tc - tq).
+/// - A commit at tc > tq tells at least the age that its chunk had when it was issued. If it was under way for less than G / 2,
+///   that is more than G / 2 + (tc - tq).
 /// - It is judged by a grace time of at most the greater of G and tc - tq: a shorter one holds for commits before any disk can
 ///   hear of it, and a longer one counts only as the time since it was set. The age is more than half of either: it is refused.
 /// - One that was under way for longer is refused as too old, if G is at least what [`Grace::FLOOR`] gives. Pressure never goes
 ///   below that; only a person can. A group whose time lags behind its log cannot tell what is too old, and answers an endless G.
 ///
 /// So nobody needs to have heard of anything: a disk that was away, or a node that has an older map or knows nothing of
-/// pressure, asks first. It is assumed that the disk's clock does not leap ahead meanwhile, and that a leader does not answer
-/// questions for minutes while an entry of its log stays uncommitted.
+/// pressure, asks first. It is assumed that meanwhile the disk's clock does not leap ahead, nor the leader's back.
 ///
 /// [`Grace::FLOOR`]: crate::types::Grace::FLOOR
 pub fn judge(info: &ChunkInfo, referenced: bool, now: UnixMillis, grace_ms: u64) -> Verdict {
@@ -80,7 +80,7 @@ pub fn need(homes: &[(DiskId, HomeState)], known: &[DiskId], queued_ms: UnixMill
             HomeState::Missing => need.missing.push(*disk),
             HomeState::Has(stat) => {
                 need.len = Some(stat.len);
-                if !known.contains(disk) && !stat.is_late_copy(queued_ms) {
+                if !stat.is_trusted(*disk, known, queued_ms) {
                     need.doubtful.push(*disk);
                 }
             }
@@ -156,5 +156,10 @@ mod tests {
         assert_eq!((late.missing.len(), late.doubtful.len(), late.waits), (0, 0, false));
         let old = need(&[(disk(1), has(7)), (disk(2), has(7))], &[disk(1)], queued);
         assert_eq!(old.doubtful, vec![disk(2)]);
+    }
+
+    #[test]
+    fn after_a_report_of_damage_even_a_new_copy_is_read() {
+        assert_eq!(need(&[(disk(1), has(500_000))], &[], 500_000).doubtful, [disk(1)]);
     }
 }

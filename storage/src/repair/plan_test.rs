@@ -24,6 +24,8 @@ enum Step {
     /// The gateway puts or touches the chunk.
     Touch,
     /// The walk of the disk asks the group and judges.
+    Ask,
+    /// The same, and before a drop once more, after a barrier.
     Look,
     /// And does what it found.
     Act,
@@ -194,6 +196,13 @@ impl Model {
                 self.info = Some(ChunkInfo { len: 5, stored_ms: self.now, touched_ms: self.now, condemned_ms: None });
             }
             Step::Look => {
+                self.step(Step::Ask);
+                if matches!(self.found, Some((Verdict::Drop, _))) {
+                    self.apply(Command::Nothing).unwrap();
+                    self.step(Step::Ask);
+                }
+            }
+            Step::Ask => {
                 let asked = self.store.query(&Query::Collectable { hashes: vec![HASH] }).unwrap();
                 let Answer::Collectable { referenced, grace_ms } = asked else { panic!("{asked:?}") };
                 self.found = self.info.as_ref().map(|info| (judge(info, referenced[0], self.now, grace_ms), grace_ms));
@@ -265,4 +274,30 @@ fn at_the_floor_a_commit_is_too_old_before_its_chunk_is_dropped() {
 #[should_panic(expected = "a dropped chunk is committed")]
 fn a_second_below_the_floor_the_model_finds_the_loss() {
     is_the_latest_commit_accepted(Grace::FLOOR.chunks_ms() - 1000, 16 * MINUTE - 1);
+}
+
+/// A group that was off for hours answers the disk twice before its log gets an entry, while a commit is held up.
+fn is_committed_after_an_outage(look: Step) -> bool {
+    use Step::*;
+    let mut model = Model::new(Grace::FLOOR.chunks_ms());
+    // In its first hour a group follows any clock at once.
+    for _ in 0..61 {
+        model.step_in_time(Pass(MINUTE));
+    }
+    for step in [Pass(180 * MINUTE), Touch, Send(0), Pass(17 * MINUTE), Look, Act, Pass(32 * MINUTE), look, Act, Arrive]
+    {
+        model.step(step);
+    }
+    model.committed
+}
+
+#[test]
+fn a_commit_that_is_held_up_over_an_outage_keeps_its_chunk() {
+    assert!(is_committed_after_an_outage(Step::Look));
+}
+
+#[test]
+#[should_panic(expected = "a dropped chunk is committed")]
+fn without_the_barrier_the_model_finds_the_loss() {
+    is_committed_after_an_outage(Step::Ask);
 }

@@ -256,19 +256,31 @@ impl Walk {
         Ok(last)
     }
 
+    /// Which of the chunks are referenced, and the group's grace time in milliseconds.
+    async fn ask(&self, group: GroupId, chunks: &[(ChunkId, ChunkInfo)]) -> Result<(Vec<bool>, u64), StepError> {
+        let hashes = chunks.iter().map(|(id, _)| id.hash).collect();
+        match self.world.client().query(group, Query::Collectable { hashes }).await? {
+            Answer::Collectable { referenced, grace_ms } if referenced.len() == chunks.len() => {
+                Ok((referenced, grace_ms))
+            }
+            _ => Err(StepError::Answer),
+        }
+    }
+
     async fn settle(
         &mut self,
         group: GroupId,
         chunks: &[(ChunkId, ChunkInfo)],
         check_homes: bool,
     ) -> Result<(), StepError> {
-        let hashes = chunks.iter().map(|(id, _)| id.hash).collect();
         // What was condemned for the grace time by now was so when the group answered.
         let now = now_ms();
-        let (referenced, grace_ms) = match self.world.client().query(group, Query::Collectable { hashes }).await? {
-            Answer::Collectable { referenced, grace_ms } if referenced.len() == chunks.len() => (referenced, grace_ms),
-            _ => return Err(StepError::Answer),
-        };
+        let (mut referenced, mut grace_ms) = self.ask(group, chunks).await?;
+        if chunks.iter().zip(&referenced).any(|((_, info), live)| judge(info, *live, now, grace_ms) == Verdict::Drop) {
+            // The barrier that `judge` needs. A rejected command is in the log as well.
+            drop(self.world.client().command(group, Command::Nothing).await?);
+            (referenced, grace_ms) = self.ask(group, chunks).await?;
+        }
         let (mut touch, mut condemn, mut drop, mut live) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for ((id, info), referenced) in chunks.iter().zip(referenced) {
             let len = u64::from(info.len);

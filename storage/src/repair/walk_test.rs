@@ -125,3 +125,12 @@ async fn what_was_written_by_a_clock_that_was_ahead_is_collected_and_its_homes_a
     setup.walk_twice(false).await;
     assert!(setup.has(live) && !setup.has(garbage));
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_dropped_on_the_word_of_a_group_that_has_yet_to_learn_of_its_lag() {
+    let mut setup = setup(1);
+    let chunk = setup.put(1, b"of a commit that is held up").await;
+    *setup.world.cluster.lags.lock() = true;
+    assert_eq!(setup.walk_twice(false).await, [true; 2]);
+    assert!(setup.has(chunk));
+}

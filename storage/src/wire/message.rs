@@ -258,9 +258,10 @@ impl Stat {
     /// about, milliseconds.
     const LATE_COPY_MS: u64 = 60_000;
 
-    /// Whether the copy is new enough to count without being read, for a chunk that was queued for repair at `queued_ms`.
-    pub fn is_late_copy(self, queued_ms: UnixMillis) -> bool {
-        self.stored_ms.saturating_add(Self::LATE_COPY_MS) >= queued_ms
+    /// Whether the copy on `disk` counts without being read, for a chunk that was queued for repair at `queued_ms` with good
+    /// copies on `known`. A disk also lists a copy that it cannot read, so none counts after a report of damage, which knows of none.
+    pub fn is_trusted(self, disk: DiskId, known: &[DiskId], queued_ms: UnixMillis) -> bool {
+        !known.is_empty() && (known.contains(&disk) || self.stored_ms.saturating_add(Self::LATE_COPY_MS) >= queued_ms)
     }
 }
 

@@ -6,6 +6,7 @@ use super::super::manifest;
 use super::super::overlay::Read;
 use super::super::record::{Body, ChunkEntry};
 use super::super::stored::{ChunkPage, Flag, InlineBody, ManifestHeader, ManifestKind};
+use super::repair::Evidence;
 use super::{Applied, Applier, demand, less, more};
 use crate::types::{DiskId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, MAX_INLINE_LEN, ManifestId, UnixMillis};
 
@@ -58,7 +59,7 @@ impl Applier<'_> {
                 self.write_manifest(*id, &ManifestHeader { holders: 1, size, kind: ManifestKind::Chunks })?;
                 for ((chunk, acknowledged), homes) in chunks.iter().zip(acknowledged).zip(homes) {
                     if acknowledged & homes != *homes {
-                        self.queue_repair(&chunk.hash, &named(disks, *acknowledged))?;
+                        self.queue_repair(&chunk.hash, &named(disks, *acknowledged), Evidence::Written)?;
                     }
                 }
                 Ok(Body::Manifest(*id))

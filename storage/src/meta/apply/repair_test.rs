@@ -1,7 +1,7 @@
 use super::super::super::check::check;
-use super::super::super::command::Command;
+use super::super::super::command::{Command, NewBody};
 use super::super::super::query::{Answer, Query};
-use super::super::super::record::RepairEntry;
+use super::super::super::record::{ChunkEntry, RepairEntry};
 use super::super::super::testing::Rig;
 use super::*;
 
@@ -55,4 +55,29 @@ fn a_finished_repair_takes_nothing_that_was_queued_after_it_was_seen() {
     rig.run(Command::FinishRepair { done }).unwrap();
     assert_eq!(rig.statistics().queued_repairs, 0);
     check(&rig.store);
+}
+
+#[test]
+fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() {
+    let mut rig = Rig::with_bucket();
+    let commit = |rig: &mut Rig, acknowledged: u32| {
+        let body = NewBody::Chunks {
+            id: rig.id(),
+            chunks: vec![ChunkEntry { hash: [1; 32], len: 5 }],
+            disks: vec![disk(1), disk(2), disk(3)],
+            acknowledged: vec![acknowledged],
+            homes: vec![0b111],
+            oldest_touch_age_ms: 0,
+        };
+        rig.put("k", body, 5).unwrap();
+        queue(rig).remove(0).known
+    };
+    assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2)]);
+    // The report, and then the walk of a disk that lists its copy.
+    for known in [Vec::new(), vec![disk(1)]] {
+        rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known }).unwrap();
+        assert!(queue(&rig)[0].known.is_empty());
+    }
+    assert_eq!(commit(&mut rig, 0b110), [disk(2), disk(3)]);
+    assert_eq!(commit(&mut rig, 0b011), [disk(1), disk(2), disk(3)], "steady writes cast no doubt");
 }
