@@ -31,6 +31,9 @@ enum Sender {
     AllowedAllBut(&'static str),
     /// A key of the owner that the same policy narrows.
     NarrowedToAllBut(&'static str),
+    /// The user or the key of this name.
+    Named(&'static str),
+    WrongSignatureOfRoot,
 }
 
 const STRANGERS: [Sender; 6] = [
@@ -43,7 +46,7 @@ const STRANGERS: [Sender; 6] = [
 ];
 
 /// A bucket `annas`, two more keys of anna, the user `ben`, and `carl`, who is disabled. For each action a user and
-/// a key that are allowed all the others.
+/// a key that are allowed all the others. `root` has an expired, a disabled and a narrowed key; `almighty` is allowed everything.
 async fn world() -> SocketAddr {
     let fake = Fake::default();
     let anna = fake.add_user("anna", false);
@@ -74,6 +77,15 @@ async fn world() -> SocketAddr {
         table.rights.push((fake.add_user(&action.replace("s3:", "user"), false).id, rights));
         table.keys.push(AccessKey { policy: Some(text), ..key(&action.replace("s3:", "key"), false, None) });
     }
+    let root = fake.add_user("root", true);
+    let everything = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
+    table.keys.extend([
+        AccessKey { user: root.id, ..key("rootexpired", false, Some(1)) },
+        AccessKey { user: root.id, ..key("rootdisabled", true, None) },
+        AccessKey { user: root.id, policy: Some(everything.to_owned()), ..key("rootnarrowed", false, None) },
+    ]);
+    let rights = UserRights { inline: vec![("p".to_owned(), everything.to_owned())], ..UserRights::default() };
+    table.rights.push((fake.add_user("almighty", false).id, rights));
     fake.0.lock().identities = table;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -108,7 +120,11 @@ fn request(row: &Row) -> (http::Method, &'static str, String, Option<&'static st
 
 /// The status of the answer to a head whose body never comes.
 async fn ask(address: SocketAddr, row: &Row, sender: Sender) -> u16 {
-    let (method, path, query, header) = request(row);
+    send(address, request(row), sender).await
+}
+
+async fn send(address: SocketAddr, request: (http::Method, &str, String, Option<&'static str>), sender: Sender) -> u16 {
+    let (method, path, query, header) = request;
     let mut headers = http::HeaderMap::new();
     headers.insert("host", HeaderValue::from_static("localhost:9000"));
     if let Some(name) = header {
@@ -123,6 +139,8 @@ async fn ask(address: SocketAddr, row: &Row, sender: Sender) -> u16 {
         Sender::DisabledKey => of("disabled"),
         Sender::DisabledUser => of("carl"),
         Sender::Other => of("ben"),
+        Sender::Named(name) => of(name),
+        Sender::WrongSignatureOfRoot => Some(("KEYroot".to_owned(), "not the secret of root".to_owned())),
         Sender::AllowedAllBut(action) => of(&action.replace("s3:", "user")),
         Sender::NarrowedToAllBut(action) => of(&action.replace("s3:", "key")),
     };
@@ -191,6 +209,55 @@ async fn a_policy_that_allows_everything_else_opens_no_row() {
                 if row.operation != location.operation {
                     assert_eq!(ask(address, location, sender).await, 200, "{sender:?} may do the rest");
                 }
+            }
+        }
+    }
+}
+
+/// The routes below `/_cairn/admin/v1/`, by method. `unknown` stands for those to come: the gate is before the dispatch.
+const ADMIN_ROUTES: [(&str, &str); 5] = [
+    (
+        "GET",
+        "users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
+         user-quota/ben gc scrub unknown",
+    ),
+    (
+        "POST",
+        "users users/ben/keys users/ben/disable users/carl/enable keys/rotate keys/K/secret keys/K/disable keys/K/enable \
+         groups/g/disable groups/g/enable nodes/1/drain nodes/1/undrain nodes/1/remove disks/1/drain disks/1/undrain \
+         disks/1/remove clock/reset config/gc-grace quota/annas user-quota/ben gc/groups gc/disks scrub/start \
+         fsck/objects fsck/groups/1 fsck/disks/1 unknown",
+    ),
+    (
+        "PUT",
+        "groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
+         groups/g/inline/p unknown",
+    ),
+    ("PATCH", "users/ben groups/g keys/K unknown"),
+    (
+        "DELETE",
+        "users/ben keys/K groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p \
+         users/ben/inline/p groups/g/inline/p quota/annas user-quota/ben unknown",
+    ),
+];
+
+#[tokio::test]
+async fn all_but_root_are_denied_every_admin_route_before_a_body_is_read() {
+    let address = world().await;
+    let named = ["anna", "ben", "almighty", "rootexpired", "rootdisabled", "rootnarrowed"].map(Sender::Named);
+    for (method, routes) in ADMIN_ROUTES {
+        let method: http::Method = method.parse().unwrap();
+        for route in routes.split_whitespace() {
+            let path = format!("/_cairn/admin/v1/{route}");
+            let status_for =
+                |sender: Sender| send(address, (method.clone(), path.as_str(), String::new(), None), sender);
+            let senders: Vec<_> = STRANGERS.into_iter().chain(named).chain([Sender::WrongSignatureOfRoot]).collect();
+            let statuses = join_all(senders.iter().copied().map(status_for)).await;
+            for (sender, status) in senders.iter().zip(statuses) {
+                assert_eq!(status, 403, "{method} {route} {sender:?}");
+            }
+            if route == "unknown" {
+                assert_eq!(status_for(Sender::Named("root")).await, 405, "root passes the gate with {method}");
             }
         }
     }
