@@ -18,6 +18,8 @@ pub enum Copy {
     Missing,
     /// Its bytes were not what they should be. The disk has dropped it.
     Corrupt,
+    /// Reading it gave an I/O error. The disk keeps it until it is replaced.
+    Unreadable,
     /// The disk does not answer.
     Unreachable,
 }
@@ -28,6 +30,7 @@ impl Copy {
             Self::Whole => "whole",
             Self::Missing => "missing",
             Self::Corrupt => "corrupt",
+            Self::Unreadable => "unreadable",
             Self::Unreachable => "unreachable",
         }
     }
@@ -49,6 +52,11 @@ impl Copies {
 
     pub fn has(&self, copy: Copy) -> bool {
         self.all().any(|(_, found)| found == copy)
+    }
+
+    /// Whether a copy was read and found bad.
+    pub fn is_damaged(&self) -> bool {
+        self.has(Copy::Corrupt) || self.has(Copy::Unreadable)
     }
 
     /// The disks that have the chunk.
@@ -125,6 +133,7 @@ async fn read(client: &Client, (disk, chunk): (DiskId, ChunkId)) -> Copy {
         Ok(()) => Copy::Whole,
         Err(DiskError::NotFound) => Copy::Missing,
         Err(DiskError::Corrupt) => Copy::Corrupt,
+        Err(DiskError::Unreadable(_)) => Copy::Unreadable,
         Err(_) => Copy::Unreachable,
     }
 }

@@ -63,9 +63,9 @@ pub async fn explain(gateway: &Gateway, pass: Pass, request: &Request) -> Result
     let ids: Vec<ChunkId> = spans.iter().map(|span| ChunkId { group: entry.group, hash: span.hash }).collect();
     let copies = copies::look(gateway.client(pass), &map, &ids, true).await;
     let corrupt: Vec<[u8; 32]> =
-        copies.iter().filter(|copies| copies.has(Copy::Corrupt)).map(|copies| copies.chunk.hash).collect();
+        copies.iter().filter(|copies| copies.is_damaged()).map(|copies| copies.chunk.hash).collect();
     if !corrupt.is_empty() {
-        // The disks have dropped them: they are made anew from the others.
+        // They are made anew from the others.
         let command = Command::QueueRepair { hashes: corrupt, known: Vec::new() };
         gateway.client(pass).command(entry.group, command).await?.map_err(|_| unexpected("QueueRepair"))?;
     }

@@ -98,11 +98,10 @@ pub async fn group(
     }))
 }
 
-/// What is still wrong after a moment, of what is still referred to. What was corrupt has been dropped since, and is
-/// told as it was.
+/// What is still wrong after a moment, of what is still referred to. What was corrupt has been dropped since, and what
+/// was unreadable is still listed: both are told as they were.
 async fn second_look(client: &Client, group: GroupId, bad: Vec<Copies>) -> Result<Vec<Copies>, S3Error> {
-    let (mut corrupt, others): (Vec<Copies>, Vec<Copies>) =
-        bad.into_iter().partition(|copies| copies.has(Copy::Corrupt));
+    let (mut corrupt, others): (Vec<Copies>, Vec<Copies>) = bad.into_iter().partition(Copies::is_damaged);
     if !others.is_empty() {
         tokio::time::sleep(SECOND_LOOK).await;
         let ids: Vec<ChunkId> = others.iter().map(|copies| copies.chunk).collect();
@@ -121,6 +120,8 @@ fn problem(copies: &Copies) -> Option<&'static str> {
     let at_home = |copy: Copy| copies.homes.iter().any(|(_, found)| *found == copy);
     match copies.has(Copy::Whole) {
         false if copies.has(Copy::Unreachable) => Some("unreachable"),
+        // It may be read again, so the chunk is not called lost.
+        _ if copies.has(Copy::Unreadable) => Some("unreadable"),
         false => Some("lost"),
         true if copies.has(Copy::Corrupt) => Some("corrupt"),
         true => at_home(Copy::Missing).then_some("missing"),
@@ -265,4 +266,21 @@ fn share(hash: &[u8; 32]) -> f64 {
 
 fn invalid(text: &str) -> S3Error {
     S3Error::with(Code::InvalidArgument, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_copy_is_a_finding_and_a_disk_that_is_down_is_not() {
+        let of = |found: [Copy; 2]| {
+            let homes = found.map(|copy| (DiskId([1; 16]), copy)).to_vec();
+            let copies = Copies { chunk: ChunkId { group: GroupId(1), hash: [0; 32] }, homes, elsewhere: Vec::new() };
+            (problem(&copies), copies.is_damaged())
+        };
+        assert_eq!(of([Copy::Whole, Copy::Unreadable]), (Some("unreadable"), true));
+        assert_eq!(of([Copy::Missing, Copy::Unreadable]), (Some("unreadable"), true));
+        assert_eq!(of([Copy::Whole, Copy::Unreachable]), (None, false));
+    }
 }

@@ -79,6 +79,7 @@ impl Reader {
         let mut asked = Vec::new();
         let mut hedges = Vec::new();
         let mut is_bad = false;
+        let mut is_unreadable = false;
         let mut may_come_back = false;
         loop {
             if calls.is_empty() {
@@ -110,7 +111,8 @@ impl Reader {
             match answer {
                 Ok(pieces) => {
                     if is_bad {
-                        self.notes.bad(id, vec![disk]);
+                        // An unreadable copy is still listed. Repair reads every copy only where none is known.
+                        self.notes.bad(id, if is_unreadable { Vec::new() } else { vec![disk] });
                     }
                     return Ok(pieces);
                 }
@@ -120,6 +122,7 @@ impl Reader {
                     tracing::debug!(%disk, chunk = %id, %error, "a replica did not give a chunk");
                     match error {
                         DiskError::Corrupt => is_bad = true,
+                        DiskError::Unreadable(_) => (is_bad, is_unreadable, may_come_back) = (true, true, true),
                         // Where it is no home of the chunk nobody said that it had it.
                         DiskError::NotFound => is_bad |= homes.contains(&disk),
                         DiskError::Full | DiskError::Busy | DiskError::Unavailable(_) | DiskError::Refused(_) => {

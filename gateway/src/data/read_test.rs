@@ -83,8 +83,9 @@ async fn a_body_says_how_long_it_is() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_replica_is_passed_over_and_told_once() {
-    for error in [DiskError::Corrupt, DiskError::NotFound] {
+    for error in [DiskError::Corrupt, DiskError::NotFound, DiskError::Unreadable("a bad sector".into())] {
         let fake = Fake::new(3);
+        let known = if matches!(error, DiskError::Unreadable(_)) { Vec::new() } else { vec![fake.disks[1].id] };
         fake.mood(0, |mood| mood.get_error = Some(error));
         let path = fake.path(DataSettings::default());
         let chunk = numbered(4_000_000, 1);
@@ -92,7 +93,7 @@ async fn a_bad_replica_is_passed_over_and_told_once() {
         for _ in 0..3 {
             assert_eq!(read(&path, plan.clone()).await.unwrap(), chunk);
         }
-        assert_eq!(repairs(&fake).await, [(vec![plan.spans[0].hash], vec![fake.disks[1].id])]);
+        assert_eq!(repairs(&fake).await, [(vec![plan.spans[0].hash], known)]);
         assert_eq!(read(&path, plan).await.unwrap(), chunk);
         assert_eq!(repairs(&fake).await.len(), 1);
     }

@@ -77,7 +77,7 @@ impl Copies {
                 Ok(found) => return Ok((entry.location, found)),
                 Err(Failed::Gone) => {}
                 Err(Failed::Corrupt) => return Err(DiskError::Corrupt),
-                Err(Failed::Unreadable(why)) => return Err(DiskError::Unavailable(why)),
+                Err(Failed::Unreadable(why)) => return Err(DiskError::Unreadable(why)),
             }
         }
         Err(DiskError::Busy)

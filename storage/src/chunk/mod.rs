@@ -64,7 +64,7 @@ mod writer;
 #[cfg(test)]
 mod crash_test;
 #[cfg(test)]
-mod sim;
+pub(crate) mod sim;
 #[cfg(test)]
 mod store_test;
 

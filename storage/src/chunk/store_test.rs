@@ -179,8 +179,8 @@ async fn a_copy_that_cannot_be_read_is_kept_until_it_is_put_again() {
     store.put(id, data.clone()).await.unwrap();
     let before = entry(&store, &id).location;
     disk.set_faults(Faults { read: Some(io::ErrorKind::Other), ..Faults::default() });
-    assert!(matches!(read(&store, id, 1000).await, Err(DiskError::Unavailable(_))));
-    assert!(matches!(store.verify(id).await, Err(DiskError::Unavailable(_))));
+    assert!(matches!(read(&store, id, 1000).await, Err(DiskError::Unreadable(_))));
+    assert!(matches!(store.verify(id).await, Err(DiskError::Unreadable(_))));
     store.put(id, data.clone()).await.unwrap();
     disk.set_faults(Faults::default());
     assert_ne!(entry(&store, &id).location, before);

@@ -43,6 +43,9 @@ pub enum DiskError {
     /// What it has does not verify. It has dropped the copy from its index and counted it.
     #[error("the chunk is corrupt")]
     Corrupt,
+    /// It answers, but reading this copy gave an I/O error, as a bad sector does. The copy is kept until a put replaces it.
+    #[error("the chunk cannot be read: {0}")]
+    Unreadable(String),
     /// No room for new chunks; reads, drops and collection go on.
     #[error("the disk is full")]
     Full,

@@ -27,6 +27,8 @@ pub struct Disk {
     pub chunks: Mutex<BTreeMap<ChunkId, Bytes>>,
     pub is_silent: Mutex<bool>,
     pub is_full: Mutex<bool>,
+    /// Copies that are listed, and give an I/O error until they are put again.
+    pub unreadable: Mutex<HashSet<ChunkId>>,
     pub reads: AtomicUsize,
 }
 
@@ -37,6 +39,8 @@ pub struct Cluster {
     pub silent_groups: Mutex<HashSet<GroupId>>,
     pub referenced: Mutex<HashSet<[u8; 32]>>,
     pub queue: Mutex<Vec<RepairEntry>>,
+    /// The chunks of all reports of damage.
+    pub damaged: Mutex<Vec<[u8; 32]>>,
     /// Whether the groups' time is behind, and whether they know: they learn it from a command.
     pub lags: Mutex<bool>,
     knows_of_lag: Mutex<bool>,
@@ -93,8 +97,12 @@ impl MetaService for Cluster {
         envelope: Envelope,
     ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
         *self.knows_of_lag.lock() = *self.lags.lock();
-        if let Command::FinishRepair { done } = envelope.command {
-            self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
+        match envelope.command {
+            Command::QueueRepair { hashes, known } if known.is_empty() => self.damaged.lock().extend(hashes),
+            Command::FinishRepair { done } => {
+                self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
+            }
+            _ => {}
         }
         ready(Ok(Ok(Outcome::Done))).boxed()
     }
@@ -156,11 +164,15 @@ impl DiskService for Disk {
         if *self.is_full.lock() {
             return ready(Err(DiskError::Full)).boxed();
         }
+        self.unreadable.lock().remove(&id);
         self.answer(|disk| drop(disk.chunks.lock().insert(id, data.concat().into())))
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
+        if self.unreadable.lock().contains(&id) {
+            return ready(Err(DiskError::Unreadable("a bad sector".to_owned()))).boxed();
+        }
         let found = self.chunks.lock().get(&id).map(|data| data.slice(range.start as usize..range.end as usize));
         ready(found.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed()
     }
@@ -188,7 +200,10 @@ impl RepairService for Disk {
         self.answer(|_| WalkStatus::default())
     }
 
-    fn verify(&self, _: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
+    fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
+        if self.unreadable.lock().contains(&id) {
+            return ready(Err(DiskError::Unreadable("a bad sector".to_owned()))).boxed();
+        }
         self.answer(|_| ())
     }
 

@@ -101,3 +101,17 @@ async fn what_is_always_queued_anew_has_its_turn_and_not_at_once() {
     assert!(began.elapsed() >= Duration::from_millis(20));
     assert!(queued.has(2) && seen.is_empty());
 }
+
+#[tokio::test]
+async fn an_unreadable_copy_is_written_anew_as_soon_as_another_can_be_read() {
+    let queued = queued();
+    queued.world.cluster.queue.lock()[0].known.clear();
+    let [first, second] = [0, 1].map(|place: usize| queued.world.disk(queued.order[place]));
+    for disk in [first, second] {
+        disk.unreadable.lock().insert(queued.chunk);
+    }
+    assert_eq!(queued.round().await.waiting, 1);
+    second.unreadable.lock().clear();
+    assert_eq!(queued.round().await.settled, 1);
+    assert!(first.unreadable.lock().is_empty());
+}

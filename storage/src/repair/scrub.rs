@@ -1,6 +1,6 @@
 //! The scrub: every copy on a disk is read and verified once in four weeks, or at once where somebody asks for it. What
-//! rotted is dropped by the store and queued to be made anew. Where it is is kept in a file of the disk, so that a
-//! restart does not begin anew.
+//! rotted is dropped by the store and queued to be made anew; what cannot be read is queued too, and kept until then.
+//! Where it is is kept in a file of the disk, so that a restart does not begin anew.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,6 +32,10 @@ const STEP: usize = 256;
 const KEEP_EVERY: Duration = Duration::from_secs(60);
 /// The rest after an error.
 const PAUSE: Duration = Duration::from_secs(10);
+/// After so many unreadable copies in a row the fault is probably the whole disk's: each further one is followed by [`PAUSE`].
+const MAX_STREAK: u32 = 8;
+/// How often a group is told of an unreadable copy before that is left to the next round.
+const REPORT_ATTEMPTS: u32 = 6;
 
 /// What is kept of a scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,9 +108,10 @@ impl Scrub {
 /// Scrubs the disk for as long as it is polled.
 pub async fn scrub_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>, scrub: Arc<Scrub>) {
     let mut kept = Instant::now();
+    let mut streak = 0;
     loop {
         let begun = wait_for_round(&scrub).await;
-        match step(&*world, disk, &store, &scrub, begun).await {
+        match step(&*world, disk, &store, &scrub, begun, &mut streak).await {
             Ok(more) => {
                 if !more || kept.elapsed() > KEEP_EVERY {
                     let scrub = scrub.clone();
@@ -145,13 +150,28 @@ async fn wait_for_round(scrub: &Scrub) -> UnixMillis {
     }
 }
 
-/// Verifies the next chunks of the round; whether there are more.
+/// Queues a chunk for repair with every copy in doubt, if its group answers one of the attempts.
+async fn report(world: &dyn World, id: ChunkId, attempts: u32) {
+    for attempt in 0..attempts {
+        if attempt > 0 {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let command = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
+        if matches!(world.client().command(id.group, command).await, Ok(Ok(_))) {
+            return;
+        }
+    }
+    tracing::warn!(chunk = %id, "a bad copy could not be queued for repair");
+}
+
+/// Verifies the next chunks of the round; whether there are more. `streak` counts unreadable copies in a row.
 async fn step(
     world: &dyn World,
     disk: DiskId,
     store: &Arc<ChunkStore>,
     scrub: &Scrub,
     round: UnixMillis,
+    streak: &mut u32,
 ) -> Result<bool, DiskError> {
     let after: Option<ChunkId> = scrub.progress.lock().after.as_ref().and_then(|text| text.parse().ok());
     let listing = store.clone();
@@ -160,17 +180,20 @@ async fn step(
         .map_err(|error| DiskError::Unavailable(error.to_string()))??;
     for (id, info) in &chunks {
         let begun = Instant::now();
-        let corrupt = match store.verify(*id).await {
-            Ok(()) | Err(DiskError::NotFound) => false,
-            Err(DiskError::Corrupt) => true,
+        let damage = match store.verify(*id).await {
+            Ok(()) | Err(DiskError::NotFound) => None,
+            Err(error @ DiskError::Corrupt) => Some(error),
+            // A disk that has failed takes no new copy.
+            Err(error @ DiskError::Unreadable(_)) if !store.failed() => Some(error),
             Err(error) => return Err(error),
         };
-        if corrupt {
-            tracing::warn!(%disk, chunk = %id, "a copy had rotted");
+        let is_unreadable = matches!(damage, Some(DiskError::Unreadable(_)));
+        *streak = if is_unreadable { streak.saturating_add(1) } else { 0 };
+        if let Some(error) = &damage {
+            tracing::warn!(%disk, chunk = %id, %error, "a copy had rotted");
             metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
-            let command = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-            // Where the group does not take it, the walk finds what is missing.
-            let _ = world.client().command(id.group, command).await;
+            // The walk finds a copy that was dropped, but not one that is still listed.
+            report(world, *id, if is_unreadable { REPORT_ATTEMPTS } else { 1 }).await;
         }
         metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
         let rate = {
@@ -180,12 +203,13 @@ async fn step(
                 return Ok(true);
             }
             progress.checked += 1;
-            progress.corrupt += u64::from(corrupt);
+            progress.corrupt += u64::from(damage.is_some());
             progress.after = Some(id.to_string());
             let slow = (store.usage().bytes as f64 / PERIOD.as_secs_f64()).max(SLOWEST);
             if progress.asked { ASKED_FOR } else { slow }
         };
         let rest = Duration::from_secs_f64(f64::from(info.len) / rate).saturating_sub(begun.elapsed());
+        let rest = if *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
         let _ = tokio::time::timeout(rest, scrub.asked.notified()).await;
     }
     if chunks.len() == STEP {
@@ -202,7 +226,55 @@ async fn step(
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
+    use super::super::fake::{Fake, disk_id};
     use super::*;
+    use crate::chunk::Options;
+    use crate::chunk::sim::{Faults, SimDisk};
+    use crate::types::GroupId;
+
+    const CHUNKS: u8 = 20;
+
+    /// Scrubs a disk after `harm` was done to it. The chunks that were reported, and the time that passed on the paused clock.
+    async fn scrub_after(harm: impl FnOnce(&SimDisk)) -> (Vec<[u8; 32]>, Duration) {
+        let (dir, disk, world) = (tempfile::tempdir().unwrap(), SimDisk::new(1), Fake::new(1));
+        let options = Options { reserve_bytes: 0, segments: Some(Arc::new(disk.clone())), ..Options::default() };
+        let store = ChunkStore::open(dir.path(), options).unwrap();
+        for number in 0..CHUNKS {
+            store.put(ChunkId::of(GroupId(1), &[number]), vec![Bytes::from(vec![number])]).await.unwrap();
+        }
+        harm(&disk);
+        let scrub = Scrub::open(dir.path());
+        scrub.start();
+        let (round, begun) = (wait_for_round(&scrub).await, tokio::time::Instant::now());
+        assert!(!step(&*world, disk_id(1), &store, &scrub, round, &mut 0).await.unwrap());
+        let (rested, status) = (begun.elapsed(), scrub.status(0));
+        let damaged = world.cluster.damaged.lock().clone();
+        assert_eq!(
+            (status.started_ms, status.checked, status.corrupt),
+            (None, u64::from(CHUNKS), damaged.len() as u64)
+        );
+        assert_eq!(store.list(None, STEP).unwrap().len(), usize::from(CHUNKS), "nothing is dropped");
+        store.close().await.unwrap();
+        (damaged, rested)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_on_a_bad_sector_is_reported_and_kept_and_the_scrub_goes_on() {
+        // The first record follows the two pages of the segment's header.
+        let (damaged, rested) = scrub_after(|disk| disk.spoil(1, 2 * 4096)).await;
+        assert_eq!(damaged, [ChunkId::of(GroupId(1), &[0]).hash]);
+        assert!(rested < PAUSE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_that_reads_nothing_is_reported_slowly() {
+        let faults = Faults { read: Some(std::io::ErrorKind::Other), ..Faults::default() };
+        let (damaged, rested) = scrub_after(|disk| disk.set_faults(faults)).await;
+        assert_eq!(damaged.len(), usize::from(CHUNKS));
+        assert!(rested >= PAUSE * (u32::from(CHUNKS) - MAX_STREAK));
+    }
 
     #[test]
     fn a_scrub_goes_on_where_it_was_and_a_broken_file_begins_anew() {

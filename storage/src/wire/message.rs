@@ -209,7 +209,7 @@ pub struct ScrubStatus {
     pub finished_ms: Option<UnixMillis>,
     /// Copies that were read in the round that is under way, else in the last one.
     pub checked: u64,
-    /// Those of them that had rotted.
+    /// Those of them that had rotted or could not be read.
     pub corrupt: u64,
     /// All that the disk has.
     pub chunks: u64,
@@ -276,13 +276,14 @@ pub fn disk_error(error: &DiskError) -> (StatusCode, &'static str, String) {
     let (status, code) = match error {
         DiskError::NotFound => (StatusCode::NOT_FOUND, "disk-not-found"),
         DiskError::Corrupt => (StatusCode::UNPROCESSABLE_ENTITY, "disk-corrupt"),
+        DiskError::Unreadable(_) => (StatusCode::UNPROCESSABLE_ENTITY, "disk-unreadable"),
         DiskError::Full => (StatusCode::INSUFFICIENT_STORAGE, "disk-full"),
         DiskError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "disk-busy"),
         DiskError::Unavailable(_) => (StatusCode::BAD_GATEWAY, "disk-unavailable"),
         DiskError::Refused(_) => (StatusCode::BAD_REQUEST, "disk-refused"),
     };
     let text = match error {
-        DiskError::Unavailable(text) | DiskError::Refused(text) => text.clone(),
+        DiskError::Unreadable(text) | DiskError::Unavailable(text) | DiskError::Refused(text) => text.clone(),
         other => other.to_string(),
     };
     (status, code, text)
@@ -293,6 +294,7 @@ pub fn to_disk_error(code: &str, text: String) -> DiskError {
     match code {
         "disk-not-found" => DiskError::NotFound,
         "disk-corrupt" => DiskError::Corrupt,
+        "disk-unreadable" => DiskError::Unreadable(text),
         "disk-full" => DiskError::Full,
         "disk-busy" | "busy" => DiskError::Busy,
         "disk-refused" | "refused" => DiskError::Refused(text),
@@ -344,6 +346,7 @@ mod tests {
         for error in [
             DiskError::NotFound,
             DiskError::Corrupt,
+            DiskError::Unreadable(text()),
             DiskError::Full,
             DiskError::Busy,
             DiskError::Unavailable(text()),

@@ -123,6 +123,7 @@ fn picture(found: &Value, status: &Value) -> Markup {
 }
 
 fn cell((x, width): (usize, usize), state: &str, what: &str, is_leader: bool) -> Markup {
+    let state = if state == "unreadable" { "corrupt" } else { state };
     let (class, sign, name) = STATES.into_iter().find(|(known, ..)| *known == state).unwrap_or(STATES[1]);
     html! {
         g class={ "replica " (class) } role="img" {
