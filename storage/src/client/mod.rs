@@ -43,6 +43,9 @@ pub enum DiskError {
     /// What it has does not verify. It has dropped the copy from its index and counted it.
     #[error("the chunk is corrupt")]
     Corrupt,
+    /// It answers, but reading this copy gave an I/O error, as a bad sector does. The copy is kept until a put replaces it.
+    #[error("the chunk cannot be read: {0}")]
+    Unreadable(String),
     /// No room for new chunks; reads, drops and collection go on.
     #[error("the disk is full")]
     Full,
@@ -179,6 +182,11 @@ impl Client {
         command: Command,
     ) -> Result<Result<Outcome, Rejection>, ServiceError> {
         self.meta.command(group, Envelope { operation: OperationId::new(), command, judged, author }).await
+    }
+
+    /// Sends a command under an operation id that the caller has issued.
+    pub async fn send(&self, group: GroupId, envelope: Envelope) -> Result<Result<Outcome, Rejection>, ServiceError> {
+        self.meta.command(group, envelope).await
     }
 
     /// Asks a group; linearizable.
