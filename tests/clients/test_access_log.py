@@ -114,3 +114,53 @@ def test_target_grants_open_the_logs_and_a_line_says_where_an_acl_was_needed(s3,
     s3.put_bucket_ownership_controls(Bucket="shared", OwnershipControls={"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]})
     s3.head_bucket(Bucket="granted")
     lines(s3, "", len(found) + 1, "shared")
+
+
+def logged_bucket(s3, name):
+    """Makes a bucket with a log and the five bytes `a b`."""
+    s3.create_bucket(Bucket=name)
+    target = {"TargetBucket": "logs", "TargetPrefix": f"{name}/"}
+    s3.put_bucket_logging(Bucket=name, BucketLoggingStatus={"LoggingEnabled": target})
+    s3.put_object(Bucket=name, Key="a b", Body=b"12345")
+
+
+def lines_of(s3, bucket, answer, count):
+    """Operation, key, status, error, object size and version in the lines of one request."""
+    found, own = [], []
+    while len(own) < count:
+        _, found = lines(s3, f"{bucket}/", len(found) + 1)
+        own = [line for line in found if line[5] == answer["ResponseMetadata"]["RequestId"]]
+    assert all(len(line) == 26 and line[1] == bucket for line in found), found
+    for line in own:
+        if line[6].startswith("BATCH.") or line[6].endswith("_GET"):
+            assert {line[8], line[11], *line[13:17]} == {"-"}, line
+    return sorted(" ".join(line[at] for at in (6, 7, 9, 10, 12, 17)) for line in own)
+
+
+def test_each_key_of_delete_objects_has_a_line_with_its_own_outcome(s3):
+    logged_bucket(s3, "batch")
+    objects = [{"Key": "a b"}, {"Key": "c", "VersionId": "null"}, {"Key": "d", "VersionId": 'x "\ny'}]
+    answer = s3.delete_objects(Bucket="batch", Delete={"Objects": objects, "Quiet": True})
+    assert lines_of(s3, "batch", answer, 4) == [
+        "BATCH.DELETE.OBJECT a%20b 204 - - -",
+        "BATCH.DELETE.OBJECT c 204 - - null",
+        "BATCH.DELETE.OBJECT d 400 InvalidArgument - x%20%22%0Ay",
+        "REST.POST.MULTI_OBJECT_DELETE - 200 - - -",
+    ]
+
+
+def test_a_copy_has_a_line_in_the_log_of_its_source_whether_or_not_its_target_has_one(s3):
+    logged_bucket(s3, "copied")
+    s3.create_bucket(Bucket="unlogged")
+    source, target = {"Bucket": "copied", "Key": "a b"}, {"Bucket": "unlogged", "Key": "k"}
+    upload = s3.create_multipart_upload(**target)["UploadId"]
+    part = s3.upload_part_copy(**target, CopySource=source | {"VersionId": "null"}, UploadId=upload, PartNumber=1)
+    whole = s3.copy_object(**target, CopySource=source)
+    within = s3.copy_object(Bucket="copied", Key="k", CopySource=source)
+    with error("NoSuchKey", 404) as missing:
+        s3.copy_object(**target, CopySource="copied/none")
+    read = "REST.COPY.OBJECT_GET a%20b 200 - 5 -"
+    assert lines_of(s3, "copied", part, 1) == ["REST.COPY.PART_GET a%20b 200 - 5 null"]
+    assert lines_of(s3, "copied", whole, 1) == [read]
+    assert lines_of(s3, "copied", within, 2) == ["REST.COPY.OBJECT k 200 - - -", read]
+    assert lines_of(s3, "copied", missing.value.response, 1) == ["REST.COPY.OBJECT_GET none 404 NoSuchKey - -"]

@@ -75,6 +75,8 @@ pub struct Ended {
     pub version: Option<String>,
     /// Only an ACL allowed it.
     pub by_acl: bool,
+    /// The operation of a line that is about one step of the request. It leaves out what is about the HTTP exchange.
+    pub step: Option<&'static str>,
 }
 
 /// With its line feed.
@@ -89,6 +91,10 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
     let referer = header(&seen.referer).map(|url| url.split(['?', '#']).next().unwrap_or_default().to_owned());
     let mut key = String::new();
     url_encode(&mut key, &seen.key);
+    // In DeleteObjects it is any text of the client.
+    let mut version_id = String::new();
+    url_encode(&mut version_id, ended.version.as_deref().unwrap_or_default());
+    let of_request = |field: String| if ended.step.is_some() { "-".to_owned() } else { field };
     let uri = format!("{} {} {:?}", seen.method, without_secrets(&seen.uri), seen.protocol);
     let signature = seen.signature.as_ref();
     let version = match signature.map(|facts| facts.version) {
@@ -111,18 +117,18 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
         seen.origin.map_or_else(|| "-".to_owned(), |origin| origin.address.to_string()),
         requester.unwrap_or("-"),
         ended.id,
-        operation(seen),
+        ended.step.map_or_else(|| operation(seen), str::to_owned),
         if key.is_empty() { "-" } else { &key },
-        quoted(Some(&uri)),
+        of_request(quoted(Some(&uri))),
         number(ended.status.map(u64::from)),
         ended.error.map_or("-", Code::as_str),
-        number(Some(ended.sent).filter(|sent| *sent > 0)),
+        of_request(number(Some(ended.sent).filter(|sent| *sent > 0))),
         number(ended.object_len),
-        ended.total_ms,
-        ended.turn_around_ms,
-        quoted(referer.as_deref()),
-        quoted(header(&seen.user_agent).as_deref()),
-        ended.version.as_deref().unwrap_or("-"),
+        of_request(ended.total_ms.to_string()),
+        of_request(ended.turn_around_ms.to_string()),
+        of_request(quoted(referer.as_deref())),
+        of_request(quoted(header(&seen.user_agent).as_deref())),
+        if version_id.is_empty() { "-" } else { &version_id },
         ended.host_id,
         unquoted(seen.host.as_ref().and_then(|host| host.to_str().ok())),
         if seen.origin.is_some_and(|origin| origin.secure) { "TLS" } else { "-" },

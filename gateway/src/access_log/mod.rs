@@ -4,6 +4,7 @@
 //! Source: S3 User Guide, "Logging requests with server access logging".
 
 mod config;
+mod entry;
 mod line;
 
 use std::collections::HashMap;
@@ -19,6 +20,7 @@ use rand::Rng;
 use tokio::time::{sleep, timeout};
 
 pub use self::config::Logging;
+pub use self::entry::{Deleted, Entry, Log, Notes, Source};
 pub use self::line::{Ended, Seen};
 use crate::acl::Acl;
 use crate::gate::{Bucket, owner};
@@ -55,46 +57,6 @@ struct Batch {
     logging: Logging,
     bucket: Arc<Bucket>,
     lines: Vec<u8>,
-}
-
-/// The line of a request to a bucket that may ask for one. It is written when this is dropped, so that a request whose
-/// client went away has one, too.
-pub struct Entry {
-    gateway: Gateway,
-    /// As it was when the request began: a change of its settings makes it forgotten.
-    bucket: Option<Arc<Bucket>>,
-    pub seen: Seen,
-    pub ended: Ended,
-}
-
-impl Entry {
-    /// `None` where no bucket asks for any, or this one is known not to.
-    pub fn begin(
-        gateway: &Gateway,
-        bucket: &str,
-        seen: impl FnOnce() -> Seen,
-        ended: impl FnOnce() -> Ended,
-    ) -> Option<Box<Self>> {
-        if !gateway.0.access_logs.wanted.load(Ordering::Relaxed) {
-            return None;
-        }
-        let bucket = gateway.known_bucket(bucket);
-        if bucket.as_ref().is_some_and(|bucket| bucket.logging.is_none()) {
-            return None;
-        }
-        Some(Box::new(Self { gateway: gateway.clone(), bucket, seen: seen(), ended: ended() }))
-    }
-}
-
-impl Drop for Entry {
-    fn drop(&mut self) {
-        let Some(bucket) = self.bucket.take().or_else(|| self.gateway.known_bucket(&self.seen.bucket)) else { return };
-        if let Some(logging) = &bucket.logging {
-            self.ended.by_acl &= bucket.ownership.has_acls();
-            let line = line::write(&self.seen, &self.ended, &bucket.owner);
-            self.gateway.0.access_logs.push(&self.gateway, &bucket, logging, self.ended.at_ms, &line);
-        }
-    }
 }
 
 impl AccessLogs {

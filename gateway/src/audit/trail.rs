@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::{Inner, rfc_3339};
+use crate::access_log::{Deleted, Notes};
 use crate::error::Code;
 use crate::gate::Identity;
 use crate::operation::Target;
@@ -22,10 +22,9 @@ use crate::policy::{Because, Decision};
 /// The longest text of a client that is kept, in bytes: a key fits.
 const MAX_TEXT_LEN: usize = 1_024;
 
-/// What is noted for the audit log, and for an access log whether an ACL has decided. Nothing where no log is wanted. Cheap to
-/// clone.
+/// What is noted for the audit log, and for access logs. Nothing where no log is wanted. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Trail(Option<Arc<Mutex<Noted>>>, Option<Arc<AtomicBool>>);
+pub struct Trail(Option<Arc<Mutex<Noted>>>, Option<Arc<Mutex<Notes>>>);
 
 struct Noted {
     log: Arc<Inner>,
@@ -151,20 +150,22 @@ impl Trail {
         });
     }
 
-    /// Makes this trail, and later clones of it, keep what [`Self::is_by_acl`] tells.
-    pub(crate) fn watch_acls(&mut self) {
-        self.1 = Some(Arc::default());
+    /// Makes this trail, and later clones of it, keep what access logs need.
+    pub(crate) fn watch(&mut self) -> Arc<Mutex<Notes>> {
+        self.1.get_or_insert_default().clone()
     }
 
-    /// Whether what was allowed last needed an ACL.
-    pub(crate) fn is_by_acl(&self) -> bool {
-        self.1.as_ref().is_some_and(|by_acl| by_acl.load(Ordering::Relaxed))
+    /// The source of a copy was found and may be read. It has so many bytes.
+    pub(crate) fn source_opened(&self, len: u64) {
+        if let Some(notes) = &self.1 {
+            notes.lock().source_len = Some(len);
+        }
     }
 
     /// What the gate said, and why.
     pub(crate) fn judged(&self, action: &str, decision: &Decision<'_>) {
-        if let Some(by_acl) = self.1.as_ref().filter(|_| decision.allowed) {
-            by_acl.store(decision.because == Because::Acl, Ordering::Relaxed);
+        if let Some(notes) = self.1.as_ref().filter(|_| decision.allowed) {
+            notes.lock().by_acl = decision.because == Because::Acl;
         }
         self.note(|entry| {
             action.clone_into(&mut entry.action);
@@ -200,6 +201,10 @@ impl Trail {
 
     /// A line of its own for one of many keys of a request.
     pub(crate) fn key(&self, key: &str, version: Option<&str>, fate: Result<(), Code>) {
+        if let Some(notes) = &self.1 {
+            let (key, version) = (start(key).to_owned(), version.map(|version| start(version).to_owned()));
+            notes.lock().deleted.push(Deleted { key, version, error: fate.err() });
+        }
         let Some(noted) = &self.0 else { return };
         let noted = noted.lock();
         let mut entry = noted.entry.clone();

@@ -43,7 +43,7 @@ pub use self::outbound::Outbound;
 use self::outbound::{Account, InFlight};
 use self::ready::Ready;
 use self::render::Form;
-use crate::access_log::{Ended, Entry, Seen};
+use crate::access_log::{Ended, Entry, Log, Seen, Source};
 use crate::audit::{End, Trail};
 use crate::auth::Rules;
 use crate::console::InMemory;
@@ -110,7 +110,7 @@ struct Progress {
     form: Form,
     /// Where a browser asks for a page of another origin.
     foreign: Option<Foreign>,
-    /// For an access log, where the bucket may have one.
+    /// For access logs, where the bucket or a copy's source may have one.
     entry: Option<Box<Entry>>,
 }
 
@@ -270,7 +270,6 @@ impl Service {
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
             entry.ended.error = failed;
-            entry.ended.by_acl = failed != Some(Code::AccessDenied) && progress.trail.is_by_acl();
             outbound::note(entry, response.status(), response.headers(), home.received(), started.elapsed());
         }
         let account = Account {
@@ -341,9 +340,8 @@ impl Service {
         progress.foreign = Foreign::of(&head, &target);
         if let Ok(row) = router::route(&head.method, &target, &head.headers) {
             progress.operation = row.operation.as_str();
-            progress.entry = self.entry(row, &head, &target, &progress.id);
-            if progress.entry.is_some() {
-                progress.trail.watch_acls();
+            if let Some(log) = Log::of(gateway, &target.bucket) {
+                self.entry(row, &head, &target, progress).log = Some(log);
             }
             if post::is_one(row, &head, &target) {
                 return Box::pin(post::answer(&self.0, row, head, target, body, progress)).await;
@@ -369,6 +367,9 @@ impl Service {
         promise::check(row, &head.headers)?;
         // Only now: names that anybody could make up do not get into the log.
         progress.bucket.clone_from(&target.bucket);
+        if let Some(source) = Source::of(gateway, row.operation, &head.headers) {
+            self.entry(row, &head, &target, progress).source = Some(source);
+        }
         if let Some(entry) = &mut progress.entry {
             let seen = &mut entry.seen;
             (seen.row, seen.caller, seen.signature) = (row, Some(signed.caller.clone()), signed.signature);
@@ -403,8 +404,14 @@ impl Service {
         Ok(response)
     }
 
-    /// The line of a request in an access log, where the bucket may have one.
-    fn entry(&self, row: &'static Row, head: &request::Parts, target: &Target, id: &str) -> Option<Box<Entry>> {
+    /// What is kept of a request for access logs; begun where there is nothing yet.
+    fn entry<'p>(
+        &self,
+        row: &'static Row,
+        head: &request::Parts,
+        target: &Target,
+        progress: &'p mut Progress,
+    ) -> &'p mut Entry {
         let gateway = &self.0.gateway;
         let seen = || Seen {
             row,
@@ -423,9 +430,10 @@ impl Service {
             caller: None,
             signature: None,
         };
+        let Progress { entry, trail, id, .. } = progress;
         let ended =
-            || Ended { id: id.to_owned(), host_id: self.0.host_id.clone(), at_ms: now_ms(), ..Ended::default() };
-        Entry::begin(gateway, &target.bucket, seen, ended)
+            || Ended { id: id.to_string(), host_id: self.0.host_id.clone(), at_ms: now_ms(), ..Ended::default() };
+        entry.get_or_insert_with(|| Box::new(Entry::new(gateway.clone(), trail.watch(), seen(), ended()))).as_mut()
     }
 
     /// Bounds that are ours, within those of hyper.

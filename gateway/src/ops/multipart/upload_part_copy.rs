@@ -40,6 +40,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if let Some(span) = span {
         range::within(span, object.record.size)?;
     }
+    request.trail.source_opened(object.record.size);
     let found = places::find(&object.record, object.bytes, object.key)?;
     let length = found.len();
     if length > MAX_COPY_LEN {

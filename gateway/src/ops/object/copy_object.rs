@@ -195,6 +195,7 @@ impl Copy<'_> {
                 ),
             ));
         }
+        self.request.trail.source_opened(object.record.size);
         Ok((entry, object))
     }
 

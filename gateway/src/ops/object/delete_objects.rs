@@ -28,7 +28,7 @@ const JUDGED_AT_ONCE: usize = 32;
 /// What came of one object.
 type Fate = Result<Deletion, S3Error>;
 
-/// What came of each, which the audit log hears whatever becomes of the request.
+/// What came of each, which the logs hear whatever becomes of the request.
 struct Fates<'a> {
     of: &'a [ObjectToDelete],
     known: Vec<Fate>,
