@@ -5,7 +5,7 @@ use cairn_gateway::auth::sign::uri_encode;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::arguments::User;
+use crate::arguments::{Holder, User};
 use crate::endpoint::call;
 use crate::identities;
 
@@ -56,6 +56,14 @@ pub async fn user(command: User) -> Result<()> {
         User::Enable { name, endpoint } => {
             let path = format!("{USERS}/{}/enable", uri_encode(&name));
             identities::done(&endpoint, Method::POST, &path, Vec::new(), "Enabled").await?;
+        }
+        User::Attach { name, what, endpoint } => {
+            let path = identities::attachment(Holder { user: Some(name), group: what.group }, what.policy);
+            identities::done(&endpoint, Method::PUT, &path, Vec::new(), "Attached").await?;
+        }
+        User::Detach { name, what, endpoint } => {
+            let path = identities::attachment(Holder { user: Some(name), group: what.group }, what.policy);
+            identities::done(&endpoint, Method::DELETE, &path, Vec::new(), "Detached").await?;
         }
         User::Remove { name, endpoint } => {
             call(&endpoint, Method::DELETE, &format!("{USERS}/{}", uri_encode(&name)), Vec::new()).await?;

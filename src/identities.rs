@@ -53,13 +53,13 @@ pub async fn group(command: Group) -> Result<()> {
         Group::Enable { name, endpoint } => {
             done(&endpoint, Method::POST, &format!("{}/enable", path(&name)), Vec::new(), "Enabled").await
         }
-        Group::Attach { group, user, endpoint } => {
-            let member = format!("{}/members/{}", path(&group), uri_encode(&user));
-            done(&endpoint, Method::PUT, &member, Vec::new(), "Added").await
+        Group::Attach { name, user, policy, endpoint } => {
+            let path = attachment(Holder { user, group: Some(name) }, policy);
+            done(&endpoint, Method::PUT, &path, Vec::new(), "Attached").await
         }
-        Group::Detach { group, user, endpoint } => {
-            let member = format!("{}/members/{}", path(&group), uri_encode(&user));
-            done(&endpoint, Method::DELETE, &member, Vec::new(), "Removed").await
+        Group::Detach { name, user, policy, endpoint } => {
+            let path = attachment(Holder { user, group: Some(name) }, policy);
+            done(&endpoint, Method::DELETE, &path, Vec::new(), "Detached").await
         }
     }
 }
@@ -90,10 +90,10 @@ pub async fn policy(command: Policy) -> Result<()> {
             Ok(())
         }
         Policy::Attach { name, holder, endpoint } => {
-            done(&endpoint, Method::PUT, &attachment(&holder, &name), Vec::new(), "Attached").await
+            done(&endpoint, Method::PUT, &attachment(holder, Some(name)), Vec::new(), "Attached").await
         }
         Policy::Detach { name, holder, endpoint } => {
-            done(&endpoint, Method::DELETE, &attachment(&holder, &name), Vec::new(), "Detached").await
+            done(&endpoint, Method::DELETE, &attachment(holder, Some(name)), Vec::new(), "Detached").await
         }
     }
 }
@@ -264,12 +264,16 @@ fn names(value: &Value, field: &str) -> String {
     if names.is_empty() { "-".to_owned() } else { names.join(", ") }
 }
 
-fn attachment(holder: &Holder, policy: &str) -> String {
-    let (kind, name) = match (&holder.user, &holder.group) {
-        (Some(user), _) => ("users", user.as_str()),
-        (None, group) => ("groups", group.as_deref().unwrap_or_default()),
-    };
-    format!("{API}/{kind}/{}/policies/{}", uri_encode(name), uri_encode(policy))
+/// The path in the admin API of what ties a policy to a user or a group; without a policy, the user to the group.
+pub fn attachment(holder: Holder, policy: Option<String>) -> String {
+    let is_of_user = holder.user.is_some();
+    let [user, group] = [holder.user, holder.group].map(Option::unwrap_or_default);
+    let (user, group) = (uri_encode(&user), uri_encode(&group));
+    match policy {
+        Some(policy) if is_of_user => format!("{API}/users/{user}/policies/{}", uri_encode(&policy)),
+        Some(policy) => format!("{API}/groups/{group}/policies/{}", uri_encode(&policy)),
+        None => format!("{API}/groups/{group}/members/{user}"),
+    }
 }
 
 fn read(file: &Path) -> Result<Vec<u8>> {

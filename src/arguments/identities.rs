@@ -50,6 +50,24 @@ pub enum User {
         #[command(flatten)]
         endpoint: Endpoint,
     },
+    /// Gives a user a policy, or puts it into a group.
+    Attach {
+        #[arg(value_name = "USER")]
+        name: String,
+        #[command(flatten)]
+        what: GroupOrPolicy,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Takes a policy away from a user, or the user out of a group.
+    Detach {
+        #[arg(value_name = "USER")]
+        name: String,
+        #[command(flatten)]
+        what: GroupOrPolicy,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
     /// Removes a user that owns no buckets, with its keys.
     Remove {
         #[arg(value_name = "NAME")]
@@ -57,6 +75,16 @@ pub enum User {
         #[command(flatten)]
         endpoint: Endpoint,
     },
+}
+
+/// What is attached to a user.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub struct GroupOrPolicy {
+    #[arg(long, value_name = "NAME")]
+    pub group: Option<String>,
+    #[arg(long, value_name = "NAME")]
+    pub policy: Option<String>,
 }
 
 /// To whom a policy is attached.
@@ -113,17 +141,25 @@ pub enum Group {
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Takes a user in.
+    /// Takes a user in, or gives the group a policy.
     Attach {
-        group: String,
-        user: String,
+        #[arg(value_name = "GROUP")]
+        name: String,
+        #[arg(required_unless_present = "policy")]
+        user: Option<String>,
+        #[arg(long, value_name = "NAME", conflicts_with = "user")]
+        policy: Option<String>,
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Takes a user out.
+    /// Takes a user out, or a policy away.
     Detach {
-        group: String,
-        user: String,
+        #[arg(value_name = "GROUP")]
+        name: String,
+        #[arg(required_unless_present = "policy")]
+        user: Option<String>,
+        #[arg(long, value_name = "NAME", conflicts_with = "user")]
+        policy: Option<String>,
         #[command(flatten)]
         endpoint: Endpoint,
     },

@@ -259,3 +259,22 @@ def test_a_narrowed_key_of_the_owner_deletes_no_key_of_a_list(cairn, service, so
     told = narrowed.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a"}]})
     assert [refused["Code"] for refused in told["Errors"]] == ["AccessDenied"]
     narrowed.head_object(Bucket=bucket, Key="a")
+
+
+def test_users_and_groups_attach_and_detach_one_thing_at_a_time(cairn, someone):
+    name, group = someone[0], unique("group")
+    cairn("group", "add", group)
+    for kind, holder, flag, value, field in [
+        ("user", name, "--policy", "readonly", "policies"),
+        ("user", name, "--group", group, "groups"),
+        ("group", group, "--policy", "writeonly", "policies"),
+    ]:
+        cairn(kind, "attach", holder, flag, value)
+        assert cairn(kind, "info", holder)[field] == [value]
+        cairn(kind, "detach", holder, flag, value)
+        assert cairn(kind, "info", holder)[field] == []
+        assert "NoSuchEntity" in cairn(kind, "attach", holder, flag, unique("none"), ok=False)
+        assert "required" in cairn(kind, "attach", holder, ok=False)
+    for both in (["user", "attach", name, "--group", group], ["group", "attach", group, name]):
+        assert "cannot be used with" in cairn(*both, "--policy", "readonly", ok=False)
+    cairn("group", "remove", group)
