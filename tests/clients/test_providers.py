@@ -156,6 +156,8 @@ def test_no_role_is_for_all_of_github(iam):
     for wide in [
         *(trust(principal, [ASSUME], StringLike={subject: ["repo:ours/app:*", any]}) for any in ("*", "repo:*", "repo:*/*:*")),
         *(trust(principal, [ASSUME], StringLike={subject: any}) for any in ("repo:*/app:*", "repo:*:environment:prod", "*:prod")),
+        *(trust(principal, [ASSUME], StringLike={subject: any}) for any in ("repo:ours*", "repo:our?/app:*", "repo:ours-*/app:*")),
+        *(trust(principal, [ASSUME], StringLike={subject: any}) for any in ("repository_owner:*", "repository_owner_id:12*")),
         trust(principal, [ASSUME], StringNotEquals={subject: "repo:theirs/app:pull_request"}),
         trust(principal, [ASSUME], Null={subject: "false"}),
         trust(principal, [ASSUME], StringEquals={f"{github}:aud": subject}),
@@ -166,6 +168,8 @@ def test_no_role_is_for_all_of_github(iam):
             new_role(iam, wide, OWN_TEAM)
         assert "narrows" in str(caught.value)
     new_role(iam, good, OWN_TEAM)
+    narrow = ["repo:ours/*", "repo:ours@12/app*", "repository_owner:ours", "repository_owner_id:12:*"]
+    new_role(iam, trust(principal, [ASSUME], StringLike={subject: narrow}), OWN_TEAM)
 
 
 def test_a_token_brings_session_tags(near, iam, site):

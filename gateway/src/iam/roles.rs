@@ -102,10 +102,12 @@ fn trust(ask: &Ask<'_>, parameter: &str) -> Result<String, S3Error> {
     // Anybody can get its tokens, for any audience.
     const GITHUB: &str = "token.actions.githubusercontent.com";
     let text = good_policy(ask.text(parameter)?.as_bytes(), Kind::Trust)?;
-    // A subject that nobody can have matches only by wildcards in the place of the owner.
-    let is_narrow = |policy: Policy| policy.keeps_out(GITHUB, "repo:\0");
+    let is_narrow = |policy: Policy| policy.names_owners(GITHUB);
     if !Policy::parse(text.as_bytes(), Kind::Trust).is_ok_and(is_narrow) {
-        let problem = format!("Each statement that trusts {GITHUB} needs a condition that narrows {GITHUB}:sub.");
+        let problem = format!(
+            "Each statement that trusts {GITHUB} needs a condition that narrows {GITHUB}:sub \
+             to owners without wildcards, as in repo:OWNER/*."
+        );
         return Err(S3Error::with(Code::MalformedPolicyDocument, problem));
     }
     Ok(text)

@@ -152,6 +152,12 @@ impl Pattern {
         matches!(self, Self::Fixed(glob) if glob.is_fixed())
     }
 
+    /// What stands before the first wildcard or variable.
+    pub(super) fn literal_prefix(&self) -> String {
+        let literal = |atom: Atom| if let Atom::Char(char) = atom { Some(char) } else { None };
+        self.widest().0.into_iter().map_while(literal).collect()
+    }
+
     /// The condition keys that the variables stand for.
     pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         let pieces: &[Piece] = match self {
@@ -174,15 +180,20 @@ impl Pattern {
         self.reached(start).contains(&true)
     }
 
-    /// For each position in the pattern, and for its end, whether it can be reached with the whole text.
-    fn reached(&self, text: &str) -> Vec<bool> {
-        let (atoms, ignore_case) = match self {
+    /// The pattern with a `*` for each variable, and whether it ignores case.
+    fn widest(&self) -> (Vec<Atom>, bool) {
+        match self {
             Self::Fixed(glob) => (glob.atoms(), glob.ignore_case),
             Self::Template { pieces, ignore_case } => {
                 let any = |piece: &Piece| if let Piece::Atom(atom) = piece { *atom } else { Atom::Many };
                 (pieces.iter().map(any).collect(), *ignore_case)
             }
-        };
+        }
+    }
+
+    /// For each position in the pattern, and for its end, whether it can be reached with the whole text.
+    fn reached(&self, text: &str) -> Vec<bool> {
+        let (atoms, ignore_case) = self.widest();
         let skip = |mut reached: Vec<bool>| {
             for (at, atom) in atoms.iter().enumerate() {
                 if *atom == Atom::Many && reached[at] {
