@@ -2,10 +2,12 @@
 
 import json
 import os
+import re
 import socket
 import ssl
 import stat
 import subprocess
+import time
 
 import pytest
 import requests
@@ -139,3 +141,27 @@ def test_failures_are_logged_with_their_cause_and_tried_again_ever_later(site):
     eventually(lambda: len(failures()) >= 2)
     assert [line.split("retry_seconds=")[1] for line in failures()] == ["5", "20"]
     assert "connection refused" in failures()[1] and site.serial() is None
+
+
+def test_a_restart_waits_out_the_pause_and_goes_on_with_a_longer_one(site):
+    def pauses():
+        return re.findall(r"an ACME order failed.*retry_seconds=(\d+)\n", site.log("gateway"))
+
+    # Without Pebble every order fails.
+    site.gateway()
+    file = site.kept("backoff.json")
+    site.stop("gateway")
+    began = int(time.time())
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"began": began, "pause_seconds": 6}))
+    site.gateway()
+    assert eventually(pauses)[0] == "24"
+    assert json.loads(file.read_text())["began"] >= began + 6
+
+    site.gateway(names=OTHER)
+    assert eventually(pauses)[0] == "5", "other names have not failed yet"
+    site.stop("gateway")
+    file.write_text("damaged")
+    site.pebble()
+    site.gateway()
+    eventually(site.serial)
+    eventually(lambda: not file.exists(), 120)

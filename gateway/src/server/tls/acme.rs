@@ -16,6 +16,7 @@ use instant_acme::{
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use reqwest::Url;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -26,6 +27,8 @@ use super::{Certificate, Files, Served, Tls, TlsError, certificate, now_seconds}
 const ACCOUNT_FILE: &str = "account.json";
 /// The key and the chain in one file: no crash leaves two that do not go together.
 const CERTIFICATE_FILE: &str = "certificate.pem";
+/// Holds the last [`Attempt`] while a certificate is due.
+const BACKOFF_FILE: &str = "backoff.json";
 
 /// The pause after an attempt grows by the factor until none is due: authorities allow few failures an hour.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -65,6 +68,30 @@ pub struct AcmeSettings {
     pub state: PathBuf,
     /// Where http-01 is answered; `None` is tls-alpn-01 on the S3 port.
     pub http: Option<SocketAddr>,
+}
+
+/// Saved before an order, so that a process that starts again and again orders no more often than one that keeps running.
+#[derive(Serialize, Deserialize)]
+struct Attempt {
+    domains: Vec<String>,
+    /// In seconds since 1970.
+    began: u64,
+    pause_seconds: u64,
+}
+
+impl Attempt {
+    fn pause(&self) -> Duration {
+        Duration::from_secs(self.pause_seconds).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+    }
+
+    /// What is left of its pause: no more than all of it, wherever the clock was set.
+    fn left(&self, now: u64) -> Duration {
+        self.pause().saturating_sub(Duration::from_secs(now.saturating_sub(self.began)))
+    }
+}
+
+fn longer(pause: Duration) -> Duration {
+    (pause * PAUSE_FACTOR).min(LONGEST_PAUSE)
 }
 
 pub(super) struct Acme {
@@ -108,16 +135,23 @@ impl Acme {
     }
 
     async fn renew_in_time(&self, tls: &Tls) {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = self.resume_backoff(tls).await;
         let mut unsaved = None;
         loop {
             let left = self.until_renewal(tls);
             if !left.is_zero() && unsaved.is_none() {
-                pause = FIRST_PAUSE;
+                if std::mem::replace(&mut pause, FIRST_PAUSE) != FIRST_PAUSE {
+                    let file = self.state.join(BACKOFF_FILE);
+                    // One that stays only makes later pauses longer.
+                    let _ = spawn_blocking(move || std::fs::remove_file(file)).await;
+                }
                 sleep(left.min(LOOK_EVERY)).await;
                 continue;
             }
             if left.is_zero() {
+                if let Err(error) = self.save_attempt(pause).await {
+                    tracing::warn!(%error, "the ACME backoff cannot be saved");
+                }
                 let renewed = self.renew(tls).await;
                 let outcome = if renewed.is_ok() { "issued" } else { "failed" };
                 metrics::counter!("cairn_s3_acme_orders_total", "outcome" => outcome).increment(1);
@@ -141,8 +175,29 @@ impl Acme {
             }
             // After a success, too: by a wrong clock every certificate may be due at once.
             sleep(pause).await;
-            pause = (pause * PAUSE_FACTOR).min(LONGEST_PAUSE);
+            pause = longer(pause);
         }
+    }
+
+    /// Waits out the pause that an earlier process began for the same names, and gives the next one.
+    async fn resume_backoff(&self, tls: &Tls) -> Duration {
+        let file = self.state.join(BACKOFF_FILE);
+        let read = move || serde_json::from_slice::<Attempt>(&certificate::read(&file).ok()?).ok();
+        let last = spawn_blocking(read).await.ok().flatten();
+        let Some(last) = last.filter(|last| last.domains == self.settings.domains) else { return FIRST_PAUSE };
+        let left = last.left(now_seconds());
+        if !left.is_zero() && self.until_renewal(tls).is_zero() {
+            let file = self.state.join(BACKOFF_FILE);
+            tracing::warn!(?file, retry_seconds = left.as_secs(), "the ACME backoff of the last run goes on");
+            sleep(left).await;
+        }
+        longer(last.pause())
+    }
+
+    async fn save_attempt(&self, pause: Duration) -> Result<(), Failure> {
+        let domains = self.settings.domains.clone();
+        let text = serde_json::to_string(&Attempt { domains, began: now_seconds(), pause_seconds: pause.as_secs() })?;
+        self.save(BACKOFF_FILE, text).await
     }
 
     /// A certificate is due with a third of its lifetime left, and at once where it lacks a name.
@@ -302,6 +357,12 @@ impl HttpClient for Transport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn neither_a_clock_nor_a_file_makes_a_pause_endless() {
+        let left = |began, pause_seconds| Attempt { domains: Vec::new(), began, pause_seconds }.left(1_000).as_secs();
+        assert_eq!([left(990, 80), left(0, 80), left(u64::MAX, 80), left(1_000, u64::MAX)], [70, 0, 80, 3_600]);
+    }
 
     #[tokio::test]
     async fn nothing_is_asked_in_the_clear() {
