@@ -215,3 +215,11 @@ def test_a_region_that_was_chosen_is_the_only_one_and_version_2_can_be_switched_
         assert code(requests.get(url)) == "InvalidRequest"
     finally:
         process.stop()
+
+
+def test_a_form_is_signed_in_version_2(service, s3, bucket):
+    for secret, body, status in [(None, b"good", 204), ("another secret key of nobody", b"forged", 403)]:
+        form = old_client(service, secret, signature_version="s3").generate_presigned_post(bucket, "k")
+        assert "AWSAccessKeyId" in form["fields"], "this is about version 2"
+        assert requests.post(form["url"], data=form["fields"], files={"file": body}, timeout=60).status_code == status
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"good"

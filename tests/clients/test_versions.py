@@ -232,3 +232,21 @@ def test_a_conditional_delete_fails_at_a_delete_marker(s3, versioned):
     for condition in ("*", etag):
         with error("PreconditionFailed", 412):
             s3.delete_object(**place, IfMatch=condition)
+
+
+def test_tags_acls_and_attributes_are_those_of_the_version_that_is_named(s3, versioned):
+    s3.put_bucket_ownership_controls(Bucket=versioned, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})
+    current = {"Bucket": versioned, "Key": "k"}
+    old = current | {"VersionId": put(s3, versioned, "k", b"1")}
+    s3.put_object(**current, Body=b"22", Tagging="age=new")
+
+    def seen(which):
+        tags = [tag["Value"] for tag in s3.get_object_tagging(**which)["TagSet"]]
+        rights = {grant["Permission"] for grant in s3.get_object_acl(**which)["Grants"]}
+        return tags, "READ" in rights, s3.get_object_attributes(**which, ObjectAttributes=["ObjectSize"])["ObjectSize"]
+
+    s3.put_object_tagging(**old, Tagging={"TagSet": [{"Key": "age", "Value": "old"}]})
+    s3.put_object_acl(**old, ACL="public-read")
+    assert (seen(old), seen(current)) == ((["old"], True, 1), (["new"], False, 2))
+    s3.delete_object_tagging(**old)
+    assert (seen(old), seen(current)) == (([], True, 1), (["new"], False, 2))

@@ -240,3 +240,21 @@ fn a_lock_that_cannot_be_read_holds_for_ever() {
         assert!(!lock.lets_delete(UnixMillis::MAX - 1, true), "{damaged:?}");
     }
 }
+
+#[test]
+fn a_key_is_read_and_listed_without_stepping_over_its_versions() {
+    let mut rig = bucket(b"Enabled");
+    let target = DeleteTarget { key: "k".to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
+    let (bucket, owner) = (BUCKET, UserId([7; 16]));
+    let hide =
+        || Command::DeleteVersions { bucket, owner, targets: vec![(target.clone(), Which::Current)], bypass: false };
+    for _ in 0..10 {
+        let envelopes = (0..1000).map(|_| rig.envelope(hide())).collect();
+        assert!(rig.apply(envelopes).iter().all(|outcome| matches!(outcome, Ok(Outcome::Deletions(_)))));
+    }
+    rig.put_bytes("k", b"1");
+    let cost = crate::meta::testing::comparisons(|| {
+        assert_eq!((size(&rig), rig.keys().len(), versions(&rig).len()), (Some(1), 1, 100));
+    });
+    assert!(cost < 10_000, "fewer than one for each version");
+}
