@@ -35,6 +35,9 @@ pub struct Options {
     /// The region that the other store wants to be signed, where it does not tell.
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
     pub source_region: String,
+    /// The other store is SeaweedFS, behind a proxy that replaces its Server header.
+    #[arg(long)]
+    pub seaweedfs: bool,
     /// How many objects are copied at a time.
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub workers: u16,

@@ -54,6 +54,8 @@ pub struct Way {
     pub source: Arc<Store>,
     pub target: Arc<Store>,
     pub bucket: String,
+    /// The source is SeaweedFS.
+    pub is_seaweedfs: bool,
     pub has_locks: bool,
     /// The target has a default retention like the source, whose older versions never got it.
     pub avoids_default: bool,
@@ -198,11 +200,27 @@ impl Way {
         }
     }
 
+    /// Whether the source has a current object of this key.
+    ///
+    /// # Errors
+    /// It does not tell.
+    pub async fn is_in_source(&self, key: &str) -> Result<bool> {
+        match self.source.ask(&self.in_source(key, "").request(Method::HEAD, None), b"").await {
+            // SeaweedFS answers for a mere directory too, with no ETag or that of no parts.
+            Ok(head) if self.is_seaweedfs => Ok(!etag_of(&head).is_empty() && !etag_of(&head).ends_with("-0")),
+            Ok(_) => Ok(true),
+            Err(error) if code_of(&error) == Some("404 Not Found") => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// How long the parts are; where the source does not tell, equally long ones, of whole MiB as most clients have them.
     async fn lengths(&self, key: &str, version: &Version, count: u32) -> Result<Vec<u64>> {
         let of = |number: u32| async move {
             let ask = self.read(key, version, &[("partNumber", number.to_string())], None);
-            let head = self.source.ask(&Ask { method: Method::HEAD, ..ask }, b"").await?;
+            // To a HEAD, SeaweedFS tells the length of the whole. The body is not read.
+            let method = if self.is_seaweedfs { Method::GET } else { Method::HEAD };
+            let head = self.source.ask(&Ask { method, ..ask }, b"").await?;
             let len = head.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
             len.filter(|len| *len > 0).context("the length of a part is not told")
         };
@@ -233,8 +251,10 @@ impl Way {
             && let Ok(value) = HeaderValue::try_from(format!("bytes={first}-{last}"))
         {
             headers.insert(header::RANGE, value);
-            // All parts are those of one object.
-            headers.extend(Guard::of_etag(&version.etag).map(|guard| guard.header()));
+            // All parts are those of one object. A version id sees to that, and SeaweedFS would compare with the newest version.
+            if matches!(version.id.as_str(), "" | "null") {
+                headers.extend(Guard::of_etag(&version.etag).map(|guard| guard.header()));
+            }
         }
         Ask { method: Method::GET, bucket: &self.bucket, key, query, headers }
     }

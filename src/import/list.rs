@@ -5,13 +5,16 @@ use std::collections::VecDeque;
 use anyhow::{Result, ensure};
 use futures::Stream;
 use http::Method;
+use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::copy::Way;
+use super::seaweedfs;
 use crate::store::{Ask, Store, code_of, elements};
 
 /// A version of an object, or a delete marker.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     /// Empty where the store has none.
     pub id: String,
@@ -26,7 +29,10 @@ pub struct Version {
 /// A key, and its versions from the oldest on.
 pub type Listed = (String, Vec<Version>);
 
-struct Lister<'a> {
+/// A key with one of its versions, or a common prefix.
+type Item = (String, Option<Version>);
+
+pub struct Lister<'a> {
     store: &'a Store,
     bucket: &'a str,
     /// Empty for all keys.
@@ -34,6 +40,7 @@ struct Lister<'a> {
     /// Whether the store lists versions; not all do.
     has_versions: bool,
     ready: VecDeque<(String, Version)>,
+    folders: Vec<String>,
     /// Where the next page begins; `None` after the last.
     next: Option<Vec<(&'static str, String)>>,
     last: Option<String>,
@@ -47,9 +54,35 @@ impl<'a> Lister<'a> {
             prefix: String::new(),
             has_versions: true,
             ready: VecDeque::new(),
+            folders: Vec::new(),
             next: Some(Vec::new()),
             last: None,
         }
+    }
+
+    /// Of current objects only.
+    pub fn of_current(store: &'a Store, bucket: &'a str) -> Self {
+        Self { has_versions: false, ..Self::new(store, bucket) }
+    }
+
+    pub fn below(store: &'a Store, bucket: &'a str, prefix: String) -> Self {
+        Self { prefix, ..Self::new(store, bucket) }
+    }
+
+    /// One page of a folder after a key and a version id, either of which may be empty, and whether it is truncated.
+    pub async fn folder_page(mut self, after: &(String, String)) -> Result<(Vec<Item>, bool)> {
+        let mut query = vec![
+            ("delimiter", "/".to_owned()),
+            ("key-marker", after.0.clone()),
+            ("version-id-marker", after.1.clone()),
+        ];
+        query.retain(|(_, value)| !value.is_empty());
+        self.next = Some(query);
+        self.page().await?;
+        let mut items: Vec<Item> = self.ready.into_iter().map(|(key, version)| (key, Some(version))).collect();
+        items.extend(self.folders.into_iter().map(|folder| (folder, None)));
+        items.sort_by_cached_key(|item| item.0.clone());
+        Ok((items, self.next.is_some()))
     }
 
     /// The next key; `None` at the end.
@@ -64,13 +97,17 @@ impl<'a> Lister<'a> {
         }
         versions.reverse();
         let is_later = self.last.as_ref().is_none_or(|last| last.as_bytes() < key.as_bytes());
-        ensure!(is_later, "the keys of {} come in another order than that of their bytes", self.bucket);
+        ensure!(
+            is_later,
+            "the keys of {} come in another order than that of their bytes; see --seaweedfs",
+            self.bucket
+        );
         self.last = Some(key.clone());
         Ok(Some((key, versions)))
     }
 
     /// The next version, if it is of this key.
-    async fn take(&mut self, of: Option<&str>) -> Result<Option<(String, Version)>> {
+    pub async fn take(&mut self, of: Option<&str>) -> Result<Option<(String, Version)>> {
         while self.ready.is_empty() && self.next.is_some() {
             self.page().await?;
         }
@@ -101,13 +138,18 @@ impl<'a> Lister<'a> {
         let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
         let decoded = |text: String| if is_encoded { decoded(&text) } else { text };
         let (mut more, mut next) = (false, Vec::new());
-        let ready = &mut self.ready;
+        let (ready, folders) = (&mut self.ready, &mut self.folders);
         elements(&text, root, |name, reader| {
             match name {
                 "IsTruncated" => more = reader.text()? == "true",
                 "NextKeyMarker" => next.push(("key-marker", reader.text()?)),
                 "NextVersionIdMarker" => next.push(("version-id-marker", reader.text()?)),
                 "NextContinuationToken" => next.push(("continuation-token", reader.text()?)),
+                "CommonPrefixes" => {
+                    while reader.child()?.is_some() {
+                        folders.push(decoded(reader.text()?));
+                    }
+                }
                 "Version" | "DeleteMarker" | "Contents" => {
                     let mut version = Version { is_marker: name == "DeleteMarker", ..Version::default() };
                     let mut key = String::new();
@@ -147,7 +189,7 @@ struct Checked<'a> {
 
 impl<'a> Checked<'a> {
     pub fn new(store: &'a Store, bucket: &'a str) -> Self {
-        let current = Lister { has_versions: false, ..Lister::new(store, bucket) };
+        let current = Lister::of_current(store, bucket);
         Self { versions: Lister::new(store, bucket), current, held: (None, None) }
     }
 
@@ -164,8 +206,7 @@ impl<'a> Checked<'a> {
         match of_current.take_if(|(key, _)| listed.is_none_or(|listed| *key <= *listed)) {
             // It was left out, or is newer than that page.
             Some((key, current)) if listed != Some(&key) => {
-                let mut alone =
-                    Lister { prefix: key.clone(), ..Lister::new(self.versions.store, self.versions.bucket) };
+                let mut alone = Lister::below(self.versions.store, self.versions.bucket, key.clone());
                 let found = alone.next().await?.filter(|(first, _)| *first == key);
                 Ok(found.or(Some((key, current))))
             }
@@ -174,16 +215,24 @@ impl<'a> Checked<'a> {
     }
 }
 
+enum Source<'a> {
+    Ordered(Box<Checked<'a>>),
+    Seaweedfs(seaweedfs::Keys<'a>),
+}
+
 /// Each key that either store has, with its versions in the source and in the target.
-pub fn side_by_side<'a>(
-    source: &'a Store,
-    target: &'a Store,
-    bucket: &'a str,
-) -> impl Stream<Item = Result<(String, Vec<Version>, Vec<Version>)>> {
-    let start = (Checked::new(source, bucket), Lister::new(target, bucket), None::<Listed>, None::<Listed>);
-    futures::stream::try_unfold(start, |(mut source, mut target, mut from, mut to)| async move {
+pub async fn side_by_side(way: &Way) -> Result<impl Stream<Item = Result<(String, Vec<Version>, Vec<Version>)>>> {
+    let source = match way.is_seaweedfs {
+        true => Source::Seaweedfs(Box::pin(seaweedfs::Keys::list(way)).await?),
+        false => Source::Ordered(Box::new(Checked::new(&way.source, &way.bucket))),
+    };
+    let start = (source, Lister::new(&way.target, &way.bucket), None::<Listed>, None::<Listed>);
+    Ok(futures::stream::try_unfold(start, |(mut source, mut target, mut from, mut to)| async move {
         if from.is_none() {
-            from = source.next().await?;
+            from = match &mut source {
+                Source::Ordered(keys) => keys.next().await?,
+                Source::Seaweedfs(keys) => keys.next().await?,
+            };
         }
         if to.is_none() {
             to = target.next().await?;
@@ -191,8 +240,8 @@ pub fn side_by_side<'a>(
         let Some(key) = from.iter().chain(&to).map(|(key, _)| key).min().cloned() else { return Ok(None) };
         let [versions, known] =
             [&mut from, &mut to].map(|held| held.take_if(|(next, _)| *next == key).unwrap_or_default().1);
-        Ok(Some(((key, versions, known), (source, target, from, to))))
-    })
+        anyhow::Ok(Some(((key, versions, known), (source, target, from, to))))
+    }))
 }
 
 /// A key as it stands in a list that is asked for as for URLs: a plus is a blank there.

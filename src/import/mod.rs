@@ -10,7 +10,9 @@ mod list;
 mod plan;
 mod policy;
 mod report;
+mod seaweedfs;
 mod settings;
+mod sort;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -177,6 +179,7 @@ async fn take_over(
         source: source.clone(),
         target: target.clone(),
         bucket: bucket.to_owned(),
+        is_seaweedfs: options.seaweedfs || seaweedfs::is_behind(source).await?,
         has_locks: settings::has_locks(target, bucket).await?,
         avoids_default: !without_settings
             && settings::has_default_retention(target, bucket).await?
@@ -251,8 +254,9 @@ impl Run {
     }
 
     async fn walk(&self, bar: &ProgressBar, under_way: &mut JoinSet<()>) -> Result<()> {
-        let Way { source, target, bucket, .. } = &self.way;
-        let mut listed = pin!(side_by_side(source, target, bucket));
+        let bucket = &self.way.bucket;
+        bar.set_message(format!("{bucket}: listing"));
+        let mut listed = pin!(side_by_side(&self.way).await?);
         while let Some((key, versions, known)) = listed.try_next().await? {
             let turn = self.turns.clone().acquire_owned().await?;
             let run = self.clone();
@@ -272,14 +276,11 @@ impl Run {
     async fn key(&self, key: &str, versions: &[Version], known: &[Version]) {
         let counts = &self.counts;
         if versions.is_empty() {
-            if self.delete && known.last().is_some_and(|newest| !newest.is_marker) {
-                let marker = Version { is_marker: true, ..Version::default() };
-                match self.way.copy(key, &marker, Guard::of(known).as_ref()).await {
-                    Ok(_) => {
-                        counts.deleted.fetch_add(1, Relaxed);
-                    }
-                    Err(error) => counts.failed(format!("{}/{key}: {error:#}", self.way.bucket)),
-                }
+            if self.delete
+                && known.last().is_some_and(|newest| !newest.is_marker)
+                && let Err(error) = self.remove(key, known).await
+            {
+                counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
             }
             return;
         }
@@ -318,6 +319,15 @@ impl Run {
                 Err(error) => return counts.failed(format!("{}/{key}: {error:#}", self.way.bucket)),
             }
         }
+    }
+
+    /// Deletes a key that the source did not list. That is not proof enough: a listing in another order may name it later.
+    async fn remove(&self, key: &str, known: &[Version]) -> Result<()> {
+        ensure!(!self.way.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
+        let marker = Version { is_marker: true, ..Version::default() };
+        self.way.copy(key, &marker, Guard::of(known).as_ref()).await?;
+        self.counts.deleted.fetch_add(1, Relaxed);
+        Ok(())
     }
 
     /// Follows changes of metadata, tags and locks. Nothing tells in which store they were made, so it takes `--overwrite`.
@@ -364,8 +374,10 @@ impl Run {
                 Err(error) => match code_of(&error) {
                     // A HEAD has no code.
                     Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found") => return Ok(None),
-                    // An answer may have been lost.
-                    Some("PreconditionFailed") if attempt > 1 && self.way.has(key, &version).await => {
+                    // An answer may have been lost. A DELETE is sent again within one attempt.
+                    Some("PreconditionFailed")
+                        if (attempt > 1 || version.is_marker) && self.way.has(key, &version).await =>
+                    {
                         *guard = Guard::of(std::slice::from_ref(&version));
                         true
                     }

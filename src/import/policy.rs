@@ -31,6 +31,10 @@ pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
         // Only lists that take rights away grow.
         let (actions, resources) =
             if statement["Effect"] == "Deny" { ("Action", "Resource") } else { ("NotAction", "NotResource") };
+        // In MinIO this name, but no pattern that matches it, also covers the current version.
+        extend(statement.get_mut(actions), |action| {
+            (action == "s3:GetObjectVersion").then(|| "s3:GetObject".to_owned())
+        });
         extend(statement.get_mut(actions), version_actions);
         if kind != Kind::Bucket {
             extend(statement.get_mut(resources), bucket_of);
@@ -70,4 +74,51 @@ fn version_actions(pattern: &str) -> Vec<String> {
 fn bucket_of(resource: &str) -> Option<String> {
     let (bucket, key) = resource.split_once('/')?;
     key.bytes().all(|byte| byte == b'*').then(|| bucket.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// What becomes of a list in a statement, which must gain no other field.
+    fn translated(effect: &str, field: &str, items: &[&str], kind: Kind) -> Value {
+        let policy = translate(&json!({ "Statement": [{ "Effect": effect, field: items }] }), kind).unwrap();
+        assert_eq!(policy["Statement"][0].as_object().unwrap().len(), 2);
+        policy["Statement"][0][field].clone()
+    }
+
+    #[test]
+    fn only_actions_that_are_withheld_grow() {
+        for (given, added) in [
+            (vec!["s3:DeleteObject"], vec!["s3:DeleteObjectVersion"]),
+            (vec!["s3:*Object"], vec!["s3:DeleteObjectVersion", "s3:GetObjectVersion"]),
+            (vec!["s3:GetObjectT*"], vec!["s3:GetObjectVersionTagging"]),
+            (vec!["s3:GetObjectVersion"], vec!["s3:GetObject"]),
+            (vec!["s3:GetObject", "s3:GetObjectVersion"], vec![]),
+            (vec!["s3:Get*", "s3:PutObject"], vec![]),
+        ] {
+            let grown = [given.clone(), added].concat();
+            for kind in [Kind::Identity, Kind::Session, Kind::Bucket] {
+                assert_eq!(translated("Allow", "NotAction", &given, kind), json!(grown));
+                assert_eq!(translated("Deny", "Action", &given, kind), json!(grown));
+                assert_eq!(translated("Deny", "NotAction", &given, kind), json!(given));
+                assert_eq!(translated("Allow", "Action", &given, kind), json!(given));
+            }
+        }
+    }
+
+    #[test]
+    fn only_resources_that_are_withheld_gain_their_bucket() {
+        let given = ["arn:aws:s3:::a/*", "arn:aws:s3:::b/x/*", "arn:aws:s3:::c"];
+        let grown = [given[0], given[1], given[2], "arn:aws:s3:::a"];
+        for kind in [Kind::Identity, Kind::Session] {
+            assert_eq!(translated("Allow", "NotResource", &given, kind), json!(grown));
+            assert_eq!(translated("Deny", "Resource", &given, kind), json!(grown));
+            assert_eq!(translated("Deny", "NotResource", &given, kind), json!(given));
+            assert_eq!(translated("Allow", "Resource", &given, kind), json!(given));
+        }
+        assert_eq!(translated("Allow", "NotResource", &given, Kind::Bucket), json!(given));
+    }
 }

@@ -86,7 +86,7 @@ impl Report {
         bar: &ProgressBar,
     ) -> Result<()> {
         let read_all = self.read_all;
-        let keys = side_by_side(&way.source, &way.target, &way.bucket);
+        let keys = side_by_side(way).await?;
         // Tasks, so that hashing takes all cores.
         let keys = keys.map_ok(|(key, versions, known)| {
             let way = way.clone();

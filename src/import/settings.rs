@@ -191,6 +191,14 @@ impl<'a> Settings<'a> {
     }
 }
 
+/// Whether versioning is enabled or suspended.
+///
+/// # Errors
+/// The store does not tell.
+pub async fn has_versions(store: &Store, bucket: &str) -> Result<bool> {
+    Ok(read(store, bucket, VERSIONING).await?.is_some())
+}
+
 /// Whether objects of a bucket can be locked.
 ///
 /// # Errors

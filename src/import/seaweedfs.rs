@@ -1,0 +1,170 @@
+//! The keys of a bucket of SeaweedFS in byte order. All are listed and sorted before the first is given out.
+//!
+//! SeaweedFS 4.18 walks its directories, in which the folder `a/` has the name `a` and the versions of `a` have the name
+//! `a.versions`. ListObjectsV2 gives every key, in that order. ListObjectVersions fills a page in that order too, but sorts it
+//! and goes on after its greatest key, so it loses the lesser keys that it had not reached.
+
+use std::collections::HashSet;
+
+use anyhow::{Result, ensure};
+use http::Method;
+use serde::{Deserialize, Serialize};
+
+use super::copy::Way;
+use super::list::{Listed, Lister, Version};
+use super::settings::has_versions;
+use super::sort::{Sorted, Sorter};
+use crate::store::{Ask, Store};
+
+/// How many entries are sorted in memory: about 70 MB with keys of 100 bytes.
+const RUN_LEN: usize = 250_000;
+
+/// Which listing an entry is from. Of two that name one version, the first knows its place better.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Origin {
+    Key,
+    Folder,
+    Current,
+}
+
+/// The number keeps the versions of a key in the order in which they were listed.
+type Entry = (String, Origin, u64, Version);
+
+/// Whether a store says that it is SeaweedFS.
+pub async fn is_behind(store: &Store) -> Result<bool> {
+    let answer = store.ask(&Ask { method: Method::GET, ..Ask::default() }, b"").await?;
+    Ok(answer.headers().get("server").is_some_and(|name| name.as_bytes().starts_with(b"SeaweedFS")))
+}
+
+pub struct Keys<'a> {
+    way: &'a Way,
+    sorted: Sorted<Entry>,
+    is_versioned: bool,
+}
+
+impl<'a> Keys<'a> {
+    /// # Errors
+    /// A listing fails, or there is no room for temporary files.
+    pub async fn list(way: &'a Way) -> Result<Self> {
+        let (mut sorter, mut count) = (Sorter::<Entry>::new(RUN_LEN), 0_u64);
+        let mut add = |key: String, origin: Origin, version: Version| {
+            count += 1;
+            sorter.push((key, origin, count, version))
+        };
+        let mut current = Lister::of_current(&way.source, &way.bucket);
+        while let Some((key, version)) = current.take(None).await? {
+            add(key, Origin::Current, version)?;
+        }
+        let is_versioned = has_versions(&way.source, &way.bucket).await?;
+        if is_versioned {
+            walk(&way.source, &way.bucket, add).await?;
+        }
+        Ok(Self { way, sorted: sorter.finish()?, is_versioned })
+    }
+
+    /// The next key; `None` at the end.
+    ///
+    /// # Errors
+    /// The versions of an object were not listed, so that its history would be lost unnoticed.
+    pub async fn next(&mut self) -> Result<Option<Listed>> {
+        let Some(key) = self.sorted.peek().map(|entry| entry.0.clone()) else { return Ok(None) };
+        let (mut versions, mut current, mut seen) = (Vec::new(), None, HashSet::new());
+        while self.sorted.peek().is_some_and(|entry| entry.0 == key) {
+            let Some((_, origin, _, version)) = self.sorted.pop()? else { break };
+            if origin == Origin::Current {
+                current = Some(version);
+            } else if seen.insert(version.id.clone()) {
+                versions.push(version);
+            }
+        }
+        if versions.is_empty() {
+            // A folder has no versions there.
+            let is_lost = self.is_versioned && !key.ends_with('/') && self.way.is_in_source(&key).await?;
+            ensure!(!is_lost, "the source has {key}, but lists no version of it");
+            return Ok(Some((key, Vec::from_iter(current))));
+        }
+        versions.reverse();
+        place_null(&mut versions, current);
+        Ok(Some((key, versions)))
+    }
+}
+
+/// Lists every version at least once, folder by folder. It holds a page for each level of folders.
+async fn walk(store: &Store, bucket: &str, mut add: impl FnMut(String, Origin, Version) -> Result<()>) -> Result<()> {
+    let mut pending = vec![(String::new(), (String::new(), String::new()))];
+    while let Some((folder, after)) = pending.pop() {
+        let (mut entries, is_truncated) = Lister::below(store, bucket, folder.clone()).folder_page(&after).await?;
+        if is_truncated {
+            // The page may end with `a/` though `a-1` was not reached. Its first half has no such folder.
+            entries.truncate(entries.len().div_ceil(2));
+            let (last, version) = entries.last().cloned().unwrap_or_default();
+            let next = (last.clone(), version.unwrap_or_default().id);
+            ensure!(!last.is_empty() && last >= after.0 && next != after, "the listing of {folder:?} does not advance");
+            for key in overtaken(&last, folder.len()) {
+                // What is not after the marker was asked for with an earlier page.
+                if key <= after.0 {
+                    continue;
+                }
+                // The prefix is matched against the name in the directory.
+                let mut alone = Lister::below(store, bucket, format!("{key}.versions"));
+                while let Some((listed, version)) = alone.take(None).await? {
+                    if listed == key {
+                        add(listed, Origin::Key, version)?;
+                    }
+                }
+            }
+            pending.push((folder.clone(), next));
+        }
+        for (key, version) in entries {
+            match version {
+                Some(version) => add(key, Origin::Folder, version)?,
+                None if key.len() > folder.len() => pending.push((key, Default::default())),
+                None => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The keys up to `last` whose versions may lie after it in its directory, as `a.versions` lies after `a-1` and `a.txt`.
+fn overtaken(last: &str, folder_len: usize) -> Vec<String> {
+    let ends = last.char_indices().filter(|(at, next)| *at > folder_len && *next <= '.').map(|(at, _)| at);
+    ends.chain([last.len()]).map(|end| last[..end].to_owned()).collect()
+}
+
+/// The null version is listed as the oldest whenever it was written, and a large one with an ETag that is not its own.
+fn place_null(versions: &mut Vec<Version>, current: Option<Version>) {
+    let Some(at) = versions.iter().position(|version| version.id == "null") else { return };
+    let null = versions.remove(at);
+    let current = current.filter(|current| {
+        let is_other = versions.last().is_some_and(|newest| newest.etag == current.etag);
+        !is_other && !null.is_marker && (current.size, current.modified) == (null.size, null.modified)
+    });
+    match current {
+        Some(current) => versions.push(Version { etag: current.etag, ..null }),
+        None => {
+            let at = versions.iter().take_while(|version| version.modified < null.modified).count();
+            versions.insert(at, null);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_null_version_is_placed_by_its_time_or_as_the_current_one() {
+        let version = |id: &str, etag: &str, modified: i64| Version {
+            id: id.to_owned(),
+            etag: etag.to_owned(),
+            modified,
+            ..Version::default()
+        };
+        for (written, current, expected) in [(1, "b", "nab"), (2, "b", "anb"), (3, "b", "anb"), (3, "N", "abN")] {
+            let mut versions = vec![version("null", "n", written), version("1", "a", 1), version("2", "b", 3)];
+            place_null(&mut versions, Some(version("", current, 3)));
+            assert_eq!(versions.into_iter().map(|version| version.etag).collect::<String>(), expected);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! An external merge sort, over temporary files that have no name and so go with the process.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Lines, Seek, Write};
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Takes items in any order. Each `run_len` of them take an open file.
+pub struct Sorter<T> {
+    run_len: usize,
+    held: Vec<T>,
+    sorted: Sorted<T>,
+}
+
+impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
+    pub fn new(run_len: usize) -> Self {
+        Self { run_len, held: Vec::new(), sorted: Sorted { runs: Vec::new(), heads: BinaryHeap::new() } }
+    }
+
+    pub fn push(&mut self, item: T) -> Result<()> {
+        self.held.push(item);
+        if self.held.len() < self.run_len { Ok(()) } else { self.spill() }
+    }
+
+    pub fn finish(mut self) -> Result<Sorted<T>> {
+        self.spill()?;
+        Ok(self.sorted)
+    }
+
+    fn spill(&mut self) -> Result<()> {
+        let file = self.write().context("the listing cannot be sorted in TMPDIR")?;
+        self.sorted.runs.push(BufReader::new(file).lines());
+        self.sorted.advance(self.sorted.runs.len() - 1)
+    }
+
+    fn write(&mut self) -> Result<File> {
+        self.held.sort_unstable();
+        let mut out = BufWriter::new(tempfile::tempfile()?);
+        for item in self.held.drain(..) {
+            writeln!(out, "{}", serde_json::to_string(&item)?)?;
+        }
+        let mut file = out.into_inner()?;
+        file.rewind()?;
+        Ok(file)
+    }
+}
+
+/// Gives the items back, the least first.
+pub struct Sorted<T> {
+    runs: Vec<Lines<BufReader<File>>>,
+    /// The least item of each run, and the run's index.
+    heads: BinaryHeap<Reverse<(T, usize)>>,
+}
+
+impl<T: Ord + DeserializeOwned> Sorted<T> {
+    pub fn peek(&self) -> Option<&T> {
+        self.heads.peek().map(|Reverse((item, _))| item)
+    }
+
+    pub fn pop(&mut self) -> Result<Option<T>> {
+        let Some(Reverse((item, run))) = self.heads.pop() else { return Ok(None) };
+        self.advance(run)?;
+        Ok(Some(item))
+    }
+
+    fn advance(&mut self, run: usize) -> Result<()> {
+        if let Some(line) = self.runs[run].next() {
+            self.heads.push(Reverse((serde_json::from_str(&line?)?, run)));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_of_any_length_are_merged_in_byte_order() {
+        for run_len in 1..8 {
+            let mut sorter = Sorter::<String>::new(run_len);
+            for key in ["a/b", "ä", "a-b", "a\n", "a.txt", "a-b"] {
+                sorter.push(key.to_owned()).unwrap();
+                assert!(sorter.held.len() < run_len);
+            }
+            let mut sorted = sorter.finish().unwrap();
+            let keys: Vec<String> = std::iter::from_fn(|| sorted.pop().unwrap()).collect();
+            assert_eq!(keys, ["a\n", "a-b", "a-b", "a.txt", "a/b", "ä"]);
+        }
+    }
+}
