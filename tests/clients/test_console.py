@@ -515,3 +515,39 @@ def test_a_source_that_changes_during_its_move_is_not_skipped_as_a_taken_name(pa
         if target in keys(s3, name) and not any(part.get("DeleteMarkers") for part in history):
             break
     expect(page.get_by_role("alert").filter(has_text="OperationAborted")).to_be_visible()
+
+
+@pytest.mark.parametrize("obstacle", [None, "OperationAborted", "PreconditionFailed", "NotImplemented"])
+def test_a_large_object_is_moved_in_parts(page, s3, name, obstacle):
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    source, target = ({"Bucket": name, "Key": key} for key in ("from/a", "to/a"))
+    body = os.urandom((5 << 20) + 1)
+    kept = {"ContentType": "text/x", "Metadata": {"m": "1"}, "StorageClass": "STANDARD_IA", "ServerSideEncryption": "AES256"}
+    s3.put_object(**source, **kept, Body=body, Tagging="k=v%20w")
+    put_many(s3, name, ["from/b"])
+    if obstacle == "NotImplemented":
+        s3.put_object_annotation(**source, AnnotationName="note", AnnotationPayload=b"1")
+    go(page, "objects", bucket=name)
+    page.get_by_label("Choose the folder from/").check()
+    press(page, "Rename or move…")
+    page.get_by_label("New name").fill("to")
+    small = {"type": "hidden", "name": "part-size", "value": 5 << 20}
+    page.get_by_label("New name").evaluate("(to, small) => to.form.append(Object.assign(document.createElement('input'), small))", small)
+
+    def between_parts(route):
+        written = {"OperationAborted": source, "PreconditionFailed": target}.get(obstacle)
+        if written and "part_etags" in (route.request.post_data or ""):
+            s3.put_object(**written, Body=body[::-1])
+        route.continue_()
+
+    page.route(re.compile("/console/move"), between_parts)
+    page.get_by_role("button", name="Move 2 objects").click()
+    expect(page.get_by_text(obstacle or "Moved.")).to_be_visible()
+    assert not s3.list_multipart_uploads(Bucket=name).get("Uploads")
+    if obstacle:
+        assert sorted(keys(s3, name)) == ["from/a", "from/b"] + ["to/a"] * (obstacle == "PreconditionFailed")
+        return
+    got = s3.get_object(**target)
+    assert sorted(keys(s3, name)) == ["to/a", "to/b"] and got["Body"].read() == body and got["ETag"].endswith('-2"')
+    assert {field: got[field] for field in kept} == kept
+    assert s3.get_object_tagging(**target)["TagSet"] == [{"Key": "k", "Value": "v w"}]

@@ -9,6 +9,7 @@ use maud::html;
 
 use super::ask::Call;
 use super::choice::{Choice, TURN};
+use super::copy_parts::{Upload, part_len, size};
 use super::form::{self, hidden};
 use super::language::{t, tf};
 use super::listing::list;
@@ -17,7 +18,8 @@ use crate::auth::sign::uri_encode;
 use crate::error::{Code, S3Error};
 use crate::sse;
 
-/// How many objects are copied between two looks at the clock. Each may have 5 GiB, while the browser hears nothing.
+/// How many objects are copied between two looks at the clock. Each step may copy 5 GiB, while the browser hears nothing.
+/// The page carries one [`Upload`], so it cannot be more.
 const STEP: usize = 1;
 
 /// The question, with the count. `action` is `copy` or `move`.
@@ -69,14 +71,25 @@ pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error
     let (mut at, mut after) = (visit.field("at").parse().unwrap_or(0_usize), visit.field("after").to_owned());
     let skips = visit.form.has("skip");
     let (began, mut done) = (Instant::now(), 0);
+    let mut upload = serde_json::from_str::<Upload>(visit.field("upload")).ok();
+    let mut is_between_parts = false;
     while let Some(name) = names.get(at) {
-        if began.elapsed() >= TURN {
-            let more = html! { (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after)) @if skips { (hidden("skip", "on")) } };
+        if is_between_parts || began.elapsed() >= TURN {
+            let progress = serde_json::to_string(&upload).map_err(|_| Code::InternalError)?;
+            let more = html! {
+                (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after))
+                (hidden("upload", &progress)) (hidden("part-size", visit.field("part-size")))
+                @if skips { (hidden("skip", "on")) }
+            };
             return Ok(choice.go_on(visit, action, done, more));
         }
         let mut keys = vec![(*name).to_owned()];
-        let token = std::mem::take(&mut after);
-        if at < choice.prefixes.len() {
+        if let Some(upload) = &upload {
+            keys = vec![upload.source_key.clone()];
+        } else if at >= choice.prefixes.len() {
+            after.clear();
+        } else {
+            let token = std::mem::take(&mut after);
             let listed = list(visit, &choice.bucket, name, (&token, STEP, true)).await?;
             (keys, after) = (listed.objects.into_iter().map(|object| object.key).collect(), listed.next);
         }
@@ -92,7 +105,14 @@ pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error
             }
             // The object that stands for a folder has no name at the top of a bucket.
             if !new.is_empty() {
-                let sent = Box::pin(transfer(visit, (&choice.bucket, &key), (into, &new), action == "move")).await;
+                let sent =
+                    Box::pin(transfer(visit, (&choice.bucket, &key), (into, &new), action == "move", &mut upload))
+                        .await;
+                if sent.is_err()
+                    && let Some(failed) = upload.take()
+                {
+                    Box::pin(failed.abort(visit, (into, new.as_str()))).await;
+                }
                 // A source is missing where an earlier attempt has moved it.
                 let may_be_taken =
                     sent.as_ref().is_err_and(|error| matches!(error.code, Code::PreconditionFailed | Code::NoSuchKey));
@@ -100,10 +120,11 @@ pub(super) async fn act(visit: &Visit<'_>, action: &str) -> Result<Done, S3Error
                     continue;
                 }
                 sent.map_err(|error| stopped(error, &new))?;
-                done += 1;
+                done += usize::from(upload.is_none());
             }
         }
-        at += usize::from(after.is_empty());
+        is_between_parts = upload.is_some();
+        at += usize::from(after.is_empty() && !is_between_parts);
     }
     Ok(Done::Next(choice.back(if action == "move" { "moved" } else { "copied" })))
 }
@@ -114,15 +135,17 @@ fn stopped(error: S3Error, key: &str) -> S3Error {
     error.detail("Destination", key)
 }
 
+/// Copies or moves an object. If it leaves an `upload`, there are more parts to copy.
 async fn transfer(
     visit: &Visit<'_>,
     (bucket, key): (&str, &str),
     to: (&str, &str),
     is_move: bool,
+    upload: &mut Option<Upload>,
 ) -> Result<(), S3Error> {
     let put = || Call::new(Method::PUT, to.0, to.1).text("if-none-match", "*");
     let head = visit.ask(Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
-    if is_move && bucket == to.0 && !head.contains_key("x-amz-version-id") {
+    if is_move && upload.is_none() && bucket == to.0 && !head.contains_key("x-amz-version-id") {
         let rename =
             put()?.with("renameObject", "").text("x-amz-rename-source", &format!("/{bucket}/{}", uri_encode(key)))?;
         match visit.read(rename).await {
@@ -131,7 +154,17 @@ async fn transfer(
             renamed => return renamed.map(drop),
         }
     }
-    visit.read(from(put()?, (bucket, key, ""), &head)?).await?;
+    if upload.is_none() && size(&head) > part_len(visit) {
+        *upload = Some(Box::pin(Upload::begin(visit, (bucket, key), to, &head)).await?);
+    }
+    if let Some(open) = upload.as_mut() {
+        if !Box::pin(open.advance(visit, bucket, to, &head)).await? {
+            return Ok(());
+        }
+        *upload = None;
+    } else {
+        visit.read(from(put()?, (bucket, key, ""), &head)?).await?;
+    }
     if is_move {
         let deleted = visit.read(Call::new(Method::DELETE, bucket, key).text("if-match", header(&head, "etag"))?).await;
         // A source that has changed must not be skipped as a name that is taken.
@@ -147,10 +180,14 @@ pub(super) fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// Makes a PUT a copy of the version that `head` describes. It keeps the storage class, the KMS key and the redirect, which S3
-/// would reset.
-pub(super) fn from(
-    mut put: Call,
+/// Makes a PUT a copy of the version that `head` describes.
+pub(super) fn from(put: Call, source: (&str, &str, &str), head: &HeaderMap) -> Result<Call, S3Error> {
+    with_source(keep_storage(put, head), source, head)
+}
+
+/// Names the source of a copy or of a part, which must still have the ETag in `head`.
+pub(super) fn with_source(
+    put: Call,
     (bucket, key, version): (&str, &str, &str),
     head: &HeaderMap,
 ) -> Result<Call, S3Error> {
@@ -158,6 +195,11 @@ pub(super) fn from(
     if !version.is_empty() {
         source = format!("{source}?versionId={}", uri_encode(version));
     }
+    put.text("x-amz-copy-source", &source)?.text("x-amz-copy-source-if-match", header(head, "etag"))
+}
+
+/// Keeps the storage class, the KMS key and the redirect, which S3 would reset.
+pub(super) fn keep_storage(mut put: Call, head: &HeaderMap) -> Call {
     let is_kms = header(head, sse::SSE) == "aws:kms";
     for (name, value) in head {
         if ["x-amz-storage-class", "x-amz-website-redirect-location"].contains(&name.as_str())
@@ -166,5 +208,5 @@ pub(super) fn from(
             put = put.header(name.clone(), value.clone());
         }
     }
-    put.text("x-amz-copy-source", &source)?.text("x-amz-copy-source-if-match", header(head, "etag"))
+    put
 }

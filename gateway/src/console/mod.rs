@@ -11,6 +11,7 @@ mod ask;
 mod buckets;
 mod choice;
 mod copy;
+mod copy_parts;
 mod delete;
 mod editor;
 mod form;
