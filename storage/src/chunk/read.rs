@@ -103,10 +103,9 @@ pub fn verify(segments: &Segments, id: &ChunkId, entry: &Entry) -> Result<Verifi
         return Err(Fault::Corrupt);
     }
     let file = segments.file(entry.location.segment)?;
-    let header = match read_segment_header(&*file)? {
-        Some(segment) => read_record_header(&*file, &segment.salt, entry.location.offset)?,
-        None => None,
-    };
+    // A header that cannot be read is as lost as a damaged one.
+    let segment = read_segment_header(&*file).ok().flatten();
+    let header = segment.and_then(|segment| read_record_header(&*file, &segment.salt, entry.location.offset).ok()?);
     match header {
         Some(header) if header.id == *id && header.len == entry.len && header.checksums == entry.checksums => {
             Ok(Verified::Whole)

@@ -204,6 +204,19 @@ async fn a_damaged_record_header_is_found_by_verify_and_written_anew() {
 }
 
 #[tokio::test]
+async fn a_copy_whose_segment_header_cannot_be_read_is_written_anew() {
+    let (home, disk) = (Home::new(), SimDisk::new(1));
+    let store = home.open_with(home.on(&disk));
+    let (id, data) = chunk(5000, 1);
+    store.put(id, data.clone()).await.unwrap();
+    let before = entry(&store, &id).location;
+    (0..FIRST_RECORD).step_by(4096).for_each(|offset| disk.spoil(before.segment, offset));
+    store.verify(id).await.unwrap();
+    assert_ne!(entry(&store, &id).location, before);
+    assert_eq!(read(&store, id, 5000).await.unwrap(), data.concat());
+}
+
+#[tokio::test]
 async fn bytes_that_are_not_those_of_the_id_are_found_by_verify() {
     let home = Home::new();
     let store = home.open();
