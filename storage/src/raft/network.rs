@@ -182,10 +182,7 @@ impl RaftNetworkV2<Consensus> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Consensus>, Failure> {
         match self.route()? {
-            Route::Local(replica) => {
-                replica.check_room(&request.entries).map_err(unreachable)?;
-                Ok(replica.raft.append_entries(request).await.map_err(unreachable)?)
-            }
+            Route::Local(replica) => Ok(replica.append(request).await.map_err(unreachable)?),
             Route::Remote(transport, to) => {
                 // An append waits for an fsync on the other side; a heartbeat does so only behind one.
                 let timeout = if request.entries.is_empty() { option.soft_ttl() } else { Duration::from_secs(5) };

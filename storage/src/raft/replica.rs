@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::WaitError;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -58,6 +59,8 @@ pub(super) struct Replica {
     pub(super) installing: Mutex<Option<Installing>>,
     pub(super) sending: Arc<Sending>,
     pub(super) stopped: AtomicBool,
+    /// It has taken an append of its leader since `upkeep::pause_ticks` last looked.
+    pub(super) heard: AtomicBool,
     pub(super) rooms: Arc<Rooms>,
 }
 
@@ -75,6 +78,19 @@ async fn repeat_transfer(raft: Raft, term: u64, voters: Vec<ReplicaId>) {
 impl Replica {
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Acquire)
+    }
+
+    /// Takes entries, or a heartbeat.
+    pub(super) async fn append(
+        &self,
+        request: AppendEntriesRequest<Consensus>,
+    ) -> io::Result<AppendEntriesResponse<Consensus>> {
+        self.check_room(&request.entries)?;
+        let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
+        if reply.is_success() {
+            self.heard.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
     }
 
     /// The term in which it leads: it was elected since it was started, and heard of nobody later. A hint: only a

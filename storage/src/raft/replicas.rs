@@ -238,6 +238,7 @@ impl Replicas {
             installing: Mutex::default(),
             sending: Arc::default(),
             stopped: AtomicBool::new(false),
+            heard: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
         });
         self.watch_disk(db);

@@ -186,7 +186,7 @@ impl Replicas {
                     }
                 }
                 Some(Place::Elsewhere(replica, disk)) => {
-                    match self.inner.ask(group, replica, disk, Body::Query(Box::new(query.clone()))).await {
+                    match Box::pin(self.inner.ask(group, replica, disk, Body::Query(Box::new(query.clone())))).await {
                         Ok(Reply::Query(answer)) => return Ok(*answer),
                         Ok(reply) => missed_by(reply),
                         Err(missed) => missed,
@@ -414,11 +414,7 @@ async fn in_time<T>(answer: impl Future<Output = Result<T, Missed>>) -> Result<T
 /// Answers another replica of the group.
 async fn answer_peer(target: &Replica, body: Body) -> Result<Reply, Box<dyn std::error::Error + Send + Sync>> {
     Ok(match body {
-        Body::Append(append) => {
-            let request = append.into_request()?;
-            target.check_room(&request.entries)?;
-            Reply::Append(target.raft.append_entries(request).await?.into())
-        }
+        Body::Append(append) => Reply::Append(target.append(append.into_request()?).await?.into()),
         Body::Vote(request) => Reply::Vote(target.raft.vote(request.into()).await?.into()),
         Body::PreVote(request) => Reply::Vote(target.raft.pre_vote(request.into()).await?.into()),
         Body::TransferLeader { from, to, last } => {

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::replica::Replica;
 use super::replicas::Inner;
@@ -13,6 +15,26 @@ use crate::types::{GroupId, ReplicaId};
 const ROUNDS_PER_PROMISE: u32 = 6;
 
 pub(super) async fn run(inner: Weak<Inner>) {
+    tokio::join!(pause_ticks(&inner), look_after(&inner));
+}
+
+/// openraft wakes each replica five times for every heartbeat, which is most of what an idle process does. A follower needs
+/// that only to notice a silent leader, so its ticks are off while it hears one. They are back within `election_min_ms` of
+/// the last append, before an election is due. This loop waits for no replica, so one that hangs delays no other's election.
+async fn pause_ticks(inner: &Weak<Inner>) {
+    while let Some(inner) = inner.upgrade() {
+        for replica in inner.all() {
+            let follows = replica.heard.swap(false, Ordering::Relaxed)
+                && replica.metrics(|metrics| metrics.current_leader.is_some_and(|leader| leader != replica.id));
+            replica.raft.runtime_config().tick(!follows);
+        }
+        let pause = Duration::from_millis(inner.settings.election_min_ms / 2);
+        drop(inner);
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn look_after(inner: &Weak<Inner>) {
     let mut round = 0u32;
     let mut leaders: HashMap<GroupId, (u64, ReplicaId)> = HashMap::new();
     loop {
