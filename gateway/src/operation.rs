@@ -243,7 +243,8 @@ fn decode(raw: &str) -> Result<String, S3Error> {
     if bytes.iter().enumerate().any(|(at, byte)| *byte == b'%' && !whole(at)) {
         return Err(Code::InvalidURI.into());
     }
-    let decoded: Vec<u8> = percent_decode_str(raw).collect();
+    let mut decoded = Vec::with_capacity(raw.len());
+    decoded.extend(percent_decode_str(raw));
     String::from_utf8(decoded).map_err(|_| Code::InvalidURI.into())
 }
 

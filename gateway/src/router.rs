@@ -20,7 +20,7 @@ pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'
     let level = target.level();
     // HeadBucket and HeadObject are all that HEAD can ask for.
     let subresource = if *method == Method::HEAD { "" } else { subresource(query, level)? };
-    let fits = |row: &&Row| row.method == method.as_str() && row.level == level && row.subresource == subresource;
+    let fits = |row: &&Row| row.level == level && row.subresource == subresource && row.method == method.as_str();
     let mut rows = ROWS.iter().filter(fits);
     let row = rows.find(|row| row.mark.is_in(query, headers)).ok_or_else(|| not_allowed(method, level))?;
     if let Some(parameter) = row.required.filter(|parameter| !query.has(parameter)) {
@@ -63,7 +63,8 @@ fn subresource(query: &Params, level: Level) -> Result<&'static str, S3Error> {
         let of_level = ROWS.iter().filter(|row| row.level == level && !row.subresource.is_empty());
         of_level.map(|row| row.subresource).find(|known| *known == name)
     };
-    let mut named: Vec<&'static str> = query.0.iter().filter_map(|(name, _)| known(name)).collect();
+    let names = query.0.iter().map(|(name, _)| name.as_str());
+    let mut named: Vec<&'static str> = names.filter(|name| !of_signature(name)).filter_map(known).collect();
     named.sort_unstable();
     named.dedup();
     match named[..] {
@@ -76,9 +77,13 @@ fn subresource(query: &Params, level: Level) -> Result<&'static str, S3Error> {
     }
 }
 
+/// Whether a parameter is one of a presigned URL's own, or stands for a header there.
+fn of_signature(name: &str) -> bool {
+    name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"))
+}
+
 /// A parameter without a value that means nothing to us.
 fn unknown<'a>(query: &'a Params, subresource: &str, required: Option<&str>) -> Option<&'a str> {
-    let of_signature = |name: &str| name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
     let means_nothing =
         |name: &str| name != subresource && Some(name) != required && !HARMLESS.contains(&name) && !of_signature(name);
     let mut empty = query.0.iter().filter(|(_, value)| value.is_empty()).map(|(name, _)| name.as_str());

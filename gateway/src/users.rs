@@ -60,28 +60,37 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// An access key's user, as the key narrows it, and the secret, which goes no further than to where signatures are checked.
 pub(crate) struct Known {
     pub caller: Caller,
-    /// As the root group keeps it: it is opened for each request, and not for all users with each change of one.
+    /// As the root group keeps it: it is opened at its first use, and not for all users with each change of one.
     kept_secret_key: String,
+    opened: OnceLock<Zeroizing<String>>,
     /// From then on the key opens nothing.
     expires_ms: Option<u64>,
 }
 
 impl Known {
+    fn new(caller: Caller, kept_secret_key: String, expires_ms: Option<u64>) -> Self {
+        Self { caller, kept_secret_key, opened: OnceLock::new(), expires_ms }
+    }
+
     /// The holder of a session.
     pub(crate) fn of_session(caller: Caller, secret_key: String, expires_ms: u64) -> Self {
-        Self { caller, kept_secret_key: secret_key, expires_ms: Some(expires_ms) }
+        Self::new(caller, secret_key, Some(expires_ms))
     }
 
     /// The secret of the access key, by which this was found.
     ///
     /// # Errors
     /// `ServiceUnavailable` where the master key is not here: another gateway may have it.
-    pub(crate) fn secret_key(&self, keyring: &Keyring, access_key: &str) -> Result<Zeroizing<String>, S3Error> {
-        keyring.open_secret_key(access_key, &self.kept_secret_key).map_err(|error| {
+    pub(crate) fn secret_key(&self, keyring: &Keyring, access_key: &str) -> Result<&str, S3Error> {
+        if let Some(opened) = self.opened.get() {
+            return Ok(opened);
+        }
+        let opened = keyring.open_secret_key(access_key, &self.kept_secret_key).map_err(|error| {
             tracing::debug!(access_key, %error, "a secret key cannot be opened");
             let problem = "The secret of this access key is sealed under a master key that this server does not have.";
             S3Error::with(Code::ServiceUnavailable, problem)
-        })
+        })?;
+        Ok(self.opened.get_or_init(|| opened))
     }
 
     fn is_good(&self, now_ms: u64) -> bool {
@@ -166,7 +175,7 @@ impl Table {
             let caller = Arc::new(caller);
             by_id.insert(user.id, caller.clone());
             if !disabled.contains(&user.id) {
-                let known = Known { caller, kept_secret_key: user.secret_key, expires_ms: None };
+                let known = Known::new(caller, user.secret_key, None);
                 by_access_key.insert(user.access_key, Arc::new(known));
             }
         }
@@ -177,7 +186,7 @@ impl Table {
                 None => caller.clone(),
             };
             let AccessKey { access_key, secret_key, expires_ms, .. } = key;
-            by_access_key.insert(access_key, Arc::new(Known { caller, kept_secret_key: secret_key, expires_ms }));
+            by_access_key.insert(access_key, Arc::new(Known::new(caller, secret_key, expires_ms)));
         }
         let locked = by_access_key.values().filter(|known| !keyring.has_key_of(&known.kept_secret_key)).count();
         let by_name = by_id.values().map(|caller| (caller.name.clone(), caller.clone())).collect();

@@ -44,8 +44,14 @@ impl Moment {
     /// `20130524T000000Z`
     pub(super) fn iso_basic(self) -> String {
         let at = self.0;
-        let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
-        format!("{year:04}{month:02}{day:02}T{:02}{:02}{:02}Z", at.hour(), at.minute(), at.second())
+        let (year, month, day) = at.to_calendar_date();
+        let join = |high: i32, middle: u8, low: u8| high * 10_000 + i32::from(middle) * 100 + i32::from(low);
+        format!("{}T{:06}Z", join(year, month.into(), day), join(at.hour().into(), at.minute(), at.second()))
+    }
+
+    /// Whether it falls on a day such as `20130524`.
+    pub(super) fn is_on(self, text: &str) -> bool {
+        text.as_bytes().try_into().ok().and_then(day) == Some(self.0.date())
     }
 
     /// `2013-05-24T00:00:00Z`, the form of S3's error details.

@@ -23,8 +23,10 @@ pub(super) fn pairs_as_sent(raw_query: &str) -> impl Iterator<Item = (Cow<'_, [u
 }
 
 fn decode(raw: &str) -> Cow<'_, [u8]> {
-    if raw.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
-        Cow::Owned(decoded_query(raw.as_bytes()).collect())
+    if memchr::memchr2(b'%', b'+', raw.as_bytes()).is_some() {
+        let mut bytes = Vec::with_capacity(raw.len());
+        decoded_query(raw.as_bytes()).for_each(|byte| bytes.push(byte));
+        Cow::Owned(bytes)
     } else {
         Cow::Borrowed(raw.as_bytes())
     }
@@ -63,9 +65,13 @@ fn hex_digit(byte: Option<&u8>) -> Option<u8> {
     }
 }
 
+fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
+}
+
 /// One byte in S3's `UriEncode`: the unreserved characters of RFC 3986 as they are, all else as `%XX`.
 pub(super) fn write_encoded(out: &mut Vec<u8>, byte: u8) {
-    if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+    if is_unreserved(byte) {
         out.push(byte);
     } else {
         out.extend_from_slice(&[b'%', HEX_UPPER[usize::from(byte >> 4)], HEX_UPPER[usize::from(byte & 15)]]);
@@ -77,10 +83,11 @@ pub(super) fn write_canonical(out: &mut Vec<u8>, raw_query: &str, skip: Option<&
     if raw_query.is_empty() {
         return;
     }
-    let mut encoded: Vec<(Vec<u8>, Vec<u8>)> = raw_pairs(raw_query)
-        .map(|(name, value)| (reencode(name), reencode(value)))
+    let mut encoded: Vec<_> = raw_pairs(raw_query)
+        .map(|(name, value)| (reencode(name), value))
         // The names that are skipped are of unreserved characters only, so encoded is decoded.
-        .filter(|(name, _)| skip.is_none_or(|skipped| name != skipped.as_bytes()))
+        .filter(|(name, _)| skip.is_none_or(|skipped| **name != *skipped.as_bytes()))
+        .map(|(name, value)| (name, reencode(value)))
         .collect();
     encoded.sort_unstable();
     for (index, (name, value)) in encoded.iter().enumerate() {
@@ -93,12 +100,13 @@ pub(super) fn write_canonical(out: &mut Vec<u8>, raw_query: &str, skip: Option<&
     }
 }
 
-fn reencode(raw: &str) -> Vec<u8> {
-    let mut out = Vec::with_capacity(raw.len() + 8);
-    for byte in decoded_query(raw.as_bytes()) {
-        write_encoded(&mut out, byte);
+fn reencode(raw: &str) -> Cow<'_, [u8]> {
+    if raw.bytes().all(is_unreserved) {
+        return Cow::Borrowed(raw.as_bytes());
     }
-    out
+    let mut out = Vec::with_capacity(raw.len() + 8);
+    decoded_query(raw.as_bytes()).for_each(|byte| write_encoded(&mut out, byte));
+    Cow::Owned(out)
 }
 
 #[cfg(test)]

@@ -70,7 +70,9 @@ fn keyed(key: &[u8]) -> Key {
 
 /// The string to sign of a request: its canonical form, hashed, in its time and scope.
 pub(super) fn string_to_sign(timestamp: &str, scope: &Scope, canonical: &[u8]) -> String {
-    format!("{ALGORITHM}\n{timestamp}\n{scope}\n{}", sha256_hex(canonical))
+    let Scope { date, region, service } = scope;
+    let hash = sha256_hex(canonical);
+    [ALGORITHM, "\n", timestamp, "\n", date, "/", region, "/", service, "/", TERMINATOR, "\n", &hash].concat()
 }
 
 /// The signature of a string.
@@ -81,7 +83,7 @@ pub(super) fn sign(key: &Key, string_to_sign: &[u8]) -> Hex {
 }
 
 pub(super) fn sha256_hex(bytes: &[u8]) -> String {
-    hex::encode(Sha256::digest(bytes))
+    String::from_utf8_lossy(&to_hex(&Sha256::digest(bytes).into())).into_owned()
 }
 
 fn to_hex(bytes: &[u8; 32]) -> Hex {

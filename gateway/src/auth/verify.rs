@@ -4,7 +4,6 @@
 //! Requests: Using Query Parameters".
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use subtle::ConstantTimeEq;
@@ -392,19 +391,13 @@ pub(super) fn parse_credential(credential: &str, place: Place, rules: &Rules) ->
 }
 
 pub(super) fn check_scope_date(scope: &Scope, moment: Moment, place: Place) -> Result<(), AuthError> {
-    let timestamp = moment.iso_basic();
-    match timestamp.split_once('T') {
-        Some((day, _)) if day == scope.date => Ok(()),
-        _ => {
-            let given = &scope.date;
-            Err(AuthError::malformed(
-                place,
-                format!(
-                    "Invalid credential date \"{given}\". This date is not the same as X-Amz-Date: \"{timestamp}\"."
-                ),
-            ))
-        }
+    if moment.is_on(&scope.date) {
+        return Ok(());
     }
+    let (given, timestamp) = (&scope.date, moment.iso_basic());
+    let problem =
+        format!("Invalid credential date \"{given}\". This date is not the same as X-Amz-Date: \"{timestamp}\".");
+    Err(AuthError::malformed(place, problem))
 }
 
 fn parse_expires(expires: &str) -> Result<u64, AuthError> {
@@ -426,8 +419,10 @@ fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result
     let list = list.to_ascii_lowercase();
     // The list goes into the canonical form by itself; a line break in it could pass for more than it is. What is named
     // is written there, so that a short list must not name a long header again and again.
-    let mut signed = HashSet::new();
-    if list.split(';').any(|name| HeaderName::from_bytes(name.as_bytes()).is_err() || !signed.insert(name)) {
+    let mut signed: Vec<&str> = list.split(';').collect();
+    signed.sort_unstable();
+    let is_name = |name: &&str| HeaderName::from_bytes(name.as_bytes()).is_ok();
+    if !signed.is_sorted_by(|one, next| one != next) || !signed.iter().all(is_name) {
         return Err(AuthError::malformed(
             place,
             "SignedHeaders is not a list of distinct header names separated by semicolons.",
@@ -436,9 +431,9 @@ fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result
     let mut missing: Vec<&str> = headers
         .keys()
         .map(HeaderName::as_str)
-        .filter(|name| name.starts_with("x-amz-") && !signed.contains(name))
+        .filter(|name| name.starts_with("x-amz-") && signed.binary_search(name).is_err())
         .collect();
-    if !signed.contains("host") {
+    if !signed.contains(&"host") {
         missing.push("host");
     }
     drop(signed);

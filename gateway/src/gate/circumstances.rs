@@ -297,7 +297,8 @@ impl Circumstances {
     pub fn check_lengths(&self) -> Result<(), S3Error> {
         let header = |(name, _): &(&'static str, _)| self.headers.get(*name).map(HeaderValue::len);
         let parameter = |(name, _): &(&'static str, _)| self.query.get(name).map(str::len);
-        if self.headers.values().all(|value| value.len() <= MAX_VALUE_LEN) && self.query.0.is_empty() {
+        let in_query = self.query.0.iter().map(|(_, value)| value.len());
+        if self.headers.values().map(HeaderValue::len).chain(in_query).all(|len| len <= MAX_VALUE_LEN) {
             return Ok(());
         }
         let others = [("x-amz-copy-source", ""), ("x-amz-content-sha256", "")];

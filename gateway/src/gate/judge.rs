@@ -117,7 +117,7 @@ pub fn of_upload<'c>(
 /// Whether an action is judged by the object that it is on.
 pub fn is_of_object(caller: &Identity, found: &Bucket, action: &str, key: &str) -> bool {
     let by_list = found.ownership.has_acls() && Permission::of_object(action).is_some();
-    !key.is_empty() && (by_list || OF_TAGGED.contains(&action) && asks_for_tags(caller, found))
+    !key.is_empty() && (by_list || asks_for_tags(caller, found) && OF_TAGGED.contains(&action))
 }
 
 /// Whether a policy that has a say asks for the tags of objects.
@@ -287,8 +287,8 @@ fn about_bucket<'c, T>(
     let denied = Decision { allowed: false, because: Because::Nothing };
     let restricted = found.is_public && found.block.is_some_and(|block| block.restrict_public_buckets);
     // Whoever may put an object may say what becomes of it.
-    let is_open = matches!(object, Object::New) || is_for_everybody(action);
-    if caller.is_anonymous() && (restricted || !is_open) {
+    let is_open = || matches!(object, Object::New) || is_for_everybody(action);
+    if caller.is_anonymous() && (restricted || !is_open()) {
         return then(&denied, &grounds);
     }
     let principal = caller.principal();
@@ -323,7 +323,7 @@ fn about_bucket<'c, T>(
         context
     });
     let context = with_abac.as_ref().unwrap_or(context);
-    let with_tags = (!key.is_empty() && OF_TAGGED.contains(&action) && asks_for_tags(caller, found)).then(|| {
+    let with_tags = (!key.is_empty() && asks_for_tags(caller, found) && OF_TAGGED.contains(&action)).then(|| {
         let mut context = context.clone();
         match object {
             Object::Unseen => context.leave_open(EXISTING_TAG),

@@ -33,8 +33,10 @@ pub(super) fn take(head: &mut request::Parts) -> Result<String, S3Error> {
     if host.is_empty() || !host.bytes().all(may_be_in_a_host) {
         return Err(bad("The Host header is not valid."));
     }
-    let (host, value) = (host.to_owned(), HeaderValue::from_str(host).map_err(|_| bad("The host is not valid."))?);
-    head.headers.insert(header::HOST, value);
+    let host = host.to_owned();
+    if first.is_none() {
+        head.headers.insert(header::HOST, HeaderValue::from_str(&host).map_err(|_| bad("The host is not valid."))?);
+    }
     Ok(host)
 }
 

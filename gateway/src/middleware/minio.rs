@@ -70,7 +70,7 @@ pub(super) async fn answer(
     // As IAM's, it is for who comes by a key: what a session makes would last longer.
     let known = signed.known.filter(|_| signed.caller.session().is_none()).ok_or(Code::AccessDenied)?;
     let access_key = signed.access_key;
-    let secret_key = known.secret_key(&gateway.settings().keyring, &access_key)?;
+    let secret_key = zeroize::Zeroizing::new(known.secret_key(&gateway.settings().keyring, &access_key)?.to_owned());
     if !matches!(signed.signature.map(|signature| signature.content), Some(Content::Sha256(_))) {
         return Err(S3Error::with(Code::XAmzContentSHA256Mismatch, "The body must be signed as a whole."));
     }

@@ -236,7 +236,7 @@ impl Service {
             foreign: None,
             entry: None,
         };
-        let reply = guarded(&progress.id.clone(), work(head, Body::new(inbound), &mut progress)).await;
+        let reply = guarded(&progress.id.clone(), Box::pin(work(head, Body::new(inbound), &mut progress))).await;
         let mut failed = None;
         let (mut response, room) = match self.with_room(reply, progress.operation).await {
             Ok(held) => held,
@@ -259,7 +259,7 @@ impl Service {
         // Whoever is to slow down has no bucket looked up for it.
         let is_slowed = response.status() == StatusCode::SERVICE_UNAVAILABLE;
         if let Some(foreign) = progress.foreign.as_ref().filter(|_| !is_slowed) {
-            foreign.answer(&self.0.gateway, response.headers_mut()).await;
+            Box::pin(foreign.answer(&self.0.gateway, response.headers_mut())).await;
         }
         if is_head {
             *response.body_mut() = Body::empty();
@@ -335,7 +335,7 @@ impl Service {
         if head.method == http::Method::OPTIONS && !target.bucket.is_empty() {
             progress.operation = "Preflight";
             authenticate::count(gateway, (&Identity::anonymous(), ""), &head)?;
-            return cors::preflight(gateway, &head, &target).await;
+            return Box::pin(cors::preflight(gateway, &head, &target)).await;
         }
         progress.foreign = Foreign::of(&head, &target);
         if let Ok(row) = router::route(&head.method, &target, &head.headers) {
@@ -475,8 +475,7 @@ fn new_id() -> Arc<str> {
 
 /// Works on a request. A panic is an `InternalError` of this request alone.
 async fn guarded(id: &str, work: impl Future<Output = Reply>) -> Reply {
-    let work = Box::pin(AssertUnwindSafe(work).catch_unwind());
-    work.await.unwrap_or_else(|_| {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(request_id = id, "a request panicked");
         metrics::counter!("cairn_s3_panics_total").increment(1);
         Err(Code::InternalError.into())
@@ -487,7 +486,7 @@ fn resource(bucket: &str, key: &str) -> String {
     match (bucket, key) {
         ("", _) => "/".to_owned(),
         (bucket, "") => format!("/{bucket}"),
-        (bucket, key) => format!("/{bucket}/{key}"),
+        (bucket, key) => ["/", bucket, "/", key].concat(),
     }
 }
 

@@ -1,7 +1,9 @@
 //! The body of an answer on its way out: counted, and accounted for when its last byte is gone or the client is.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -9,11 +11,23 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use http::{HeaderMap, HeaderName, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use metrics::{Counter, Gauge, Histogram};
 
 use crate::access_log::Entry;
 use crate::audit::{End, Trail};
 use crate::data::AnswerRoom;
 use crate::operation::Operation;
+
+// Looked up once rather than for each request: the recorder is installed before the first one.
+static IN_FLIGHT: LazyLock<Gauge> = LazyLock::new(|| metrics::gauge!("cairn_s3_requests_in_flight"));
+static RECEIVED: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("cairn_s3_received_bytes_total"));
+static SENT: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("cairn_s3_sent_bytes_total"));
+thread_local! {
+    static ANSWERS: RefCell<Answers> = RefCell::default();
+}
+
+/// The number and the durations of answers, by status and operation.
+type Answers = BTreeMap<(u16, &'static str), (Counter, Histogram)>;
 
 /// The body of every answer.
 pub struct Outbound {
@@ -68,14 +82,14 @@ pub(super) struct InFlight(());
 
 impl InFlight {
     pub(super) fn new() -> Self {
-        metrics::gauge!("cairn_s3_requests_in_flight").increment(1.0);
+        IN_FLIGHT.increment(1.0);
         Self(())
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        metrics::gauge!("cairn_s3_requests_in_flight").decrement(1.0);
+        IN_FLIGHT.decrement(1.0);
     }
 }
 
@@ -134,11 +148,9 @@ impl Drop for Outbound {
             sent: self.sent,
             is_whole: self.ended || self.inner.is_end_stream(),
         });
-        metrics::counter!("cairn_s3_requests_total", "operation" => account.operation, "status" => status_label(status))
-            .increment(1);
-        metrics::histogram!("cairn_s3_request_seconds", "operation" => account.operation).record(elapsed);
-        metrics::counter!("cairn_s3_received_bytes_total").increment(account.received);
-        metrics::counter!("cairn_s3_sent_bytes_total").increment(self.sent);
+        count(account.operation, status, elapsed);
+        RECEIVED.increment(account.received);
+        SENT.increment(self.sent);
         crate::traffic::count(account.operation, status, (account.received, self.sent), elapsed);
         tracing::debug!(
             request_id = &*account.id,
@@ -155,15 +167,15 @@ impl Drop for Outbound {
     }
 }
 
-/// The statuses that there are, without an allocation for each request.
-fn status_label(status: u16) -> metrics::SharedString {
-    match status {
-        200 => "200".into(),
-        204 => "204".into(),
-        206 => "206".into(),
-        304 => "304".into(),
-        403 => "403".into(),
-        404 => "404".into(),
-        other => other.to_string().into(),
-    }
+fn count(operation: &'static str, status: u16, elapsed: Duration) {
+    ANSWERS.with_borrow_mut(|answers| {
+        let (requests, seconds) = answers.entry((status, operation)).or_insert_with(|| {
+            (
+                metrics::counter!("cairn_s3_requests_total", "operation" => operation, "status" => status.to_string()),
+                metrics::histogram!("cairn_s3_request_seconds", "operation" => operation),
+            )
+        });
+        requests.increment(1);
+        seconds.record(elapsed);
+    });
 }

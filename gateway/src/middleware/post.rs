@@ -121,7 +121,7 @@ async fn who(
     let token = fields.get("x-amz-security-token").filter(|token| !token.is_empty()).map(str::to_owned);
     let known = Signer::new(&signed.access_key, token)?.find(&service.gateway).await?;
     trail.claimed(&signed.access_key);
-    signed.verify(policy, &known.secret_key(&service.gateway.settings().keyring, &signed.access_key)?)?;
+    signed.verify(policy, known.secret_key(&service.gateway.settings().keyring, &signed.access_key)?)?;
     trail.signed_by(&known.caller);
     let signed_ms = signed.signed_ms();
     let version = if signed_ms.is_some() { "AWS4-HMAC-SHA256" } else { "AWS" };

@@ -42,8 +42,8 @@ impl Signer {
         let Some(session) = self.session(gateway)? else {
             return gateway.user_by_access_key(&self.access_key).await?.ok_or_else(unknown);
         };
-        let maker = maker(gateway, &session.by).await?.ok_or_else(unknown)?;
-        let caller = caller(gateway, &session, &maker).await?.ok_or_else(unknown)?;
+        let maker = Box::pin(maker(gateway, &session.by)).await?.ok_or_else(unknown)?;
+        let caller = Box::pin(caller(gateway, &session, &maker)).await?.ok_or_else(unknown)?;
         let mut caller = caller.tagged(&session.extras.tags.all);
         let (inline, arns) = (session.policy.as_deref(), &session.extras.policy_arns);
         // A federated user without policies has none of its user's rights.
@@ -60,7 +60,7 @@ impl Signer {
             Some(session) => session.by,
             None => {
                 let known = self.find(gateway).await?;
-                By::key(&self.access_key, &known.secret_key(&gateway.settings().keyring, &self.access_key)?)
+                By::key(&self.access_key, known.secret_key(&gateway.settings().keyring, &self.access_key)?)
             }
         })
     }
@@ -77,7 +77,7 @@ pub(super) async fn maker(gateway: &Gateway, by: &By) -> Result<Option<Caller>, 
     match by {
         By::Key { access_key, secret } => {
             let Some(known) = gateway.user_by_access_key(access_key).await? else { return Ok(None) };
-            let is_same = digest(&known.secret_key(&gateway.settings().keyring, access_key)?) == *secret;
+            let is_same = digest(known.secret_key(&gateway.settings().keyring, access_key)?) == *secret;
             Ok(is_same.then(|| known.caller.clone()))
         }
         By::IamProvider { name, created_ms } => {

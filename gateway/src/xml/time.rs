@@ -12,20 +12,8 @@ pub fn iso_8601(at_ms: u64) -> String {
 
 /// `Fri, 03 Feb 2006 16:45:09 GMT`, as in `Last-Modified`.
 pub fn http_date(at_ms: u64) -> HeaderValue {
-    let at = date(at_ms);
-    let weekday = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-    let month = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let text = format!(
-        "{}, {:02} {} {:04} {:02}:{:02}:{:02} GMT",
-        weekday[usize::from(at.weekday().number_days_from_monday())],
-        at.day(),
-        month[usize::from(u8::from(at.month())) - 1],
-        at.year(),
-        at.hour(),
-        at.minute(),
-        at.second()
-    );
-    HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
+    let text = httpdate::fmt_http_date(date(at_ms).into());
+    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 pub(super) fn write_iso_8601(out: &mut String, at_ms: u64) {
@@ -54,6 +42,7 @@ fn date(at_ms: u64) -> OffsetDateTime {
     i64::try_from(at_ms / 1000)
         .ok()
         .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok())
+        .filter(|at| at.year() <= 9999)
         .unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 

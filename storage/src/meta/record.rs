@@ -36,7 +36,7 @@ pub struct ETag {
 impl std::fmt::Display for ETag {
     /// Without the quotes.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&hex::encode(self.md5))?;
+        write!(f, "{:032x}", u128::from_be_bytes(self.md5))?;
         match self.parts {
             Some(count) => write!(f, "-{count}"),
             None => Ok(()),

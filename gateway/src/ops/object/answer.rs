@@ -110,6 +110,8 @@ pub struct Given {
 pub fn answer(request: &Request, found: &Bucket, record: &VersionRecord, asked: Asked, given: &Given) -> Reply {
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
+    // With those that every answer gets.
+    headers.reserve(12);
     attributes::to_headers(&record.attributes, headers);
     attributes::override_headers(&request.query, headers)?;
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));

@@ -31,7 +31,7 @@ pub async fn get(access: &Access, wanted: Wanted) -> Result<(Arc<DirectoryEntry>
     let query = |bucket| Query::Object { bucket, key: access.key().to_owned(), which, wanted, limit: FIRST_SPANS };
     match access.query(query).await? {
         (entry, Answer::Object { object: Some(object), .. }) => Ok((entry, *object)),
-        (_, Answer::Object { marker, .. }) => Err(version::missing(access, marker).await),
+        (_, Answer::Object { marker, .. }) => Err(Box::pin(version::missing(access, marker)).await),
         (_, answer) => Err(unexpected(&answer)),
     }
 }

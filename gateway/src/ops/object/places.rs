@@ -28,7 +28,7 @@ impl Place {
         match self {
             Self::Nowhere => Ok(axum::body::Body::empty()),
             Self::Here(bytes) => Ok(bytes.into()),
-            Self::Chunks(plan) => data.open(group, plan).await,
+            Self::Chunks(plan) => Box::pin(data.open(group, plan)).await,
         }
     }
 }
