@@ -122,6 +122,28 @@ fn floor_of_a_put(criterion: &mut Criterion) {
     });
 }
 
+/// The same of small objects: 64 writers put 4 KiB at a time, synced, into each of three databases.
+fn floor_of_small_puts(criterion: &mut Criterion) {
+    const WRITERS: u64 = 64;
+    const EACH: u64 = 16;
+    let (directory, mut synced) = (tempfile::tempdir().unwrap(), rocksdb::WriteOptions::default());
+    synced.set_sync(true);
+    let databases = ["1", "2", "3"].map(|name| rocksdb::DB::open_default(directory.path().join(name)).unwrap());
+    let value: [u8; 4096] = rand::random();
+    let write = |db: &rocksdb::DB| (0..EACH).for_each(|_| db.put_opt(any_chunk().hash, value, &synced).unwrap());
+    let mut group = criterion.benchmark_group("floor of 4 KiB");
+    group.throughput(Throughput::Elements(WRITERS * EACH));
+    group.bench_function("three synced databases", |bencher| {
+        bencher.iter(|| {
+            std::thread::scope(|scope| {
+                for db in (0..WRITERS).flat_map(|_| &databases) {
+                    scope.spawn(|| write(db));
+                }
+            });
+        });
+    });
+}
+
 fn small_put(number: u32) -> Command {
     Command::PutObject {
         bucket: BUCKET,
@@ -162,5 +184,5 @@ fn metadata(criterion: &mut Criterion) {
     criterion.bench_function("apply 16 puts", |bencher| bencher.iter(|| apply((0..16).map(small_put).collect())));
 }
 
-criterion_group!(benches, signatures, policies, homes, chunks, floor_of_a_put, metadata);
+criterion_group!(benches, signatures, policies, homes, chunks, floor_of_a_put, floor_of_small_puts, metadata);
 criterion_main!(benches);
