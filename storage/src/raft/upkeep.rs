@@ -21,6 +21,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
 /// openraft wakes each replica five times for every heartbeat, which is most of what an idle process does. A follower needs
 /// that only to notice a silent leader, so its ticks are off while it hears one. They are back within `election_min_ms` of
 /// the last append, before an election is due. This loop waits for no replica, so one that hangs delays no other's election.
+/// A follower that is handed the lead replicates at once, but its heartbeats begin up to half of `election_min_ms` later.
 async fn pause_ticks(inner: &Weak<Inner>) {
     while let Some(inner) = inner.upgrade() {
         for replica in inner.all() {

@@ -208,6 +208,9 @@ impl RepairService for Disk {
     }
 
     fn hold(&self, id: ChunkId, _: Epoch) -> BoxFuture<'_, Result<(), DiskError>> {
+        if self.unreadable.lock().contains(&id) {
+            return self.verify(id);
+        }
         let held = self.has(&id);
         ready(if held { Ok(()) } else { Err(DiskError::NotFound) }).boxed()
     }

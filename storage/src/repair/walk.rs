@@ -401,6 +401,11 @@ impl Walk {
             Ok(false) => false,
             Err(error) => {
                 tracing::debug!(disk = %self.disk, %chunk, %error, "a misplaced chunk stays for now");
+                if matches!(error, DiskError::Unreadable(_)) {
+                    // The home still lists its copy, so no walk finds it missing. If this is lost, the next walk repeats it.
+                    let command = Command::QueueRepair { hashes: vec![chunk.hash], known: Vec::new() };
+                    let _ = self.world.client().command(chunk.group, command).await;
+                }
                 false
             }
         }

@@ -134,3 +134,13 @@ async fn nothing_is_dropped_on_the_word_of_a_group_that_has_yet_to_learn_of_its_
     assert_eq!(setup.walk_twice(false).await, [true; 2]);
     assert!(setup.has(chunk));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_reports_a_copy_that_its_new_home_cannot_read() {
+    let setup = setup(2);
+    let chunk = setup.put(1, b"on its way").await;
+    setup.world.disk(disk_id(2)).unreadable.lock().insert(chunk);
+    let epoch = setup.world.client().map().epoch;
+    assert!(!setup.walk.hand_over(chunk, &[disk_id(2)], epoch).await);
+    assert_eq!(*setup.world.cluster.damaged.lock(), [chunk.hash]);
+}
