@@ -1,14 +1,10 @@
 """Objects at the console, in a real browser, as a user and as the administrator."""
 
-import concurrent.futures
 import io
-import itertools
 import json
 import os
 import re
 import struct
-import threading
-import time
 import zipfile
 
 import pytest
@@ -484,37 +480,6 @@ def test_a_move_can_skip_taken_names_and_keeps_their_sources(page, s3, name):
     page.get_by_role("button", name="Move 2 objects").click()
     expect(page.get_by_text("Moved.")).to_be_visible()
     assert {key: read(s3, name, key) for key in keys(s3, name)} == {"from/a": b"from/a", "to/a": b"to/a", "to/b": b"from/b"}
-
-
-def test_a_source_that_changes_during_its_move_is_not_skipped_as_a_taken_name(page, s3, name):
-    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
-
-    def rewrite(key, stop):
-        while not stop.is_set():
-            s3.put_object(Bucket=name, Key=key, Body=os.urandom(16))
-
-    # Until a write has fallen between the copy and the delete.
-    deadline = time.monotonic() + 180
-    for attempt in itertools.count():
-        assert time.monotonic() < deadline
-        source, target, stop = f"{attempt}-from", f"{attempt}-to", threading.Event()
-        put_many(s3, name, [source])
-        go(page, "object", bucket=name, key=source)
-        press(page, "Rename or move…")
-        page.get_by_label("New name").fill(target)
-        page.get_by_label("Skip names").check()
-        with concurrent.futures.ThreadPoolExecutor(3) as pool:
-            writers = [pool.submit(rewrite, source, stop) for _ in range(3)]
-            try:
-                press(page, "Move 1 object")
-            finally:
-                stop.set()
-        for writer in writers:
-            writer.result()
-        history = s3.get_paginator("list_object_versions").paginate(Bucket=name, Prefix=source)
-        if target in keys(s3, name) and not any(part.get("DeleteMarkers") for part in history):
-            break
-    expect(page.get_by_role("alert").filter(has_text="OperationAborted")).to_be_visible()
 
 
 @pytest.mark.parametrize("obstacle", [None, "OperationAborted", "PreconditionFailed", "NotImplemented"])

@@ -210,3 +210,39 @@ pub(super) fn keep_storage(mut put: Call, head: &HeaderMap) -> Call {
     }
     put
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::audit::Trail;
+    use crate::operation::parse_query;
+    use crate::ops::cluster::Cluster;
+    use crate::request::Params;
+    use crate::sts::Login;
+
+    #[tokio::test]
+    async fn a_source_that_changes_during_its_move_is_kept_and_not_skipped_as_a_taken_name() {
+        let cluster = Cluster::new().await;
+        cluster.send("PUT", "/other", &[], "").await.unwrap();
+        cluster.send("PUT", "/bucket/from", &[], "old").await.unwrap();
+        let login = Login::begin(&cluster.gateway, "AK", "SK").await.unwrap();
+        let (who, head) = ((login, cluster.caller.clone(), String::new()), http::Request::new(()).into_parts().0);
+        let mut visit = Visit::new(&cluster.gateway, who, ("id".into(), Trail::default()), &head, Params::default());
+        visit.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);
+
+        let copied = cluster.pause_next_command();
+        let rewrite = async {
+            copied.wait().await;
+            cluster.send("PUT", "/bucket/from", &[], "new").await.unwrap();
+            copied.wait().await;
+        };
+        let both = futures::future::join(Box::pin(act(&visit, "move")), Box::pin(rewrite));
+        let (moved, ()) = tokio::time::timeout(Duration::from_secs(100), both).await.unwrap();
+        assert_eq!(moved.err().map(|error| error.code), Some(Code::OperationAborted));
+        for (path, body) in [("/bucket/from", "new"), ("/other/to", "old")] {
+            assert_eq!(cluster.send("GET", path, &[], "").await.unwrap().text(), body);
+        }
+    }
+}

@@ -22,6 +22,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tempfile::TempDir;
+use tokio::sync::Barrier;
 
 use crate::audit::Trail;
 use crate::auth::Payload;
@@ -64,7 +65,13 @@ impl Cluster {
         let families = column_families(&rocksdb::Cache::new_lru_cache(8 << 20));
         let db = Arc::new(rocksdb::DB::open_cf_with_opts(&options, dir.path(), families).unwrap());
         let groups = [ROOT_GROUP, GroupId(1), GroupId(2)].map(|id| GroupStore::open(db.clone(), id).unwrap());
-        let back = Arc::new(Back { groups, log: Mutex::new(0), issued_ms: Mutex::new(0), disks: Default::default() });
+        let back = Arc::new(Back {
+            groups,
+            log: Mutex::new(0),
+            issued_ms: Mutex::new(0),
+            pause: Mutex::new(None),
+            disks: Default::default(),
+        });
         let client = Client::new(back.clone(), back.clone());
         let data = DataPath::new(client.clone(), DataSettings::default());
         let gateway = Gateway::new(client, data, settings);
@@ -149,6 +156,13 @@ impl Cluster {
         *self.back.issued_ms.lock()
     }
 
+    /// The next command is applied, then waits twice at this barrier of two before it is answered.
+    pub fn pause_next_command(&self) -> Arc<Barrier> {
+        let barrier = Arc::new(Barrier::new(2));
+        *self.back.pause.lock() = Some(barrier.clone());
+        barrier
+    }
+
     pub fn drop_all_chunks(&self) {
         self.back.disks.iter().for_each(|disk| disk.0.lock().clear());
     }
@@ -180,6 +194,7 @@ struct Back {
     groups: [GroupStore; 3],
     log: Mutex<u64>,
     issued_ms: Mutex<u64>,
+    pause: Mutex<Option<Arc<Barrier>>>,
     disks: [Arc<Disk>; 3],
 }
 
@@ -207,7 +222,15 @@ impl MetaService for Back {
         *self.issued_ms.lock() = envelope.operation.issued_ms;
         let entry = (*log, Batch { stamped_ms: now_ms(), envelopes: vec![envelope] });
         let result = self.group(group).apply(&[entry], b"").unwrap().remove(0).remove(0);
-        async move { Ok(result) }.boxed()
+        let pause = self.pause.lock().take();
+        async move {
+            if let Some(barrier) = pause {
+                barrier.wait().await;
+                barrier.wait().await;
+            }
+            Ok(result)
+        }
+        .boxed()
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
