@@ -39,6 +39,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "GET /bucket?list-type=2&prefix=a%2Fb+c&delimiter=/\nhost: localhost\nx-amz-meta-a: b  c\nx-amz-meta-a: d",
         "PUT /b/a//b/../c%20d%C3%A9?partNumber=1&uploadId=abc\nhost: localhost\ncontent-type: text/plain\nexpect: 100-continue",
         "POST /?delete\nhost: bucket.localhost\ncontent-md5: 1B2M2Y8AsgTpgAmY7PhCfg==\nx-amz-acl: private",
+        "PUT /b/k?Content-Type=a&content-md5=b\nhost: localhost\nexpires: Tue, 14 Nov 2023 22:13:20 GMT",
         "GET /bucket?acl\nhost: localhost\ndate: Tue, 14 Nov 2023 22:13:20 GMT",
         "GET /b/k?response-content-type=text/plain%26x&response-expires=0&versionId=null\nhost: localhost",
         "GET /b/k?x-amz-meta-a=1&X-Amz-Checksum-Mode=ENABLED\nhost: localhost\nrange: bytes=0-1",
@@ -318,12 +319,16 @@ fn target(head: &Head) -> Option<(String, Target)> {
 }
 
 impl Meaning2 {
-    /// `expires` is that of a presigned URL.
+    /// `in_query` is for a presigned URL.
     fn of(head: &Head, target: &Target, in_query: bool) -> Self {
         let mut amz: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         let of_query: Vec<_> = parameters(if in_query { head.query() } else { "" });
+        // Not the header of that name, which is about caching.
+        let expires = of_query.iter().find(|(name, _)| name == b"Expires").map(|(_, value)| value.clone());
         let of_query = of_query.iter().filter_map(|(name, value)| {
-            let name = std::str::from_utf8(name).ok()?.to_ascii_lowercase();
+            let sent = std::str::from_utf8(name).ok()?;
+            // Only `x-amz-*` parameters stand for headers in any case of letters.
+            let name = Some(sent.to_ascii_lowercase()).filter(|name| name == sent || name.starts_with("x-amz-"))?;
             (!head.headers.contains_key(&name)).then_some((name, value.as_slice()))
         });
         let of_head = head.headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes()));
@@ -339,7 +344,7 @@ impl Meaning2 {
             sent.or(of_query).unwrap_or_default().trim_ascii().to_vec()
         };
         let date = match head.headers.get("x-amz-date") {
-            _ if in_query => line("expires"),
+            _ if in_query => expires.unwrap_or_default(),
             Some(date) if !date.is_empty() => Vec::new(),
             _ => line("date"),
         };
