@@ -18,8 +18,10 @@ build: deps-build
 
 test: test-rust test-clients
 
+# Generated inputs are the same in every run, so that a failure is due to the change. `make fuzz` tries new ones.
+SEED ?= 1
 test-rust: deps-build deps-faults
-	$(CARGO) test --release --workspace --locked
+	CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) $(CARGO) test --release --workspace --locked
 
 # With the binary of the Rust tests: these ask for more features of tokio than `build`, which would compile all again.
 test-clients: deps-build deps-test
@@ -41,10 +43,10 @@ bench-limits: build
 bench-micro: deps-build
 	$(CARGO) bench --workspace --locked --bench micro -- --warm-up-time 0.5 --measurement-time 2 --sample-size 20
 
-# The fuzz targets, which every `make test` tries a little, for longer. CAIRN_FUZZ_SEED repeats a run.
+# The unit tests with new random inputs, and many more of them for the fuzz targets. CAIRN_FUZZ_SEED repeats a run.
 INPUTS ?= 1000000
 fuzz: deps-build
-	CAIRN_FUZZ_INPUTS=$(INPUTS) $(CARGO) test --release --workspace --lib --locked fuzz:: -- --nocapture
+	CAIRN_FUZZ_INPUTS=$(INPUTS) $(CARGO) test --release --workspace --lib --bins --locked -- --nocapture
 
 # A Debian package of the command with its service, in this directory.
 deb: build
