@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::Instant;
 use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, CipherSuite, ServerConfig};
@@ -235,9 +235,8 @@ impl Tls {
     }
 }
 
-/// The library that reqwest has chosen, too.
 fn provider() -> Arc<CryptoProvider> {
-    let mut provider = aws_lc_rs::default_provider();
+    let mut provider = cairn_storage::wire::tls::provider();
     provider.cipher_suites.sort_by_key(|suite| !AES_128.contains(&suite.suite()));
     Arc::new(provider)
 }

@@ -13,7 +13,7 @@ use rcgen::{
 use time::OffsetDateTime;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{Resumption, WebPkiServerVerifier};
-use tokio_rustls::rustls::crypto::aws_lc_rs;
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::TLS13;
@@ -49,6 +49,17 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
 /// Before the seed of an Ed25519 key: its form in PKCS #8 (RFC 8410, section 7).
 const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+/// The cryptography of connections that carry objects: AWS-LC's, with ring's ciphers where those are faster. AWS-LC uses
+/// the vector AES instructions only together with AVX-512; on a processor that has just AVX2, ring is nearly twice as fast.
+pub fn provider() -> CryptoProvider {
+    let prefers_ring = cfg_select! {
+        target_arch = "x86_64" => is_x86_feature_detected!("vaes") && !is_x86_feature_detected!("avx512f"),
+        _ => false,
+    };
+    let suites = if prefers_ring { ring::DEFAULT_CIPHER_SUITES } else { aws_lc_rs::DEFAULT_CIPHER_SUITES };
+    CryptoProvider { cipher_suites: suites.to_vec(), ..aws_lc_rs::default_provider() }
+}
 
 /// The CA that follows from a cluster secret.
 pub struct Authority {
@@ -108,7 +119,7 @@ impl Tls {
     ) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
-        let mut provider = aws_lc_rs::default_provider();
+        let mut provider = provider();
         provider.cipher_suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
         let (roots, provider) = (Arc::new(roots), Arc::new(provider));
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
