@@ -30,6 +30,7 @@ use cairn_storage::meta::record::{Checksum, ChunkSpan};
 use cairn_storage::placement;
 use cairn_storage::types::{ChunkId, ClusterMap, DiskId, GroupId, ManifestId};
 use futures::{Stream, StreamExt};
+use tokio::sync::Notify;
 
 pub use self::cipher::{DataKey, Seal};
 pub use self::intake::Intake;
@@ -54,6 +55,8 @@ struct Shared {
     writer: Writer,
     reader: Arc<Reader>,
     room: Arc<Room>,
+    /// Wakes the uploads that have put off hashing a chunk.
+    hash_now: Notify,
 }
 
 /// Where a chunk belongs; `placement::order`, but for tests.
@@ -124,6 +127,7 @@ impl DataPath {
             writer: Writer::new(client.clone(), place, &settings),
             reader: Arc::new(Reader::new(client, place, settings.clone(), room.clone())),
             room,
+            hash_now: Notify::new(),
             settings,
         }))
     }

@@ -271,7 +271,7 @@ impl Cutter {
             self.appetite = self.appetite.saturating_mul(2).min(self.chunk_size);
             return self.end_chunk().await;
         }
-        if is_full && self.lane.is_idle() {
+        if is_full && self.lane.is_idle() && !self.writes.is_backed_up()? {
             self.lane.feed(std::mem::take(&mut self.unhashed)).await?;
         }
         Ok(())
@@ -291,6 +291,14 @@ impl Cutter {
         drop(room);
         self.unhashed.extend(block);
         self.chunks += 1;
+        if self.writes.is_backed_up()? {
+            // The disks set the pace, so its hashes are not needed yet. The first upload that can go on takes all that
+            // wait along: together they fill the SIMD lanes of MD5.
+            tokio::select! {
+                written = self.writes.wait_for_one() => written.map(|()| self.shared.hash_now.notify_waiters())?,
+                () = self.shared.hash_now.notified() => {}
+            }
+        }
         let hashed = self.lane.end_chunk(std::mem::take(&mut self.unhashed)).await?;
         self.writes.start(hashed, filled).await
     }
@@ -317,9 +325,7 @@ impl Writes {
     /// Keeps the first chunks of a slow upload from being taken for garbage.
     fn keep(&mut self) -> Result<(), S3Error> {
         if self.kept.0.age_ms() >= self.keep_every_ms {
-            while let Some(ended) = self.tasks.try_join_next() {
-                self.note(ended)?;
-            }
+            self.note_ended()?;
             let task = self.shared.writer.keep(self.done.iter().map(|(_, written)| written));
             self.kept = (Since::now(), Some(AbortOnDropHandle::new(task)));
         }
@@ -340,6 +346,19 @@ impl Writes {
             shared.reader.recent.keep(id, &pieces);
             Ok((place, shared.writer.write(id, pieces, length).await?))
         });
+        Ok(())
+    }
+
+    /// Whether another chunk would have to wait while the disks have several to write.
+    fn is_backed_up(&mut self) -> Result<bool, S3Error> {
+        self.note_ended()?;
+        Ok(self.tasks.len() >= self.shared.settings.chunks_in_flight.max(2))
+    }
+
+    fn note_ended(&mut self) -> Result<(), S3Error> {
+        while let Some(ended) = self.tasks.try_join_next() {
+            self.note(ended)?;
+        }
         Ok(())
     }
 

@@ -325,3 +325,23 @@ async fn what_was_just_written_is_read_without_a_disk_where_memory_is_set_aside_
         assert_eq!(fake.disks[0].gets.lock().len(), reads);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn uploads_that_wait_for_slow_disks_keep_their_own_hashes() {
+    let fake = Fake::new(3);
+    (0..3).for_each(|disk| fake.mood(disk, |mood| mood.put_delay = Duration::from_millis(100)));
+    let path = fake.path(DataSettings { chunk_size: 1280 * KIB, ..settings() });
+    let mut uploads = Vec::new();
+    for seed in 0..5 {
+        let bytes = noise(9_000 * KIB + seed, seed as u64);
+        uploads.push((start(&path, intake(&bytes, bytes.len())), bytes));
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    // The one that would have woken the others gives up.
+    drop(uploads.remove(0));
+    for (upload, bytes) in uploads {
+        let stored = upload.await.unwrap().unwrap();
+        assert_eq!(stored.md5[..], md5::Md5::digest(&bytes)[..]);
+        assert!(read_back(&path, &stored).await == bytes);
+    }
+}
