@@ -17,5 +17,5 @@ use crate::xml::Document;
 
 /// Writes `<name><ID>…</ID><DisplayName>…</DisplayName></name>`: an `Owner` or an `Initiator`.
 pub fn write_user(document: &mut Document, name: &'static str, id: UserId, display_name: &str) {
-    document.open(name).display("ID", id).text("DisplayName", display_name).close();
+    document.open(name).id("ID", id.0).text("DisplayName", display_name).close();
 }

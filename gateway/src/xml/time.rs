@@ -5,9 +5,7 @@ use time::OffsetDateTime;
 
 /// `2006-02-03T16:45:09.000Z`: S3 shows whole seconds.
 pub fn iso_8601(at_ms: u64) -> String {
-    let mut out = String::with_capacity(24);
-    write_iso_8601(&mut out, at_ms);
-    out
+    String::from_utf8_lossy(&iso_8601_ascii(at_ms)).into_owned()
 }
 
 /// `Fri, 03 Feb 2006 16:45:09 GMT`, as in `Last-Modified`.
@@ -16,25 +14,23 @@ pub fn http_date(at_ms: u64) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-pub(super) fn write_iso_8601(out: &mut String, at_ms: u64) {
+/// The bytes of [`iso_8601`]. By hand, because a list has a thousand of them.
+pub(super) fn iso_8601_ascii(at_ms: u64) -> [u8; 24] {
     let at = date(at_ms);
-    // By hand, because a list has a thousand of them.
-    let year = at.year().unsigned_abs();
-    push_two(out, year / 100);
-    push_two(out, year % 100);
-    for (separator, number) in
-        [('-', u8::from(at.month())), ('-', at.day()), ('T', at.hour()), (':', at.minute()), (':', at.second())]
-    {
-        out.push(separator);
-        push_two(out, u32::from(number));
-    }
-    out.push_str(".000Z");
-}
-
-fn push_two(out: &mut String, number: u32) {
-    for digit in [number / 10 % 10, number % 10] {
-        out.push(char::from_digit(digit, 10).unwrap_or('0'));
-    }
+    let (year, month, day) = at.to_calendar_date();
+    let mut text = *b"0000-00-00T00:00:00.000Z";
+    let mut put = |place: usize, number: u8| {
+        text[place] = b'0' + number / 10;
+        text[place + 1] = b'0' + number % 10;
+    };
+    put(0, (year / 100) as u8);
+    put(2, (year % 100) as u8);
+    put(5, month.into());
+    put(8, day);
+    put(11, at.hour());
+    put(14, at.minute());
+    put(17, at.second());
+    text
 }
 
 /// A time past the year 9999 is shown as the epoch: no clock gives one.
@@ -48,7 +44,17 @@ fn date(at_ms: u64) -> OffsetDateTime {
 
 #[cfg(test)]
 mod tests {
+    use time::format_description::well_known::Rfc3339;
+
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_time_is_written_as_the_library_writes_it(at_ms in 0..300_000_000_000_000_u64) {
+            let simple = date(at_ms).format(&Rfc3339).unwrap().replace('Z', ".000Z");
+            proptest::prop_assert_eq!(iso_8601(at_ms), simple);
+        }
+    }
 
     #[test]
     fn times_are_written_by_the_second() {

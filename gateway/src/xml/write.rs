@@ -1,9 +1,13 @@
-//! Writes one XML document into one string: no tree, no allocation for each element.
+//! Writes one XML document into one buffer: no tree, no allocation for each element.
+//!
+//! What a list calls for each entry is always inlined: a name of known length is copied without a call of `memcpy`.
 
 use std::fmt::{self, Write};
 
 use axum::body::Body;
+use cairn_storage::meta::record::ETag;
 use http::{HeaderValue, Response, header};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::S3Error;
 
@@ -19,7 +23,8 @@ pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/xml"
 /// An XML document that is being written. Element names are trusted, texts are escaped.
 #[derive(Debug)]
 pub struct Document {
-    out: String,
+    /// Always UTF-8. As bytes, digits can be appended without being validated.
+    out: Vec<u8>,
     open: Vec<&'static str>,
 }
 
@@ -31,45 +36,48 @@ impl Document {
 
     /// The same, for about `capacity` bytes of text.
     pub fn with_capacity(root: &'static str, capacity: usize) -> Self {
-        let mut document = Self { out: String::with_capacity(capacity), open: Vec::with_capacity(8) };
-        document.out.push_str(PROLOG);
+        let mut document = Self { out: Vec::with_capacity(capacity), open: Vec::with_capacity(8) };
+        document.out.extend_from_slice(PROLOG.as_bytes());
         document.open_with(root, &[("xmlns", NAMESPACE)]);
         document
     }
 
     /// A document whose root element is in another namespace.
     pub fn within(root: &'static str, namespace: &str) -> Self {
-        let mut document = Self { out: String::with_capacity(512), open: Vec::with_capacity(8) };
-        document.out.push_str(PROLOG);
+        let mut document = Self { out: Vec::with_capacity(512), open: Vec::with_capacity(8) };
+        document.out.extend_from_slice(PROLOG.as_bytes());
         document.open_with(root, &[("xmlns", namespace)]);
         document
     }
 
     /// A document whose root element has no namespace.
     pub fn plain(root: &'static str) -> Self {
-        let mut document = Self { out: String::with_capacity(512), open: Vec::with_capacity(8) };
-        document.out.push_str(PROLOG);
+        let mut document = Self { out: Vec::with_capacity(512), open: Vec::with_capacity(8) };
+        document.out.extend_from_slice(PROLOG.as_bytes());
         document.open(root);
         document
     }
 
     /// `<name>`; [`Document::close`] ends it.
+    #[inline(always)]
     pub fn open(&mut self, name: &'static str) -> &mut Self {
-        self.open_with(name, &[])
+        self.start(name);
+        self.open.push(name);
+        self
     }
 
     /// `<name attribute="value">`; [`Document::close`] ends it.
     pub fn open_with(&mut self, name: &'static str, attributes: &[(&'static str, &str)]) -> &mut Self {
-        self.out.push('<');
-        self.out.push_str(name);
+        self.out.push(b'<');
+        self.out.extend_from_slice(name.as_bytes());
         for (attribute, value) in attributes {
-            self.out.push(' ');
-            self.out.push_str(attribute);
-            self.out.push_str("=\"");
+            self.out.push(b' ');
+            self.out.extend_from_slice(attribute.as_bytes());
+            self.out.extend_from_slice(b"=\"");
             escape(&mut self.out, value);
-            self.out.push('"');
+            self.out.push(b'"');
         }
-        self.out.push('>');
+        self.out.push(b'>');
         self.open.push(name);
         self
     }
@@ -119,56 +127,65 @@ impl Document {
     /// `<name>value</name>` of anything that can be shown.
     pub fn display(&mut self, name: &'static str, value: impl fmt::Display) -> &mut Self {
         self.start(name);
-        // Writing into a string does not fail.
+        // Writing into memory does not fail.
         let _ = write!(Escaped(&mut self.out), "{value}");
         self.end(name);
         self
     }
 
+    /// `<name>word</name>` of one of S3's constants, which is trusted as names are: it is not escaped.
+    #[inline(always)]
+    pub fn word(&mut self, name: &'static str, word: &'static str) -> &mut Self {
+        debug_assert!(is_plain(word));
+        self.verbatim(name, word.as_bytes())
+    }
+
+    /// `<name>number</name>`, in decimal.
+    #[inline(always)]
+    pub fn number(&mut self, name: &'static str, number: u64) -> &mut Self {
+        self.verbatim(name, itoa::Buffer::new().format(number).as_bytes())
+    }
+
+    /// `<name>id</name>`, in 32 lower-case hexadecimal digits.
+    #[inline(always)]
+    pub fn id(&mut self, name: &'static str, id: [u8; 16]) -> &mut Self {
+        self.verbatim(name, hex_digits(id).as_flattened())
+    }
+
     /// `<name>"etag"</name>`, the quotes being part of the text.
-    pub fn etag(&mut self, name: &'static str, etag: impl fmt::Display) -> &mut Self {
+    #[inline(always)]
+    pub fn etag(&mut self, name: &'static str, etag: ETag) -> &mut Self {
         self.start(name);
-        self.out.push_str("&quot;");
-        let _ = write!(Escaped(&mut self.out), "{etag}");
-        self.out.push_str("&quot;");
+        self.out.extend_from_slice(b"&quot;");
+        self.out.extend_from_slice(hex_digits(etag.md5).as_flattened());
+        if let Some(count) = etag.parts {
+            self.out.push(b'-');
+            self.out.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
+        }
+        self.out.extend_from_slice(b"&quot;");
         self.end(name);
         self
     }
 
     /// `<name>value</name>`, in this encoding.
+    #[inline(always)]
     pub fn encoded(&mut self, name: &'static str, value: &str, encoding: Encoding) -> &mut Self {
         self.start(name);
-        match encoding {
-            Encoding::Plain => escape(&mut self.out, value),
-            // What comes out has no character that XML would have to escape.
-            Encoding::Url => url_encode(&mut self.out, value),
-            Encoding::Least => {
-                for piece in value.split_inclusive(is_ambiguous) {
-                    let mut chars = piece.chars();
-                    let last = chars.next_back().filter(|last| is_ambiguous(*last));
-                    escape(&mut self.out, if last.is_some() { chars.as_str() } else { piece });
-                    last.into_iter().for_each(|last| url_encode(&mut self.out, last.encode_utf8(&mut [0; 4])));
-                }
-            }
-        }
+        encode(&mut self.out, value, encoding);
         self.end(name);
         self
     }
 
     /// A time: `2006-02-03T16:45:09.000Z`.
+    #[inline(always)]
     pub fn time(&mut self, name: &'static str, at_ms: u64) -> &mut Self {
-        self.start(name);
-        super::time::write_iso_8601(&mut self.out, at_ms);
-        self.end(name);
-        self
+        self.verbatim(name, &super::time::iso_8601_ascii(at_ms))
     }
 
     /// The whole document, with all elements ended.
-    pub fn finish(mut self) -> String {
-        while !self.open.is_empty() {
-            self.close();
-        }
-        self.out
+    pub fn finish(self) -> String {
+        // Nothing but whole strings and ASCII is ever appended.
+        String::from_utf8(self.into_bytes()).unwrap_or_default()
     }
 
     /// The whole document without its prolog, for an answer whose prolog has been sent already.
@@ -180,21 +197,38 @@ impl Document {
 
     /// A 200 answer with the document as its body.
     pub fn reply(self) -> Response<Body> {
-        let mut response = Response::new(Body::from(self.finish()));
+        let mut response = Response::new(Body::from(self.into_bytes()));
         response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);
         response
     }
 
-    fn start(&mut self, name: &str) {
-        self.out.push('<');
-        self.out.push_str(name);
-        self.out.push('>');
+    fn into_bytes(mut self) -> Vec<u8> {
+        while !self.open.is_empty() {
+            self.close();
+        }
+        self.out
     }
 
+    #[inline(always)]
+    fn verbatim(&mut self, name: &str, text: &[u8]) -> &mut Self {
+        self.start(name);
+        self.out.extend_from_slice(text);
+        self.end(name);
+        self
+    }
+
+    #[inline(always)]
+    fn start(&mut self, name: &str) {
+        self.out.push(b'<');
+        self.out.extend_from_slice(name.as_bytes());
+        self.out.push(b'>');
+    }
+
+    #[inline(always)]
     fn end(&mut self, name: &str) {
-        self.out.push_str("</");
-        self.out.push_str(name);
-        self.out.push('>');
+        self.out.extend_from_slice(b"</");
+        self.out.extend_from_slice(name.as_bytes());
+        self.out.push(b'>');
     }
 }
 
@@ -212,17 +246,29 @@ pub fn error(error: &S3Error, resource: &str, request_id: &str, host_id: &str) -
 /// Appends `value` percent-encoded for `encoding-type=url`: letters, digits and `-_.*/` stay. S3 writes `+` for a
 /// space; `%20` is read alike by clients that take `+` for a space and by those that do not.
 pub fn url_encode(out: &mut String, value: &str) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    for &byte in value.as_bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'*' | b'/' => out.push(char::from(byte)),
-            _ => {
-                out.push('%');
-                out.push(char::from(HEX[usize::from(byte >> 4)]));
-                out.push(char::from(HEX[usize::from(byte & 15)]));
+    out.extend(utf8_percent_encode(value, URL_ENCODED));
+}
+
+const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'*').remove(b'/');
+
+fn encode(out: &mut Vec<u8>, value: &str, encoding: Encoding) {
+    match encoding {
+        Encoding::Plain => escape(out, value),
+        // What comes out has no character that XML would have to escape.
+        Encoding::Url => utf8_percent_encode(value, URL_ENCODED).for_each(|run| out.extend_from_slice(run.as_bytes())),
+        Encoding::Least => {
+            for piece in value.split_inclusive(is_ambiguous) {
+                let unambiguous = piece.trim_end_matches(is_ambiguous);
+                escape(out, unambiguous);
+                encode(out, &piece[unambiguous.len()..], Encoding::Url);
             }
         }
     }
+}
+
+fn hex_digits(bytes: [u8; 16]) -> [[u8; 2]; 16] {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    bytes.map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]])
 }
 
 /// How the names in a list are written.
@@ -242,7 +288,7 @@ fn is_ambiguous(character: char) -> bool {
     matches!(character, '%' | '+') || !is_of_xml(character)
 }
 
-struct Escaped<'a>(&'a mut String);
+struct Escaped<'a>(&'a mut Vec<u8>);
 
 impl Write for Escaped<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
@@ -253,7 +299,7 @@ impl Write for Escaped<'_> {
 
 /// Whether XML 1.0 has these characters at all, as themselves or as references (its section 2.2).
 pub fn can_carry(text: &str) -> bool {
-    text.chars().all(is_of_xml)
+    is_plain(text) || text.chars().all(is_of_xml)
 }
 
 fn is_of_xml(character: char) -> bool {
@@ -263,36 +309,105 @@ fn is_of_xml(character: char) -> bool {
 /// Appends `text` so that a parser gives back the same. For a character that XML 1.0 does not have there is the
 /// replacement character: S3 writes a reference such as `&#x1;`, which parsers refuse with the whole document (API
 /// Reference, ListObjectsV2, `encoding-type`). Lists that hold such keys are encoded and lose nothing.
-fn escape(out: &mut String, text: &str) {
+fn escape(out: &mut Vec<u8>, text: &str) {
+    if is_plain(text) { out.extend_from_slice(text.as_bytes()) } else { escape_by_character(out, text) }
+}
+
+/// Whether it is certain from the bytes alone that no character [`needs_escape`].
+fn is_plain(text: &str) -> bool {
+    static SUSPECT: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0);
+        while byte < table.len() {
+            // U+FFFE and U+FFFF begin with 0xEF.
+            table[byte] = byte == 0xef || needs_escape(byte as u8 as char);
+            byte += 1;
+        }
+        table
+    };
+    // Nearly all texts are plain: stopping early would only cost a branch for each byte.
+    !text.bytes().fold(false, |found, byte| found | SUSPECT[usize::from(byte)])
+}
+
+fn escape_by_character(out: &mut Vec<u8>, text: &str) {
     let mut rest = text;
     while let Some(at) = rest.find(needs_escape) {
         let (plain, special) = rest.split_at(at);
-        out.push_str(plain);
+        out.extend_from_slice(plain.as_bytes());
         let mut chars = special.chars();
         match chars.next() {
-            Some('&') => out.push_str("&amp;"),
-            Some('<') => out.push_str("&lt;"),
-            Some('>') => out.push_str("&gt;"),
-            Some('"') => out.push_str("&quot;"),
+            Some('&') => out.extend_from_slice(b"&amp;"),
+            Some('<') => out.extend_from_slice(b"&lt;"),
+            Some('>') => out.extend_from_slice(b"&gt;"),
+            Some('"') => out.extend_from_slice(b"&quot;"),
             Some(control) if is_of_xml(control) => {
-                let _ = write!(out, "&#x{:x};", u32::from(control));
+                out.extend_from_slice(format!("&#x{:x};", u32::from(control)).as_bytes());
             }
-            Some(_) => out.push(char::REPLACEMENT_CHARACTER),
+            Some(_) => out.extend_from_slice("\u{fffd}".as_bytes()),
             None => {}
         }
         rest = chars.as_str();
     }
-    out.push_str(rest);
+    out.extend_from_slice(rest.as_bytes());
 }
 
-fn needs_escape(character: char) -> bool {
+const fn needs_escape(character: char) -> bool {
     matches!(character, '&' | '<' | '>' | '"' | '\0'..='\u{1f}' | '\u{7f}' | '\u{fffe}' | '\u{ffff}')
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::error::Code;
+
+    fn simply_encoded(character: char, encoding: Encoding) -> String {
+        let is_encoded = match encoding {
+            Encoding::Plain => false,
+            Encoding::Url => !character.is_ascii_alphanumeric() && !"-_.*/".contains(character),
+            Encoding::Least => is_ambiguous(character),
+        };
+        match character {
+            _ if is_encoded => character.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect(),
+            '&' => "&amp;".to_owned(),
+            '<' => "&lt;".to_owned(),
+            '>' => "&gt;".to_owned(),
+            '"' => "&quot;".to_owned(),
+            '\t' | '\n' | '\r' | '\u{7f}' => format!("&#x{:x};", u32::from(character)),
+            _ if is_of_xml(character) => character.to_string(),
+            _ => char::REPLACEMENT_CHARACTER.to_string(),
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_text_is_written_as_each_of_its_characters_is(text in "([a-z]{0,20}([\\x00-\\x7f]|.|\u{ffff})){0,4}") {
+            prop_assert_eq!(can_carry(&text), text.chars().all(is_of_xml));
+            for encoding in [Encoding::Plain, Encoding::Url, Encoding::Least] {
+                let simple: String = text.chars().map(|character| simply_encoded(character, encoding)).collect();
+                let mut out = Vec::new();
+                encode(&mut out, &text, encoding);
+                prop_assert_eq!(String::from_utf8(out).unwrap(), simple);
+            }
+        }
+
+        #[test]
+        fn numbers_ids_and_etags_are_written_as_they_are_displayed(number: u64, md5: [u8; 16], parts: Option<u16>) {
+            let (etag, id) = (ETag { md5, parts }, cairn_storage::types::UserId(md5));
+            let (mut fast, mut simple) = (Document::plain("R"), Document::plain("R"));
+            fast.number("N", number).id("I", id.0).etag("E", etag).word("W", "A_1");
+            simple.display("N", number).display("I", id).text("E", &format!("\"{etag}\"")).text("W", "A_1");
+            prop_assert_eq!(fast.finish(), simple.finish());
+        }
+    }
+
+    #[test]
+    fn no_character_to_escape_is_taken_for_plain() {
+        for special in ('\0'..=char::MAX).filter(|character| needs_escape(*character) || !is_of_xml(*character)) {
+            assert!(!is_plain(&format!("a{special}b")), "{special:?}");
+        }
+        assert!(is_plain("a b/é"));
+    }
 
     #[test]
     fn the_least_encoding_leaves_what_is_unambiguous() {
@@ -304,12 +419,12 @@ mod tests {
     #[test]
     fn texts_are_escaped_and_elements_end_in_order() {
         let mut document = Document::plain("Root");
-        document.open("Inner").text("Key", "a<b>&\"c\"\r\u{1}\u{ffff}é").close().etag("ETag", "abc").display("Size", 7);
+        document.open("Inner").text("Key", "a<b>&\"c\"\r\u{1}\u{ffff}é").close().display("Size", 7);
         assert_eq!(
             document.finish(),
             format!(
                 "{PROLOG}<Root><Inner><Key>a&lt;b&gt;&amp;&quot;c&quot;&#xd;\u{fffd}\u{fffd}é</Key></Inner>\
-                 <ETag>&quot;abc&quot;</ETag><Size>7</Size></Root>"
+                 <Size>7</Size></Root>"
             )
         );
     }

@@ -237,8 +237,8 @@ impl Owners {
 pub fn write_version(document: &mut Document, record: &VersionRecord) {
     document.time("LastModified", record.modified_ms).etag("ETag", record.etag);
     if let Some(checksum) = &record.checksum {
-        document.text("ChecksumAlgorithm", checksum_name(checksum.algorithm));
-        document.text(
+        document.word("ChecksumAlgorithm", checksum_name(checksum.algorithm));
+        document.word(
             "ChecksumType",
             match checksum.kind {
                 ChecksumKind::FullObject => "FULL_OBJECT",
@@ -246,7 +246,7 @@ pub fn write_version(document: &mut Document, record: &VersionRecord) {
             },
         );
     }
-    document.display("Size", record.size);
+    document.number("Size", record.size);
 }
 
 #[cfg(test)]

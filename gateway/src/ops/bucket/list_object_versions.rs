@@ -134,7 +134,7 @@ fn document(
         } else {
             write_version(&mut document, record);
             metadata.write(&mut document, key, record);
-            document.text("StorageClass", storage_class::name(&record.attributes));
+            document.word("StorageClass", storage_class::name(&record.attributes));
         }
         owners.write(&mut document, record.owner);
         document.close();

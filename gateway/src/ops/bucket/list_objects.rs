@@ -30,7 +30,7 @@ fn document(bucket: &str, params: &ListParams, marker: &str, page: &Page, owners
         document.open("Contents").encoded("Key", key, params.encoding);
         write_version(document, record);
         owners.write(document, record.owner);
-        document.text("StorageClass", storage_class::name(&record.attributes)).close();
+        document.word("StorageClass", storage_class::name(&record.attributes)).close();
     });
     document
 }

@@ -79,7 +79,7 @@ fn document(
             owners.write(document, record.owner);
         }
         metadata.write(document, key, record);
-        document.text("StorageClass", storage_class::name(&record.attributes)).close();
+        document.word("StorageClass", storage_class::name(&record.attributes)).close();
     });
     document
 }

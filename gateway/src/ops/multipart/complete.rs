@@ -161,7 +161,7 @@ fn answer(
         .text("Location", &location(request))
         .text("Bucket", &request.bucket)
         .text("Key", &request.key)
-        .etag("ETag", etag);
+        .etag("ETag", *etag);
     if let Some(checksum) = checksum {
         write_checksum(&mut document, checksum, etag.parts, true);
     }
