@@ -461,7 +461,7 @@ pub struct ObjectPart {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListEntry {
-    /// Of the attributes the record has the label of the storage class only.
+    /// Of the attributes the record has the label of the storage class only. The value of its checksum is empty.
     Key(String, Box<VersionRecord>),
     CommonPrefix(String),
 }
@@ -470,7 +470,7 @@ pub enum ListEntry {
 pub enum VersionEntry {
     Version {
         key: String,
-        /// With as few attributes as in [`ListEntry::Key`]. A delete marker has the body of one.
+        /// With as little as in [`ListEntry::Key`]. A delete marker has the body of one.
         record: Box<VersionRecord>,
         is_latest: bool,
     },

@@ -6,6 +6,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+mod fields;
 mod group;
 mod version;
 pub(super) use self::version::{Listed, VersionHead};

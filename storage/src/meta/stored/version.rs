@@ -1,10 +1,12 @@
 //! The stored form of a version, and as little of it as writes and lists need.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::record::{AnnotationSet, Attributes, AttributesV1, Body, Checksum, ETag, Label, VersionRecord};
+use super::fields::Fields;
 use super::{Stored, exact};
-use crate::types::{UnixMillis, UserId, VersionId};
+use crate::types::{ManifestId, UnixMillis, UserId, VersionId};
 
 /// What lists and writes need of a version. The attributes come last in the encoded form, so that this much can be
 /// had without them.
@@ -84,15 +86,28 @@ impl Stored for VersionRecord {
     }
 }
 
-/// A version as lists show it: without its attributes, but for the label of its storage class.
+/// A version as lists show it: without its attributes, but for the label of its storage class, and without the value of
+/// its checksum.
 pub(in super::super) struct Listed(pub VersionRecord);
 
-/// Attributes where they lie: seven texts, the user's metadata, the labels. Nothing of them is copied.
-type Lying<'a> = ([Option<&'a str>; 7], Vec<(&'a str, &'a str)>, Vec<(Label, &'a [u8])>);
-
+/// Finds a label in encoded attributes: seven texts, the user's metadata, the labels. Nothing of them is copied.
 fn label_in(attributes: &[u8], wanted: Label) -> Option<&[u8]> {
-    let (_, _, labels) = postcard::from_bytes::<Lying<'_>>(attributes).ok()?;
-    labels.into_iter().find_map(|(label, value)| (label == wanted).then_some(value))
+    let mut fields = Fields(attributes);
+    for _ in 0..7 {
+        if fields.flag()? {
+            fields.bytes()?;
+        }
+    }
+    for _ in 0..fields.varint()? {
+        let (_name, _value) = (fields.bytes()?, fields.bytes()?);
+    }
+    for _ in 0..fields.varint()? {
+        let (label, value) = (fields.value::<Label>()?, fields.bytes()?);
+        if label == wanted {
+            return Some(value);
+        }
+    }
+    None
 }
 
 impl Stored for Listed {
@@ -103,18 +118,41 @@ impl Stored for Listed {
         Err(postcard::Error::WontImplement)
     }
 
-    fn read(version: u8, bytes: &[u8]) -> Option<Self> {
-        let (head, rest): (VersionHead, _) = match version {
-            // There were no labels.
-            1 => postcard::take_from_bytes::<VersionHeadV2>(bytes).ok().map(|(head, _)| (head.into(), &[][..]))?,
-            2 => postcard::take_from_bytes::<VersionHeadV2>(bytes).ok().map(|(head, rest)| (head.into(), rest))?,
-            3 => postcard::take_from_bytes(bytes).ok()?,
+    /// Takes the fields of [`VersionHead`] in their order.
+    #[inline]
+    fn read(format: u8, bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
+        let version = VersionId { log_index: fields.varint()?, position: u32::try_from(fields.varint()?).ok()? };
+        let (modified_ms, size) = (fields.varint()?, fields.varint()?);
+        let etag = ETag { md5: fields.array()?, parts: if fields.flag()? { Some(fields.value()?) } else { None } };
+        let checksum = if fields.flag()? {
+            let (algorithm, kind) = fields.value()?;
+            fields.bytes()?;
+            Some(Checksum { algorithm, kind, value: Bytes::new() })
+        } else {
+            None
+        };
+        let owner = UserId(fields.array()?);
+        let body = match fields.varint()? {
+            0 => Body::Empty,
+            1 => Body::Inline(ManifestId(fields.array()?)),
+            2 => Body::Manifest(ManifestId(fields.array()?)),
+            3 => Body::DeleteMarker,
             _ => return None,
         };
-        let mut attributes = Attributes::default();
-        if let Some(name) = label_in(rest, Label::StorageClass) {
-            attributes.set_label(Label::StorageClass, Some(name.to_vec().into()));
-        }
-        Some(Self(head.with(attributes)))
+        let (null, class) = match format {
+            // There were no labels.
+            1 => (true, None),
+            2 => (true, label_in(fields.0, Label::StorageClass)),
+            3 => (fields.flag()?, label_in(fields.0, Label::StorageClass)),
+            _ => return None,
+        };
+        let labels = class.map_or_else(Vec::new, |name| vec![(Label::StorageClass, Bytes::copy_from_slice(name))]);
+        let attributes = Attributes { labels, ..Attributes::default() };
+        Some(Self(VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null }))
     }
 }
+
+#[cfg(test)]
+#[path = "version_test.rs"]
+mod tests;

@@ -1,0 +1,55 @@
+//! Reads postcard's wire format field by field, for lists: serde takes an array a byte at a time and cannot skip.
+//! See <https://postcard.jamesmunns.com/wire-format>.
+
+use serde::Deserialize;
+
+/// The bytes that are not read yet. Each method answers `None` where they do not begin with what it reads.
+pub(super) struct Fields<'a>(pub &'a [u8]);
+
+impl<'a> Fields<'a> {
+    /// Anything, by serde.
+    #[inline]
+    pub(super) fn value<T: Deserialize<'a>>(&mut self) -> Option<T> {
+        let (value, rest) = postcard::take_from_bytes(self.0).ok()?;
+        self.0 = rest;
+        Some(value)
+    }
+
+    #[inline]
+    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (array, rest) = self.0.split_first_chunk::<N>()?;
+        self.0 = rest;
+        Some(*array)
+    }
+
+    /// A `bool`, or whether an `Option` goes on with a value.
+    #[inline]
+    pub(super) fn flag(&mut self) -> Option<bool> {
+        let [byte] = self.array::<1>()?;
+        (byte <= 1).then_some(byte == 1)
+    }
+
+    /// An unsigned integer of 16 to 64 bits, or the length of a sequence.
+    #[inline]
+    pub(super) fn varint(&mut self) -> Option<u64> {
+        let mut number = 0;
+        for place in 0..10_u32 {
+            let [byte] = self.array::<1>()?;
+            number |= u64::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 {
+                // The tenth byte has room for one bit.
+                return (place < 9 || byte <= 1).then_some(number);
+            }
+        }
+        None
+    }
+
+    /// Bytes after their length, or a string, which is not validated.
+    #[inline]
+    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.varint()?).ok()?;
+        let (bytes, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(bytes)
+    }
+}
