@@ -72,15 +72,15 @@ impl Report<'_> {
                 false => Query::List { bucket, prefix, delimiter, from, limit },
             }
         };
-        let row = |key, record: Box<VersionRecord>, is_latest| {
-            Some(Row { bucket: self.access.bucket().to_owned(), key, record: *record, is_latest })
+        let row = |key, record: VersionRecord, is_latest| {
+            Some(Row { bucket: self.access.bucket().to_owned(), key, record, is_latest })
         };
         let of_object = |entry| match entry {
             ListEntry::Key(key, record) => row(key, record, true),
             ListEntry::CommonPrefix(_) => None,
         };
         let of_version = |entry| match entry {
-            VersionEntry::Version { key, record, is_latest } => row(key, record, is_latest),
+            VersionEntry::Version { key, record, is_latest } => row(key, *record, is_latest),
             VersionEntry::CommonPrefix(_) => None,
         };
         match self.access.query(query).await?.1 {

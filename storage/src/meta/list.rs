@@ -43,13 +43,14 @@ pub(super) fn objects(view: &View<'_>, rules: &Rules<'_>) -> Result<Answer, Meta
         ListFrom::AfterPrefix(prefix) => successor(&at(prefix.as_bytes())),
     };
     let range = view.keys.current_of(rules.bucket, rules.prefix.as_bytes()).starting_at(from);
-    let mut entries = Vec::with_capacity(rules.limit.min(1000));
+    // Entries are large, and lists by a delimiter are mostly short.
+    let mut entries = Vec::with_capacity(rules.limit.min(if rules.delimiter.is_some() { 64 } else { 1000 }));
     let past = |prefix: &[u8]| successor(&at(prefix));
     let more = walk(view, range, rules, schema::current_key, past, |found| {
         entries.push(match found {
             Found::Entry(key, raw, value) => {
                 let Listed(record) = stored::decode(value, raw)?;
-                ListEntry::Key(text(key, raw)?, Box::new(record))
+                ListEntry::Key(text(key, raw)?, record)
             }
             Found::CommonPrefix(prefix) => ListEntry::CommonPrefix(text(prefix, prefix)?),
         });

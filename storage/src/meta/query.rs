@@ -460,9 +460,10 @@ pub struct ObjectPart {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly all entries of a list are keys")]
 pub enum ListEntry {
     /// Of the attributes the record has the label of the storage class only. The value of its checksum is empty.
-    Key(String, Box<VersionRecord>),
+    Key(String, VersionRecord),
     CommonPrefix(String),
 }
 

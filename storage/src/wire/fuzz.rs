@@ -108,7 +108,7 @@ fn answers() -> Vec<Answer> {
     let spans = vec![ChunkSpan { offset: 1 << 33, hash: [8; 32], len: 8 << 20 }];
     let bytes = WantedBytes::Chunks { spans, first: 1, last: 2, part: Some(part) };
     let object = ObjectAnswer { record: samples::version(), bytes };
-    let key = ListEntry::Key("k".to_owned(), Box::new(samples::version()));
+    let key = ListEntry::Key("k".to_owned(), samples::version());
     vec![
         Answer::Map(Some(Box::new(samples::map()))),
         Answer::Users(vec![samples::user()]),

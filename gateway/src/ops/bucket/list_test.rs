@@ -12,7 +12,7 @@ pub fn params(query: &str) -> ListParams {
 pub fn page(names: &[&str], more: bool) -> Page {
     let entry = |name: &&str| match name.ends_with('/') {
         true => ListEntry::CommonPrefix((*name).to_owned()),
-        false => ListEntry::Key((*name).to_owned(), Box::new(record())),
+        false => ListEntry::Key((*name).to_owned(), record()),
     };
     Page { entries: names.iter().map(entry).collect(), more }
 }
