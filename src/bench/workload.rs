@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cairn_gateway::xml::Document;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method, header};
+use memchr::memmem;
 use parking_lot::Mutex;
 use rand::{RngCore, random_range};
 use reqwest::{Body, Response};
@@ -153,7 +154,8 @@ impl Objects {
     async fn delete_all(&self) -> Result<()> {
         let mut token = None;
         loop {
-            let keys = self.page(vec![("prefix", self.prefix.clone())], &mut token).await?;
+            let page = self.page(vec![("prefix", self.prefix.clone())], &mut token).await?;
+            let keys: Vec<String> = texts(&page, "<Key>").collect();
             ensure!(keys.iter().all(|key| key.starts_with(&self.prefix)), "a list has keys outside of its prefix");
             if !keys.is_empty() {
                 self.delete_many(&keys).await?;
@@ -190,7 +192,9 @@ impl Objects {
             Workload::List | Workload::Browse => {
                 let mut query = vec![("prefix", format!("{}old/", self.prefix))];
                 query.extend((workload == Workload::Browse).then(|| ("delimiter", "/".to_owned())));
-                Done { keys: self.page(query, &mut connection.token).await?.len() as u64, ..Done::default() }
+                let page = self.page(query, &mut connection.token).await?;
+                let tag = if workload == Workload::Browse { "<CommonPrefixes>" } else { "<Key>" };
+                Done { keys: memmem::find_iter(&page, tag).count() as u64, ..Done::default() }
             }
             Workload::Mixed => match random_range(0..100) {
                 0..45 => drain(self.store.once(&get).await?, self.size).await?,
@@ -299,21 +303,24 @@ impl Objects {
         Ok(found)
     }
 
-    /// The keys and prefixes of the next page. Ours need no escaping, and a parser would cost more than most servers' lists.
-    async fn page(&self, mut query: Vec<(&str, String)>, token: &mut Option<String>) -> Result<Vec<String>> {
+    /// The next page of a list, as it came: a parser would cost more than most servers' lists.
+    async fn page(&self, mut query: Vec<(&str, String)>, token: &mut Option<String>) -> Result<Bytes> {
         query.push(("list-type", "2".to_owned()));
         query.extend(token.take().map(|token| ("continuation-token", token)));
         query.sort();
         let page = self.store.once(&Ask { query, ..self.ask(Method::GET, "") }).await?.bytes().await?;
-        let page = std::str::from_utf8(&page)?;
-        ensure!(page.contains("<ListBucketResult"), "the answer is no list");
-        let texts = |tag: &str| -> Vec<String> {
-            let text = |at: usize| Some(page[at + tag.len()..].split_once('<')?.0.to_owned());
-            memchr::memmem::find_iter(page.as_bytes(), tag).filter_map(text).collect()
-        };
-        *token = texts("<NextContinuationToken>").pop().filter(|token| !token.is_empty());
-        Ok(texts("<Key>").into_iter().chain(texts("<CommonPrefixes><Prefix>")).collect())
+        ensure!(memmem::find(&page, b"<ListBucketResult").is_some(), "the answer is no list");
+        *token = texts(&page, "<NextContinuationToken>").next().filter(|token| !token.is_empty());
+        Ok(page)
     }
+}
+
+/// The text after each such tag. Our keys need no escaping.
+fn texts(page: &[u8], tag: &str) -> impl Iterator<Item = String> {
+    memmem::find_iter(page, tag).filter_map(move |at| {
+        let rest = &page[at + tag.len()..];
+        Some(String::from_utf8_lossy(&rest[..memchr::memchr(b'<', rest)?]).into_owned())
+    })
 }
 
 /// A number below `count`, by Zipf's law with the exponent 1. Rejection sampling: rank n is drawn in proportion to
