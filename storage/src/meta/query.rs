@@ -460,9 +460,10 @@ pub struct ObjectPart {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly all entries of a list are keys")]
 pub enum ListEntry {
-    /// Of the attributes the record has the label of the storage class only.
-    Key(String, Box<VersionRecord>),
+    /// Of the attributes the record has the label of the storage class only. The value of its checksum is empty.
+    Key(String, VersionRecord),
     CommonPrefix(String),
 }
 
@@ -470,7 +471,7 @@ pub enum ListEntry {
 pub enum VersionEntry {
     Version {
         key: String,
-        /// With as few attributes as in [`ListEntry::Key`]. A delete marker has the body of one.
+        /// With as little as in [`ListEntry::Key`]. A delete marker has the body of one.
         record: Box<VersionRecord>,
         is_latest: bool,
     },
