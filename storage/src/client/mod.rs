@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use crate::meta::record::Author;
 use crate::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
@@ -18,7 +19,7 @@ use crate::wire::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
 
 /// Why a call to a group gave no answer. Whether a command took effect is then unknown; it is safe to send the same
 /// envelope again.
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum ServiceError {
     /// No leader was found in time, or it could not reach a majority.
     #[error("the group has no leader that answers")]

@@ -1,6 +1,7 @@
 //! The cluster from afar: the traits of this room, spoken over the internal HTTP of its nodes. Decides nothing: what a
 //! node answers is passed on, and a node that does not answer is passed over for a while.
 
+mod batch;
 mod call;
 mod connection;
 mod disk;

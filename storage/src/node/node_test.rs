@@ -7,7 +7,8 @@ use tempfile::TempDir;
 use super::*;
 use crate::client::{Client, DiskError, remote};
 use crate::meta::command::{NewBody, WriteCondition};
-use crate::meta::record::{Attributes, ChunkEntry, DirectoryState, ETag};
+use crate::meta::query::Wanted;
+use crate::meta::record::{Attributes, ChunkEntry, DirectoryState, ETag, Which};
 use crate::meta::{Answer, Command, Outcome, Query, RootCommand};
 use crate::repair::RepairOptions;
 use crate::types::{BucketId, ChunkId, ClusterSettings, DiskId, ManifestId, ROOT_GROUP, UserId};
@@ -321,6 +322,15 @@ async fn a_gateway_elsewhere_does_all_that_one_in_the_process_does() {
     assert!(!has(&node.client(), disk, other, b"not there").await);
     assert!(client.disk(DiskId::random()).is_none());
 
+    let lookup = |number: u64| {
+        let key = if number.is_multiple_of(3) { "absent" } else { "a" }.to_owned();
+        Query::Object { bucket, key, which: Which::Current, wanted: Wanted::From(number % 20), limit: 1 }
+    };
+    let answers = futures::future::join_all((0..100).map(|number| client.query(GROUP, lookup(number)))).await;
+    for (number, answer) in (0..).zip(answers) {
+        assert_eq!(answer.unwrap(), node.client().query(GROUP, lookup(number)).await.unwrap());
+    }
+
     let large: Vec<u8> = (0..8 << 20).map(|place: u32| (place >> 3) as u8).collect();
     let id = ChunkId::of(GROUP, &large);
     let large = Bytes::from(large);
@@ -347,6 +357,7 @@ async fn without_the_secret_nothing_answers_but_health() {
         ("GET", "/v1/map".to_owned()),
         ("POST", "/v1/raft".to_owned()),
         ("POST", "/v1/groups/0/query".to_owned()),
+        ("POST", "/v1/groups/0/lookups".to_owned()),
         ("POST", "/v1/groups/0/command".to_owned()),
         ("GET", format!("/v1/disks/{disk}/chunks/{chunk}?start=0&end=1")),
         ("PUT", format!("/v1/disks/{disk}/chunks/{chunk}")),

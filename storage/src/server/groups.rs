@@ -5,12 +5,15 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
 use axum::response::Response;
+use futures::future::join_all;
 use http::StatusCode;
 
 use super::reply::{Refusal, answer, decode};
+use crate::client::ServiceError;
+use crate::meta::query::ObjectQuery;
 use crate::meta::{Envelope, Query};
 use crate::types::{DiskId, GroupId};
-use crate::wire::message::LEADER_HEADER;
+use crate::wire::message::{LEADER_HEADER, MAX_LOOKUPS, MAX_LOOKUPS_LEN};
 use crate::wire::{Hello, View};
 
 type Shared = State<Arc<super::State>>;
@@ -26,6 +29,24 @@ pub(super) async fn query(State(state): Shared, Path(group): Path<u32>, body: By
     let query: Query = decode(&body)?;
     let (meta, group) = (state.backend.meta(), GroupId(group));
     Ok(with_leader(answer(&meta.query(group, query).await?)?, meta.leader(group)))
+}
+
+/// Each query takes a place in the lane, the first that of the request. Those that find none are told that the node is busy.
+pub(super) async fn lookups(State(state): Shared, Path(group): Path<u32>, body: Bytes) -> Reply {
+    if body.len() > MAX_LOOKUPS_LEN {
+        return Err(Refusal::malformed("the batch is too long"));
+    }
+    let queries: Vec<ObjectQuery> = decode(&body)?;
+    let count = queries.len();
+    if !(1..=MAX_LOOKUPS).contains(&count) {
+        return Err(Refusal::malformed("the batch has no queries, or too many"));
+    }
+    let (meta, group) = (state.backend.meta(), GroupId(group));
+    let places = state.small_requests.more_places(count - 1);
+    let admitted = join_all(queries.into_iter().take(1 + places.len()).map(|query| meta.query(group, query.into())));
+    let mut answers = admitted.await;
+    answers.resize(count, Err(ServiceError::Busy));
+    Ok(with_leader(answer(&answers)?, meta.leader(group)))
 }
 
 fn with_leader(mut response: Response, leader: Option<DiskId>) -> Response {

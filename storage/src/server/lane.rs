@@ -38,6 +38,11 @@ impl Lane {
         let room = room.map_err(|_| Refusal::busy())?.map_err(|_| Refusal::busy())?;
         Ok(Place { _place: place, _room: room })
     }
+
+    /// Up to `count` further places, as many as are free, for a request that carries several queries.
+    pub(super) fn more_places(&self, count: usize) -> Vec<SemaphorePermit<'_>> {
+        (0..count).map_while(|_| self.places.try_acquire().ok()).collect()
+    }
 }
 
 #[cfg(test)]
@@ -53,5 +58,16 @@ mod tests {
         assert!(lane.enter(0).await.is_err(), "there is no place");
         drop(first);
         assert!(lane.enter(3 * UNIT).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_takes_the_places_that_are_free() {
+        let lane = Lane::new(3, UNIT);
+        let _request = lane.enter(0).await.ok().unwrap();
+        let more = lane.more_places(5);
+        assert_eq!(more.len(), 2);
+        assert!(lane.enter(0).await.is_err());
+        drop(more);
+        assert_eq!(lane.more_places(1).len(), 1);
     }
 }

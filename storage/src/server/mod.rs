@@ -107,6 +107,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let small = Router::new()
         .route("/v1/groups/{group}/command", post(groups::command))
         .route("/v1/groups/{group}/query", post(groups::query))
+        .route("/v1/groups/{group}/lookups", post(groups::lookups))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::small));
     let disks = Router::new()
         .route("/v1/disks/{disk}/chunks/{chunk}", get(chunks::read))

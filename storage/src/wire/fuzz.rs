@@ -3,16 +3,18 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::message::{
-    DiskNews, EndedNews, Hello, Listed, NodeNews, Overview, Place, RefusedNode, ScrubStatus, Stat, View, WalkStatus,
+    DiskNews, EndedNews, Hello, Listed, LookedUp, NodeNews, Overview, Place, RefusedNode, ScrubStatus, Stat, View,
+    WalkStatus,
 };
 use super::{AuthError, Context, Signer, Verifier, auth::SignedBody, decode, encode};
+use crate::client::ServiceError;
 use crate::cluster::Secret;
 use crate::fuzz::holds;
 use crate::fuzz::inputs::edit;
 use crate::fuzz::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
 use crate::meta::query::{
-    GroupStatistics, ListEntry, ListFrom, ObjectAnswer, PartOfObject, UploadEntry, UploadState, UserTable, Wanted,
-    WantedBytes,
+    GroupStatistics, ListEntry, ListFrom, ObjectAnswer, ObjectQuery, PartOfObject, UploadEntry, UploadState, UserTable,
+    Wanted, WantedBytes,
 };
 use crate::meta::record::{ChunkSpan, RepairEntry, Setting, Which};
 use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
@@ -53,6 +55,8 @@ kinds! {
     13 Answer,
     14 String,
     15 WalkStatus,
+    16 Vec<ObjectQuery>,
+    17 Vec<LookedUp>,
 }
 
 fn place() -> Place {
@@ -178,6 +182,9 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     };
     let refused = RefusedNode { node: node.id, address: node.address.clone(), why: "another cluster's".to_owned() };
     let overview = Overview { map: map.clone(), nodes: vec![news], leaders: leads, refused: vec![refused] };
+    let lookup =
+        ObjectQuery { bucket: BUCKET, key: "a/b".to_owned(), which: Which::Null, wanted: Wanted::All, limit: 64 };
+    let absent = Answer::Object { settings: Some(300), object: None, marker: None };
     let mut seeds = vec![
         seed(0, &View { map, up: vec![DISK], places: vec![place] }),
         seed(1, &hello),
@@ -191,6 +198,8 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         seed(8, &vec![None, Some(Stat { len: 8 << 20, stored_ms: 5 })]),
         seed(9, &vec![Listed { id: chunk, len: 1, touched_ms: 5, condemned_ms: Some(6) }]),
         seed(14, &"why not"),
+        seed(16, &vec![lookup; 2]),
+        seed(17, &vec![Ok(absent), Err(ServiceError::Busy), Err(ServiceError::Refused("why".to_owned()))]),
     ];
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
     seeds.extend(samples::results().iter().map(|result| seed(11, result)));

@@ -25,6 +25,15 @@ const _: () = assert!(MAX_ANSWER_LEN > crate::meta::query::MAX_TABLE_LEN + 64);
 pub const MAX_RAFT_LEN: usize = 16 << 20;
 /// The most chunks in one request to touch or stat.
 pub const MAX_IDS: usize = 16_384;
+/// The most queries in one batch of lookups. With 10,000 chunks in each answer they take a quarter of [`MAX_ANSWER_LEN`].
+pub const MAX_LOOKUPS: usize = 32;
+/// The longest key in such a batch, in bytes: that of S3.
+pub const MAX_LOOKUP_KEY_LEN: usize = 1024;
+/// The longest such batch, in bytes.
+pub const MAX_LOOKUPS_LEN: usize = MAX_LOOKUPS * (MAX_LOOKUP_KEY_LEN + 128);
+
+/// What came of one query in a batch of lookups.
+pub type LookedUp = Result<crate::meta::Answer, ServiceError>;
 
 /// A message that is not of this version, or not well formed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -73,3 +73,8 @@ pub fn command(group: GroupId) -> String {
 pub fn query(group: GroupId) -> String {
     format!("/v1/groups/{group}/query")
 }
+
+/// POST: up to [`super::message::MAX_LOOKUPS`] queries for objects; for each, its answer or its error.
+pub fn lookups(group: GroupId) -> String {
+    format!("/v1/groups/{group}/lookups")
+}

@@ -1,6 +1,7 @@
 //! The groups, at the node that leads each, or else through any node that answers.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -8,9 +9,11 @@ use futures::future::BoxFuture;
 use http::Method;
 use serde::de::DeserializeOwned;
 
+use super::batch::Batcher;
 use super::call::Body;
 use super::{CallError, Cluster, Remote};
 use crate::client::{MetaService, ServiceError};
+use crate::meta::query::ObjectQuery;
 use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
 use crate::types::{DiskId, GroupId};
 use crate::wire::{self, message, path};
@@ -27,12 +30,27 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 const DISTRUST_FOR: Duration = Duration::from_secs(10);
 
+type Lookups = Batcher<ObjectQuery, message::LookedUp>;
+
 /// Where groups are led, by their last answers.
 #[derive(Default)]
 pub(super) struct Leaders {
     disks: HashMap<GroupId, DiskId>,
     /// Those that failed, and when.
     failed: HashMap<DiskId, Instant>,
+    /// For the disk at which each group was asked last.
+    lookups: HashMap<GroupId, (DiskId, Arc<Lookups>)>,
+}
+
+impl Leaders {
+    fn lookups(&mut self, group: GroupId, disk: DiskId) -> Arc<Lookups> {
+        let new = || (disk, Arc::new(Lookups::new(message::MAX_LOOKUPS)));
+        let entry = self.lookups.entry(group).or_insert_with(new);
+        if entry.0 != disk {
+            *entry = new();
+        }
+        entry.1.clone()
+    }
 }
 
 impl Remote {
@@ -63,9 +81,7 @@ impl Remote {
         answer.message(message::MAX_ANSWER_LEN).await
     }
 
-    /// Asks the leader, then one node after the other. The same bytes each time: a command keeps its id. A node
-    /// that does not take this process's proof, most often because its clock is wrong, is passed over: only where all
-    /// refuse it is this process to blame.
+    /// Asks the leader, then one node after the other. The same bytes each time: a command keeps its id.
     async fn ask<A: DeserializeOwned>(
         &self,
         group: GroupId,
@@ -76,14 +92,74 @@ impl Remote {
         let leader = self.leader(group);
         if let Some((disk, address)) = &leader {
             let asked = tokio::time::timeout(LEADER_TIMEOUT, self.ask_at(address, group, target, &question)).await;
-            match asked.map(|answer| answer.map_err(ServiceError::from)) {
-                Ok(answer @ (Ok(_) | Err(ServiceError::Busy | ServiceError::Full))) => {
-                    self.leaders.lock().failed.remove(disk);
-                    return answer;
-                }
-                _ => drop(self.leaders.lock().failed.insert(*disk, Instant::now())),
+            if let Some(answer) = self.judge_leader(*disk, asked.ok().map(|answer| answer.map_err(ServiceError::from)))
+            {
+                return answer;
             }
         }
+        Box::pin(self.ask_around(group, target, question, begun, leader)).await
+    }
+
+    /// The same for `Query::Object`, which goes to the leader in a batch. Each has its own time limits, and fails over alone.
+    async fn look_up(self: &Arc<Self>, group: GroupId, query: ObjectQuery) -> Result<Answer, ServiceError> {
+        let begun = Instant::now();
+        let leader = self.leader(group);
+        if let Some((disk, address)) = leader.clone() {
+            let lookups = self.leaders.lock().lookups(group, disk);
+            let remote = self.clone();
+            let send = move |queries: Vec<ObjectQuery>| {
+                Box::pin(async move {
+                    let answers = remote.look_up_at(&address, group, &queries).await;
+                    answers.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); queries.len()])
+                })
+            };
+            let asked = tokio::time::timeout(LEADER_TIMEOUT, lookups.ask(query.clone(), send)).await;
+            if let Some(answer) = self.judge_leader(disk, asked.ok().flatten()) {
+                return answer;
+            }
+        }
+        let question = wire::encode(&Query::from(query)).map_err(|error| ServiceError::Refused(error.to_string()))?;
+        Box::pin(self.ask_around(group, &path::query(group), question, begun, leader)).await
+    }
+
+    async fn look_up_at(
+        &self,
+        address: &str,
+        group: GroupId,
+        queries: &[ObjectQuery],
+    ) -> Result<Vec<message::LookedUp>, CallError> {
+        let question = wire::encode(&queries)?;
+        let answers: Vec<message::LookedUp> = self.ask_at(address, group, &path::lookups(group), &question).await?;
+        if answers.len() != queries.len() {
+            return Err(CallError::Refused("there is not one answer for each query".to_owned()));
+        }
+        Ok(answers)
+    }
+
+    /// A leader's answer, if it is final. Otherwise the leader is distrusted, and other nodes are to be asked.
+    fn judge_leader<A>(
+        &self,
+        disk: DiskId,
+        answer: Option<Result<A, ServiceError>>,
+    ) -> Option<Result<A, ServiceError>> {
+        if matches!(answer, Some(Ok(_) | Err(ServiceError::Busy | ServiceError::Full))) {
+            self.leaders.lock().failed.remove(&disk);
+            return answer;
+        }
+        self.leaders.lock().failed.insert(disk, Instant::now());
+        None
+    }
+
+    /// Asks one node after the other. A node that does not take this process's proof, most often because its clock is
+    /// wrong, is passed over: only where all refuse it is this process to blame.
+    async fn ask_around<A: DeserializeOwned>(
+        &self,
+        group: GroupId,
+        target: &str,
+        question: Vec<u8>,
+        begun: Instant,
+        leader: Option<(DiskId, String)>,
+    ) -> Result<A, ServiceError> {
         // Who has refused the proof does not take it a moment later either.
         let mut refusals: Vec<(String, ServiceError)> = Vec::new();
         loop {
@@ -141,11 +217,16 @@ impl MetaService for Cluster {
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
-        async move {
-            let question = wire::encode(&query).map_err(|error| ServiceError::Refused(error.to_string()))?;
-            self.0.ask(group, &path::query(group), question).await
+        match query {
+            Query::Object { bucket, key, which, wanted, limit } if key.len() <= message::MAX_LOOKUP_KEY_LEN => {
+                self.0.look_up(group, ObjectQuery { bucket, key, which, wanted, limit }).boxed()
+            }
+            query => async move {
+                let question = wire::encode(&query).map_err(|error| ServiceError::Refused(error.to_string()))?;
+                self.0.ask(group, &path::query(group), question).await
+            }
+            .boxed(),
         }
-        .boxed()
     }
 }
 

@@ -70,3 +70,22 @@ async fn a_group_is_asked_where_it_is_led_unless_that_node_hangs() {
     assert_eq!(ask(GROUP).await, 1);
     assert_eq!(remote.leader(GROUP), None, "though the other node has named it again");
 }
+
+#[tokio::test]
+async fn a_lookup_fails_over_unless_the_leader_has_one_final_answer_for_it() {
+    let other = node(StatusCode::OK, wire::encode(&Answer::TooLarge).unwrap()).await;
+    let cases: [(Vec<message::LookedUp>, &str); 4] = [
+        (vec![Ok(Answer::Invalid)], "Ok(Invalid)"),
+        (vec![Err(ServiceError::Busy)], "Err(Busy)"),
+        (vec![Err(ServiceError::Unavailable)], "Ok(TooLarge)"),
+        (vec![Ok(Answer::Invalid); 2], "Ok(TooLarge)"),
+    ];
+    for (answers, expected) in cases {
+        let leader = node(StatusCode::OK, wire::encode(&answers).unwrap()).await;
+        let remote = Arc::new(remote(&[&other]));
+        remote.set_places([(LEADER, leader)].into(), &[]);
+        let (group, query) = crate::client::cache::tests::key(0);
+        remote.leaders.lock().disks.insert(group, LEADER);
+        assert_eq!(format!("{:?}", remote.look_up(group, query).await), expected);
+    }
+}

@@ -1,0 +1,178 @@
+//! Coalesces concurrent queries into one request, as a group commit does with writes. A batch is closed before it is sent,
+//! and each query has its own answer: none is older than its query.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+/// While fewer requests are in flight a query goes at once. With one, callers would wait for a round trip before their own.
+const SLOTS: usize = 2;
+/// How long a batch waits for a slot before it goes without: the node may be far away, or a request may hang.
+const MAX_WAIT: Duration = Duration::from_millis(1);
+
+type Waiter<Q, A> = (Q, oneshot::Sender<A>);
+
+/// For queries `Q` to one destination, with answers `A`.
+pub(super) struct Batcher<Q, A> {
+    max_len: usize,
+    slots: Arc<Semaphore>,
+    /// The newest batch, which takes queries until it is full or closed.
+    newest: Mutex<Option<mpsc::Sender<Waiter<Q, A>>>>,
+}
+
+impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
+    /// For batches of at most `max_len` queries, which must not be 0.
+    pub(super) fn new(max_len: usize) -> Self {
+        Self { max_len, slots: Arc::new(Semaphore::new(SLOTS)), newest: Mutex::new(None) }
+    }
+
+    /// A batch goes by the `send` of its first query, which answers in order; `None` where it gave too few answers.
+    /// Cancelling a query leaves the others alone, and a request is dropped with the last of its callers.
+    pub(super) async fn ask<S, F>(&self, query: Q, send: S) -> Option<A>
+    where
+        S: FnOnce(Vec<Q>) -> F + Send + 'static,
+        F: Future<Output = Vec<A>> + Send + 'static,
+    {
+        if let Ok(_slot) = self.slots.try_acquire() {
+            return send(vec![query]).await.pop();
+        }
+        let (reply, answer) = oneshot::channel();
+        if let Some(batch) = self.join((query, reply)) {
+            tokio::spawn(dispatch(self.slots.clone(), batch, send));
+        }
+        answer.await.ok()
+    }
+
+    /// Adds to the newest batch, or else to a new one, which is returned.
+    fn join(&self, mut waiter: Waiter<Q, A>) -> Option<mpsc::Receiver<Waiter<Q, A>>> {
+        let mut newest = self.newest.lock();
+        if let Some(batch) = newest.as_ref() {
+            waiter = batch.try_send(waiter).err()?.into_inner();
+        }
+        let (sender, batch) = mpsc::channel(self.max_len);
+        newest.insert(sender).try_send(waiter).ok()?;
+        Some(batch)
+    }
+}
+
+async fn dispatch<Q, A, F: Future<Output = Vec<A>>>(
+    slots: Arc<Semaphore>,
+    mut batch: mpsc::Receiver<Waiter<Q, A>>,
+    send: impl FnOnce(Vec<Q>) -> F,
+) {
+    let slot = tokio::time::timeout(MAX_WAIT, slots.acquire_owned()).await;
+    batch.close();
+    let (mut queries, mut replies) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+    while let Some((query, reply)) = batch.recv().await {
+        if !reply.is_closed() {
+            queries.push(query);
+            replies.push(reply);
+        }
+    }
+    let answers = tokio::select! {
+        biased;
+        () = abandoned(&mut replies) => return,
+        answers = send(queries) => answers,
+    };
+    drop(slot);
+    for (reply, answer) in replies.into_iter().zip(answers) {
+        // Its caller may have gone.
+        let _ = reply.send(answer);
+    }
+}
+
+async fn abandoned<A>(replies: &mut [oneshot::Sender<A>]) {
+    for reply in replies {
+        reply.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::future::join_all;
+    use tokio::time::{Instant, sleep, timeout};
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(1);
+
+    /// Answers each query with itself.
+    struct Echo {
+        batcher: Batcher<u32, u32>,
+        sent: Arc<Mutex<Vec<Vec<u32>>>>,
+    }
+
+    impl Echo {
+        fn new() -> Self {
+            Self { batcher: Batcher::new(3), sent: Arc::default() }
+        }
+
+        async fn ask(&self, query: u32) {
+            let sent = self.sent.clone();
+            let send = move |queries: Vec<u32>| async move {
+                sent.lock().push(queries.clone());
+                sleep(LONG).await;
+                queries
+            };
+            assert_eq!(self.batcher.ask(query, send).await, Some(query));
+        }
+
+        fn sent(&self) -> Vec<Vec<u32>> {
+            let mut sent = self.sent.lock().clone();
+            sent.sort();
+            sent
+        }
+
+        fn hang(&self) {
+            self.batcher.slots.forget_permits(SLOTS);
+        }
+    }
+
+    #[test]
+    fn a_lone_query_needs_neither_timer_nor_task() {
+        let batcher = Batcher::<u32, u32>::new(3);
+        for query in 0..5 {
+            assert_eq!(batcher.ask(query, std::future::ready).now_or_never(), Some(Some(query)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_queries_form_bounded_batches_that_do_not_wait_out_a_long_round_trip() {
+        let (echo, begun) = (Echo::new(), Instant::now());
+        join_all((0..7).map(|query| echo.ask(query))).await;
+        assert_eq!(echo.sent(), [vec![0], vec![1], vec![2, 3, 4], vec![5, 6]]);
+        assert!(begun.elapsed() < LONG + 5 * MAX_WAIT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_goes_as_soon_as_a_slot_is_free() {
+        let (batcher, begun) = (Batcher::<u32, u32>::new(3), Instant::now());
+        let send = |queries: Vec<u32>| tokio::spawn(std::future::ready(queries)).map(Result::unwrap);
+        assert_eq!(join_all((0..4).map(|query| batcher.ask(query, send))).await, [0, 1, 2, 3].map(Some));
+        assert_eq!(begun.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_never_joins_a_batch_that_was_sent() {
+        let echo = Echo::new();
+        echo.hang();
+        tokio::join!(echo.ask(7), echo.ask(7), sleep(LONG / 2).then(|()| echo.ask(7)));
+        assert_eq!(echo.sent(), [vec![7], vec![7, 7]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_lives_as_long_as_any_of_its_callers() {
+        let echo = Echo::new();
+        echo.hang();
+        assert!(echo.ask(0).now_or_never().is_none());
+        let (cancelled, ()) = tokio::join!(timeout(LONG / 2, echo.ask(1)), echo.ask(1));
+        assert!(cancelled.is_err());
+        assert!(timeout(LONG / 2, echo.ask(2)).await.is_err());
+        sleep(MAX_WAIT).await;
+        assert_eq!(echo.sent(), [vec![1, 1], vec![2]]);
+        assert_eq!(Arc::strong_count(&echo.sent), 1, "no request is left");
+    }
+}
