@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use hmac::{Hmac, KeyInit, Mac};
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use parking_lot::Mutex;
 use rand::Rng;
 use sha2::Sha256;
@@ -22,12 +22,12 @@ const GENERATION: usize = 512 << 10;
 /// Distinguishes this use of the secret, and this form of it, from any other.
 const CONTEXT: &[u8] = b"cairn internal http 3\n";
 
-const TIME: &str = "x-cairn-time";
-const NONCE: &str = "x-cairn-nonce";
-const BODY: &str = "x-cairn-body";
-const CONTEXT_HEADER: &str = "x-cairn-context";
-const CHALLENGE: &str = "x-cairn-challenge";
-const SIGNATURE: &str = "x-cairn-signature";
+const TIME: HeaderName = HeaderName::from_static("x-cairn-time");
+const NONCE: HeaderName = HeaderName::from_static("x-cairn-nonce");
+const BODY: HeaderName = HeaderName::from_static("x-cairn-body");
+const CONTEXT_HEADER: HeaderName = HeaderName::from_static("x-cairn-context");
+const CHALLENGE: HeaderName = HeaderName::from_static("x-cairn-challenge");
+const SIGNATURE: HeaderName = HeaderName::from_static("x-cairn-signature");
 
 /// Drawn by each [`Verifier`], and no secret. A proof is good only for the verifier that remembers having seen it: not at
 /// another node, and not after a restart, whatever the clocks say.
@@ -63,7 +63,7 @@ impl SignedBody<'_> {
     /// In the form in which it travels and is signed.
     fn text(self) -> String {
         match self {
-            Self::Small(bytes) => blake3::hash(bytes).to_hex().to_string(),
+            Self::Small(bytes) => blake3::hash(bytes).to_hex().as_str().to_owned(),
             Self::Chunk => "chunk".to_owned(),
         }
     }
@@ -98,6 +98,8 @@ impl Signer {
         let context = context.text();
         let signature = hex::encode(self.signature(method, target, [&time, &nonce, &body, &context]));
         let all = [(TIME, time), (NONCE, nonce), (BODY, body), (CONTEXT_HEADER, context), (SIGNATURE, signature)];
+        // With the challenge, and the length and the host that HTTP adds.
+        headers.reserve(all.len() + 3);
         for (name, text) in all.into_iter().chain([(CHALLENGE, self.challenge.clone())]) {
             // Digits and letters are always a valid value.
             if let Ok(value) = HeaderValue::try_from(text) {
@@ -166,7 +168,7 @@ impl Verifier {
         target: &str,
         now: UnixMillis,
     ) -> Result<Said, AuthError> {
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).ok_or(AuthError::Missing);
+        let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).ok_or(AuthError::Missing);
         let (time, nonce, body) = (text(TIME)?, text(NONCE)?, text(BODY)?);
         let context = headers.get(CONTEXT_HEADER).and_then(|value| value.to_str().ok()).ok_or(AuthError::Release)?;
         if text(CHALLENGE).map_err(|_| AuthError::Release)? != self.signer.challenge {

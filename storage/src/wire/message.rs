@@ -49,7 +49,10 @@ pub enum MessageError {
 /// # Errors
 /// [`MessageError::Malformed`] for what postcard cannot encode; none of our messages.
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, MessageError> {
-    postcard::to_extend(message, vec![VERSION]).map_err(|_| MessageError::Malformed)
+    // Most messages fit, and would otherwise grow to that in six steps.
+    let mut bytes = Vec::with_capacity(256);
+    bytes.push(VERSION);
+    postcard::to_extend(message, bytes).map_err(|_| MessageError::Malformed)
 }
 
 /// The inverse of [`encode`]. The bytes must end where the message does.

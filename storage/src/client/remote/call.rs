@@ -194,7 +194,10 @@ impl Answer {
 
     /// The message in the body.
     pub async fn message<T: DeserializeOwned>(self, max_len: usize) -> Result<T, CallError> {
-        Ok(wire::decode(&self.bytes(max_len).await?)?)
+        Ok(match self.pieces(max_len).await?.as_slice() {
+            [whole] => wire::decode(whole)?,
+            pieces => wire::decode(&pieces.concat())?,
+        })
     }
 
     /// The body, as it comes; an error where it is longer than `max_len`.
