@@ -218,22 +218,22 @@ enum PayloadKindV1 {
 
 /// Encodes an entry for the log and for the wire: version, log id, kind, then the payload as it is.
 pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, FormatError> {
+    let (mut bytes, commands) = encode_entry_parts(entry)?;
+    bytes.extend_from_slice(&commands);
+    Ok(bytes)
+}
+
+/// The same in two parts: a short head, and the commands, if any, which are shared with the entry and not copied.
+pub(super) fn encode_entry_parts(entry: &Entry) -> Result<(Vec<u8>, Bytes), FormatError> {
     const WHAT: &str = "a log entry";
     let id = LogIdV1::from(&entry.log_id);
-    match &entry.payload {
-        Payload::Blank => encode(WHAT, &(id, PayloadKindV1::Blank)),
-        Payload::Normal(proposal) => {
-            let mut bytes = Vec::with_capacity(proposal.encoded().len() + 32);
-            bytes.push(VERSION);
-            let mut bytes = postcard::to_extend(&(id, PayloadKindV1::Commands), bytes)
-                .map_err(|error| FormatError::new(WHAT, error))?;
-            bytes.extend_from_slice(proposal.encoded());
-            Ok(bytes)
-        }
+    Ok(match &entry.payload {
+        Payload::Blank => (encode(WHAT, &(id, PayloadKindV1::Blank))?, Bytes::new()),
+        Payload::Normal(proposal) => (encode(WHAT, &(id, PayloadKindV1::Commands))?, proposal.encoded().clone()),
         Payload::Membership(membership) => {
-            encode(WHAT, &(id, PayloadKindV1::Membership, MembershipV1::from(membership)))
+            (encode(WHAT, &(id, PayloadKindV1::Membership, MembershipV1::from(membership)))?, Bytes::new())
         }
-    }
+    })
 }
 
 pub(super) fn decode_entry(bytes: &Bytes) -> Result<Entry, FormatError> {

@@ -382,7 +382,7 @@ impl RaftLogStorage<Consensus> for Log {
         self.shared.disk.writer().room().await;
         let mut encoded = Vec::new();
         for entry in entries {
-            encoded.push((codec::encode_entry(&entry)?, entry));
+            encoded.push((codec::encode_entry_parts(&entry)?, entry));
         }
         let Some(last) = encoded.last().map(|(_, entry)| entry.log_id) else {
             callback.io_completed(Ok(()));
@@ -397,13 +397,13 @@ impl RaftLogStorage<Consensus> for Log {
             // There is no entry yet. Raft does not begin anywhere but after what was purged, though it might.
             state.first = encoded.first().map_or(state.first, |(_, entry)| entry.log_id.index());
         }
-        for (value, entry) in encoded {
+        for ((head, commands), entry) in encoded {
             let index = entry.log_id.index();
-            let len = value.len() as u64;
+            let len = (head.len() + commands.len()) as u64;
             if matches!(entry.payload, Payload::Membership(_)) {
                 state.membership = Some(index);
             }
-            changes.push(Change::PutEntry { key: self.entry_key(index), value });
+            changes.push(Change::PutEntry { key: self.entry_key(index), head, commands });
             state.size.add(index, len);
             state.cache.push(entry, len);
         }

@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 use std::{io, mem};
 
+use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, WriteBatch};
 use tokio::sync::{Notify, watch};
@@ -18,9 +19,11 @@ use crate::types::DiskId;
 
 /// A change of a record or of a log.
 pub(super) enum Change {
+    /// The value is `head` followed by `commands`.
     PutEntry {
         key: [u8; 20],
-        value: Vec<u8>,
+        head: Vec<u8>,
+        commands: Bytes,
     },
     /// From the first key on, up to the second and without it.
     DeleteEntries {
@@ -51,6 +54,9 @@ const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// Past so many bytes a batch is written before more is taken into it.
 const BATCH_BYTES: usize = 16 << 20;
+
+/// The buffer in which an entry's parts are joined is reused, up to this capacity: fresh memory costs more than the copy.
+const SCRATCH_BYTES: usize = 256 << 10;
 
 #[derive(Default)]
 struct Queue {
@@ -141,7 +147,7 @@ impl Writer {
         let bytes = changes
             .iter()
             .map(|change| match change {
-                Change::PutEntry { value, .. } => value.len() + 32,
+                Change::PutEntry { head, commands, .. } => head.len() + commands.len() + 32,
                 _ => 64,
             })
             .sum();
@@ -227,6 +233,7 @@ impl Writer {
     }
 
     fn run(&self, db: &DB) {
+        let mut scratch = Vec::new();
         loop {
             let (requests, stopping) = {
                 let mut queue = self.queue.lock();
@@ -238,33 +245,36 @@ impl Writer {
             if requests.is_empty() && stopping {
                 return;
             }
-            self.write_all(db, requests);
+            self.write_all(db, requests, &mut scratch);
+            if scratch.capacity() > SCRATCH_BYTES {
+                scratch = Vec::new();
+            }
         }
     }
 
     /// Writes the requests in as few batches as the bound allows.
-    fn write_all(&self, db: &DB, requests: Vec<Request>) {
+    fn write_all(&self, db: &DB, requests: Vec<Request>, scratch: &mut Vec<u8>) {
         let mut batch = Vec::with_capacity(requests.len());
         let mut bytes = 0;
         for request in requests {
             bytes += request.bytes;
             batch.push(request);
             if bytes >= BATCH_BYTES {
-                self.write_batch(db, mem::take(&mut batch));
+                self.write_batch(db, mem::take(&mut batch), scratch);
                 bytes = 0;
             }
         }
         if !batch.is_empty() {
-            self.write_batch(db, batch);
+            self.write_batch(db, batch, scratch);
         }
     }
 
-    fn write_batch(&self, db: &DB, requests: Vec<Request>) {
+    fn write_batch(&self, db: &DB, requests: Vec<Request>, scratch: &mut Vec<u8>) {
         let sync = requests.iter().any(|request| request.sync);
         let result = if self.has_failed() {
             Err(io::Error::other("the disk's metadata has failed"))
         } else {
-            self.try_write(db, &requests, sync)
+            self.try_write(db, &requests, sync, scratch)
         };
         if let Err(error) = &result {
             self.fail(&error.to_string());
@@ -280,12 +290,18 @@ impl Writer {
         }
     }
 
-    fn try_write(&self, db: &DB, requests: &[Request], sync: bool) -> io::Result<()> {
+    fn try_write(&self, db: &DB, requests: &[Request], sync: bool, scratch: &mut Vec<u8>) -> io::Result<()> {
         let (log, state) = writer_families(db)?;
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::with_capacity_bytes(requests.iter().map(|request| request.bytes).sum());
         for change in requests.iter().flat_map(|request| &request.changes) {
             match change {
-                Change::PutEntry { key, value } => batch.put_cf(&log, key, value),
+                Change::PutEntry { key, head, commands } => {
+                    scratch.clear();
+                    scratch.reserve_exact(head.len() + commands.len());
+                    scratch.extend_from_slice(head);
+                    scratch.extend_from_slice(commands);
+                    batch.put_cf(&log, key, scratch.as_slice());
+                }
                 Change::DeleteEntries { from, to } => batch.delete_range_cf(&log, from, to),
                 Change::PutState { key, value } => batch.put_cf(&state, key, value),
                 Change::DeleteState { key } => batch.delete_cf(&state, key),
