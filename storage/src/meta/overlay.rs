@@ -8,7 +8,7 @@ use rocksdb::{DB, ReadOptions, WriteBatch};
 
 use super::error::MetaError;
 use super::schema::{Cf, Key, KeyRange, PREFIX_LEN, Table};
-use super::stored::{self, Stored};
+use super::stored::{self, InlineBody, Stored};
 
 /// Point reads, of the overlay or of a snapshot.
 pub(super) trait Read {
@@ -22,10 +22,36 @@ pub(super) trait Read {
 /// A key and its value, raw.
 pub(super) type Pair = (Vec<u8>, Vec<u8>);
 
+/// What a write batch needs for a record besides its key and value, in bytes: tag, column family and lengths, generously.
+const RECORD_OVERHEAD: usize = 16;
+
+/// A value that waits to be written.
+enum Value {
+    Encoded(Vec<u8>),
+    /// Shares its memory with the command that brought it.
+    Body(InlineBody),
+}
+
+impl Value {
+    fn encoded(&self) -> Result<Vec<u8>, MetaError> {
+        match self {
+            Self::Encoded(bytes) => Ok(bytes.clone()),
+            Self::Body(body) => stored::encode(body),
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        match self {
+            Self::Encoded(bytes) => bytes.len(),
+            Self::Body(body) => 1 + body.0.len(),
+        }
+    }
+}
+
 pub(super) struct Overlay<'a> {
     db: &'a DB,
     /// `None` where the key was deleted.
-    pending: BTreeMap<Key, Option<Vec<u8>>>,
+    pending: BTreeMap<Key, Option<Value>>,
     /// Deleted before all puts: what was pending in them is gone, what is put later stays. Never scanned.
     dropped: Vec<KeyRange>,
     /// What the database has said of buckets and their usage: each write asks for these several times.
@@ -39,8 +65,13 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn put<T: Stored>(&mut self, key: Key, value: &T) -> Result<(), MetaError> {
         let bytes = stored::encode(value)?;
-        self.pending.insert(key, Some(bytes));
+        self.pending.insert(key, Some(Value::Encoded(bytes)));
         Ok(())
+    }
+
+    /// As [`Overlay::put`], without a copy of the body.
+    pub(super) fn put_body(&mut self, key: Key, body: InlineBody) {
+        self.pending.insert(key, Some(Value::Body(body)));
     }
 
     pub(super) fn delete(&mut self, key: Key) {
@@ -50,7 +81,7 @@ impl<'a> Overlay<'a> {
     /// Puts the value of one key, which is deleted, at another.
     pub(super) fn rename(&mut self, from: Key, to: Key) -> Result<(), MetaError> {
         let value = self.get(&from)?.ok_or_else(|| MetaError::corrupt("value that is moved", &from.bytes))?;
-        self.pending.insert(to, Some(value));
+        self.pending.insert(to, Some(Value::Encoded(value)));
         self.delete(from);
         Ok(())
     }
@@ -110,7 +141,7 @@ impl<'a> Overlay<'a> {
                 (under, Some((over, value))) => {
                     let hides = under.is_some_and(|(key, _)| key == over.bytes.as_slice());
                     if let Some(value) = value {
-                        out.push((over.bytes.clone(), value.clone()));
+                        out.push((over.bytes.clone(), value.encoded()?));
                     }
                     pending.next();
                     if hides {
@@ -130,7 +161,12 @@ impl<'a> Overlay<'a> {
 
     /// All of it, as one write.
     pub(super) fn into_batch(self) -> Result<WriteBatch, MetaError> {
-        let mut batch = WriteBatch::default();
+        let sizes = self
+            .pending
+            .iter()
+            .map(|(key, value)| RECORD_OVERHEAD + key.bytes.len() + value.as_ref().map_or(0, Value::encoded_len));
+        let mut batch = WriteBatch::with_capacity_bytes(sizes.sum());
+        let mut scratch = Vec::new();
         for range in &self.dropped {
             batch.delete_range_cf(&handle(self.db, range.cf)?, &range.from, &range.to);
         }
@@ -139,7 +175,11 @@ impl<'a> Overlay<'a> {
             let from = Key { cf, bytes: Vec::new() };
             for (key, value) in self.pending.range(from..).take_while(|(key, _)| key.cf == cf) {
                 match value {
-                    Some(value) => batch.put_cf(&handle, &key.bytes, value),
+                    Some(Value::Encoded(bytes)) => batch.put_cf(&handle, &key.bytes, bytes),
+                    Some(Value::Body(body)) => {
+                        scratch = stored::encode_reusing(body, scratch)?;
+                        batch.put_cf(&handle, &key.bytes, &scratch);
+                    }
                     None => batch.delete_cf(&handle, &key.bytes),
                 }
             }
@@ -151,7 +191,7 @@ impl<'a> Overlay<'a> {
 impl Read for Overlay<'_> {
     fn get(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
         match self.pending.get(key) {
-            Some(pending) => Ok(pending.clone()),
+            Some(pending) => pending.as_ref().map(Value::encoded).transpose(),
             None if self.is_dropped(key) => Ok(None),
             None => self.stored(key),
         }

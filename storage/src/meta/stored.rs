@@ -37,7 +37,12 @@ pub(super) trait Stored: Sized {
 
 /// The bytes that are put into the database.
 pub(super) fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, MetaError> {
-    let mut out = Vec::with_capacity(128);
+    encode_reusing(value, Vec::with_capacity(128))
+}
+
+/// As [`encode`], in the memory of `out`, whose content is discarded.
+pub(super) fn encode_reusing<T: Stored>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
+    out.clear();
     out.push(T::VERSION);
     // Fails for types that postcard has no form for, which no stored type is.
     value.write(out).map_err(|_| MetaError::corrupt(T::WHAT, &[]))

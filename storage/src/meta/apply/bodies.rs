@@ -51,7 +51,7 @@ impl Applier<'_> {
         match body {
             NewBody::Empty => Ok(Body::Empty),
             NewBody::Inline { id, bytes } => {
-                self.overlay.put(self.keys.inline(*id), &InlineBody(bytes.clone()))?;
+                self.overlay.put_body(self.keys.inline(*id), InlineBody(bytes.clone()));
                 Ok(Body::Inline(*id))
             }
             NewBody::Chunks { id, chunks, disks, acknowledged, homes, .. } => {
@@ -91,7 +91,7 @@ impl Applier<'_> {
                 let key = self.keys.inline(*id);
                 let bytes: InlineBody =
                     self.overlay.load(&key)?.ok_or_else(|| MetaError::corrupt("inline body", &key.bytes))?;
-                self.overlay.put(self.keys.inline(inline_id), &bytes)?;
+                self.overlay.put_body(self.keys.inline(inline_id), bytes);
                 Ok(Body::Inline(inline_id))
             }
             Body::Manifest(id) => {
