@@ -324,6 +324,9 @@ fn database_options(write_buffers: &WriteBufferManager, reserve: u64) -> Options
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_total_wal_size(part_of(reserve, 4, 8 << 20..=256 << 20));
+    // Table and blob files go to the disk as they grow, not in one burst that the log's fsyncs would queue behind. This
+    // only starts writeback: each file is still fsynced at its end.
+    options.set_bytes_per_sync(1 << 20);
     options.set_max_background_jobs(2);
     options.set_max_open_files(256);
     options.set_keep_log_file_num(4);
