@@ -96,7 +96,7 @@ fn options(cf: Cf, cache: &Cache) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_write_buffer_size(match cf {
-        Cf::Inline => 32 << 20,
+        Cf::Inline => 16 << 20,
         Cf::Versions => 2 << 20,
         _ => 8 << 20,
     });

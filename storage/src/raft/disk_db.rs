@@ -104,7 +104,7 @@ impl DiskDb {
         let DiskDbOptions { cache, write_buffers, column_families, reserve } = options;
         let mut families = vec![
             ("default", family_options(cache, 1 << 20)),
-            (LOG, family_options(cache, part_of(reserve, 16, 4 << 20..=32 << 20) as usize)),
+            (LOG, log_options(cache, reserve)),
             (STATE, family_options(cache, 2 << 20)),
         ];
         families.extend(column_families);
@@ -345,6 +345,16 @@ fn family_options(cache: &Cache, write_buffer: usize) -> Options {
     options.set_write_buffer_size(write_buffer);
     // Log entries are gone before they would be worth it.
     options.set_compression_type(DBCompressionType::None);
+    options
+}
+
+/// A log outlives any memtable, so a large one saves no writes. It only exhausts the process's budget for write buffers,
+/// and then RocksDB flushes column families oldest first, however little they hold, at several fsyncs each.
+fn log_options(cache: &Cache, reserve: u64) -> Options {
+    let mut options = family_options(cache, part_of(reserve, 16, 4 << 20..=8 << 20) as usize);
+    options.set_max_write_buffer_number(3);
+    // The files are small: where there is room, more of them gather before a compaction.
+    options.set_level_zero_file_num_compaction_trigger(part_of(reserve, 32 << 20, 4..=8) as i32);
     options
 }
 
