@@ -21,5 +21,6 @@ pub mod raft;
 pub mod repair;
 pub mod seal;
 pub mod server;
+mod timer;
 pub mod types;
 pub mod wire;

@@ -13,8 +13,8 @@ use crate::direct::Direct;
 use crate::durable;
 
 const FILE: &str = "probe";
-/// A probe is not made more often.
-const EVERY: Duration = Duration::from_secs(1);
+/// A probe is not made more often. Just under a second, so that a call a second later makes one despite jitter.
+const EVERY: Duration = Duration::from_millis(900);
 const LEN: usize = 4096;
 
 /// The probe of one disk.

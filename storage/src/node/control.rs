@@ -15,9 +15,10 @@ use crate::client::Disks;
 use crate::cluster::controller::{self, Observed, Standing};
 use crate::meta::{Command, Outcome, Rejection, RootCommand};
 use crate::raft::{Origin, ReplicaStatus};
+use crate::timer;
 use crate::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
 
-/// The rest between two looks, where the map does not change in between.
+/// The time between two looks, where the map does not change in between.
 const LOOK: Duration = Duration::from_millis(500);
 /// The rest after this node has had another lead a group: by then all nodes have heard of it.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
@@ -36,7 +37,7 @@ pub async fn follow(view: Arc<View>) {
                 }
             }
         }
-        let _ = tokio::time::timeout(LOOK, epoch.changed()).await;
+        let _ = tokio::time::timeout(timer::until_next(LOOK), epoch.changed()).await;
     }
 }
 
@@ -137,7 +138,7 @@ pub async fn lead(view: Arc<View>) {
                 busy.lock().remove(&group.id);
             });
         }
-        let _ = tokio::time::timeout(LOOK, epoch.changed()).await;
+        let _ = tokio::time::timeout(timer::until_next(LOOK), epoch.changed()).await;
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::disk::LocalDisk;
 use super::inner::Inner;
 use crate::raft::Room;
+use crate::timer;
 use crate::types::DiskId;
 
 const LOOK: Duration = Duration::from_millis(100);
@@ -46,7 +47,7 @@ pub async fn watch(inner: Arc<Inner>) {
         if starves {
             inner.replicas.leave_starved().await;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(timer::until_next(LOOK)).await;
     }
 }
 

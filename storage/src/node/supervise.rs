@@ -13,6 +13,7 @@ use crate::cluster::directory;
 use crate::meta::Query;
 use crate::raft::{Origin, StartError};
 use crate::repair::{self, World};
+use crate::timer;
 use crate::types::{DiskId, GroupId, ReplicaId};
 
 /// How often a disk is looked at. More often than its stores look at their directories: that a disk went away must be
@@ -58,7 +59,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> Trouble {
     let mut failure = disk.db.failure();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(timer::until_next(LOOK)) => {}
             failed = failure.wait_for(Option::is_some) => if failed.is_err() {
                 return Trouble::Failed("the metadata is closed".to_owned());
             }

@@ -9,6 +9,7 @@ use super::replica::Replica;
 use super::replicas::Inner;
 use super::room::Room;
 use super::settings::Settings;
+use crate::timer;
 use crate::types::{GroupId, ReplicaId};
 
 /// Every so many rounds the disks' promises are noted.
@@ -31,7 +32,7 @@ async fn pause_ticks(inner: &Weak<Inner>) {
         }
         let pause = Duration::from_millis(inner.settings.election_min_ms / 2);
         drop(inner);
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(timer::until_next(pause)).await;
     }
 }
 
@@ -43,7 +44,7 @@ async fn look_after(inner: &Weak<Inner>) {
             Some(inner) => inner.settings.upkeep_every,
             None => return,
         };
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(timer::until_next(every)).await;
         let Some(inner) = inner.upgrade() else { return };
         let tight = tight(&inner.settings);
         round = round.wrapping_add(1);

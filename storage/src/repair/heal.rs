@@ -15,6 +15,7 @@ use crate::client::{DiskError, RepairService, ServiceError};
 use crate::meta::record::RepairEntry;
 use crate::meta::{Answer, Command, Query};
 use crate::placement;
+use crate::timer;
 use crate::types::{ChunkId, ClusterMap, DiskId, GroupId, MAX_CHUNK_LEN, UnixMillis, now_ms};
 use crate::wire::Stat;
 
@@ -54,7 +55,7 @@ pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
         }
         tokio::time::sleep(match (busy, stuck) {
             (true, _) => BUSY_PAUSE,
-            (false, false) => IDLE_PAUSE,
+            (false, false) => timer::until_next(IDLE_PAUSE),
             (false, true) => STUCK_PAUSE,
         })
         .await;

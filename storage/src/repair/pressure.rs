@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::World;
 use crate::client::ServiceError;
 use crate::meta::{Answer, Command, Query, RootCommand};
+use crate::timer;
 use crate::types::{DiskState, Grace, PressureChange, ROOT_GROUP};
 
 const LOOK: Duration = Duration::from_secs(2);
@@ -33,7 +34,7 @@ pub async fn run(world: Arc<dyn World>) {
         if let Err(error) = look(&*world).await {
             tracing::debug!(%error, "pressure on space is taken to be as it was");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(timer::until_next(LOOK)).await;
     }
 }
 

@@ -12,6 +12,7 @@ use crate::chunk::{ChunkInfo, ChunkStore};
 use crate::client::DiskError;
 use crate::meta::{Answer, Command, Query};
 use crate::placement;
+use crate::timer;
 use crate::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now_ms};
 
 /// Chunks in one step.
@@ -110,7 +111,8 @@ pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStor
             _ => every.min(UNSETTLED_PAUSE),
         };
         while begun.elapsed() < rest && !is_hurried() && (walk.unsettled || walk.world.generation() == generation) {
-            tokio::time::sleep(MIN_PAUSE.max(rest.saturating_sub(begun.elapsed())).min(GLANCE)).await;
+            let left = MIN_PAUSE.max(rest.saturating_sub(begun.elapsed()));
+            tokio::time::sleep(left.min(timer::until_next(GLANCE))).await;
         }
         tokio::time::sleep(MIN_PAUSE).await;
     }

@@ -1,0 +1,32 @@
+//! Timer coalescing: periodic tasks wake at common instants, because waking a thread costs more than most of them do.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// The time until the next multiple of `period`, counted from one instant for the whole process. At most `period`, and
+/// possibly almost nothing: not for a back-off, nor for any wait that needs a minimum.
+pub fn until_next(period: Duration) -> Duration {
+    left_of(period, ORIGIN.elapsed())
+}
+
+fn left_of(period: Duration, elapsed: Duration) -> Duration {
+    let passed = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    period.saturating_sub(Duration::from_nanos(passed as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_ends_at_the_next_multiple_of_its_period() {
+        let ms = Duration::from_millis;
+        for (period, elapsed, left) in [(200, 0, 200), (200, 400, 200), (200, 930, 70), (500, 930, 70), (0, 5, 0)] {
+            assert_eq!(left_of(ms(period), ms(elapsed)), ms(left));
+        }
+    }
+}
