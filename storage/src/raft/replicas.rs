@@ -241,6 +241,7 @@ impl Replicas {
             heard: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
         });
+        tokio::spawn(upkeep::send_heartbeats(Arc::downgrade(&started), Duration::from_millis(settings.heartbeat_ms)));
         self.watch_disk(db);
         let mut groups = self.inner.groups.write();
         let entry = groups.entry(group).or_default();
