@@ -138,14 +138,25 @@ fn is_harmless(name: &str) -> bool {
 
 /// Reads `cairn.json`, which is expected to be there.
 pub fn read(directory: &Path) -> Result<Found, StartError> {
+    match read_bytes(directory) {
+        Ok(bytes) => parse(directory, &bytes),
+        Err(error) => Ok(Found::Unreadable(format!("{FILE}: {error}"))),
+    }
+}
+
+/// The content of `cairn.json`; an error if it is longer than any identity.
+pub(crate) fn read_bytes(directory: &Path) -> std::io::Result<Vec<u8>> {
     let path = directory.join(FILE);
-    let bytes = match std::fs::metadata(&path).and_then(|metadata| {
-        if metadata.len() > MAX_LEN { Err(std::io::Error::other("too long")) } else { std::fs::read(&path) }
-    }) {
-        Ok(bytes) => bytes,
-        Err(error) => return Ok(Found::Unreadable(format!("{FILE}: {error}"))),
-    };
-    match serde_json::from_slice::<AnyFormat>(&bytes) {
+    if std::fs::metadata(&path)?.len() > MAX_LEN {
+        Err(std::io::Error::other("too long"))
+    } else {
+        std::fs::read(&path)
+    }
+}
+
+/// Decodes what [`read_bytes`] gave; `directory` is only named in errors.
+pub(crate) fn parse(directory: &Path, bytes: &[u8]) -> Result<Found, StartError> {
+    match serde_json::from_slice::<AnyFormat>(bytes) {
         Ok(AnyFormat { format: 1 | FORMAT }) => {}
         Ok(AnyFormat { format }) if format > FORMAT => {
             return Err(StartError::NewerFormat { path: directory.to_owned(), format, known: FORMAT });
@@ -153,7 +164,7 @@ pub fn read(directory: &Path) -> Result<Found, StartError> {
         Ok(AnyFormat { format }) => return Ok(Found::Unreadable(format!("{FILE}: unknown format {format}"))),
         Err(error) => return Ok(Found::Unreadable(format!("{FILE}: {error}"))),
     }
-    let parsed = serde_json::from_slice::<FileV2>(&bytes).map_err(|error| error.to_string());
+    let parsed = serde_json::from_slice::<FileV2>(bytes).map_err(|error| error.to_string());
     Ok(match parsed.and_then(Identity::from_file) {
         Ok(identity) => Found::Disk(Box::new(identity)),
         Err(error) => Found::Unreadable(format!("{FILE}: {error}")),

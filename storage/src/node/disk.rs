@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rocksdb::{Cache, WriteBufferManager};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -118,6 +119,8 @@ pub struct LocalDisk {
     pub scrub: Arc<Scrub>,
     pub walk: Arc<WalkProgress>,
     probe: Probe,
+    /// The content of `cairn.json` when it last passed the check: the same bytes need no parsing.
+    checked_identity: Mutex<Option<Vec<u8>>>,
     looks: Arc<Semaphore>,
     down: AtomicBool,
     /// Ends the loops that work on the disk.
@@ -166,6 +169,7 @@ impl LocalDisk {
             scrub,
             walk: Arc::default(),
             probe: Probe::new(&directory.path),
+            checked_identity: Mutex::default(),
             looks: Arc::new(Semaphore::new(LOOKS)),
             directory,
             store,
@@ -262,14 +266,28 @@ impl LocalDisk {
         if let Some(why) = self.superseded.get() {
             return Err(Trouble::Failed((*why).to_owned()));
         }
-        let file = self.path().join(identity::FILE);
-        match std::fs::metadata(file) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Err(Trouble::Gone("its directory is not there any more".to_owned()));
-            }
-            _ => {}
+        self.check_identity()?;
+        let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
+        let metadata = || self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
+        match chunks.or_else(metadata) {
+            Some(why) if ballast::is_no_room(&why) => Err(Trouble::Full(why)),
+            Some(why) => Err(Trouble::Failed(why)),
+            None => self.probe.run().map_err(|error| Trouble::Failed(format!("it does not work: {error}"))),
         }
-        match identity::read(self.path()) {
+    }
+
+    fn check_identity(&self) -> Result<(), Trouble> {
+        let bytes = identity::read_bytes(self.path()).map_err(|error| match error.kind() {
+            ErrorKind::NotFound | ErrorKind::NotADirectory => {
+                Trouble::Gone("its directory is not there any more".to_owned())
+            }
+            _ => Trouble::Failed(format!("{}: {error}", identity::FILE)),
+        })?;
+        let mut checked = self.checked_identity.lock();
+        if checked.as_ref() == Some(&bytes) {
+            return Ok(());
+        }
+        match identity::parse(self.path(), &bytes) {
             Ok(Found::Disk(identity)) if identity.disk == self.id() && identity.life() == self.identity().life() => {}
             Ok(Found::Disk(identity)) if identity.disk == self.id() => {
                 return Err(Trouble::Failed("it was opened once more, by another process or machine".to_owned()));
@@ -279,13 +297,8 @@ impl LocalDisk {
             Ok(Found::Missing | Found::Empty) => return Err(Trouble::Gone("it is not there any more".to_owned())),
             Err(error) => return Err(Trouble::Failed(error.to_string())),
         }
-        let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
-        let metadata = || self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
-        match chunks.or_else(metadata) {
-            Some(why) if ballast::is_no_room(&why) => Err(Trouble::Full(why)),
-            Some(why) => Err(Trouble::Failed(why)),
-            None => self.probe.run().map_err(|error| Trouble::Failed(format!("it does not work: {error}"))),
-        }
+        *checked = Some(bytes);
+        Ok(())
     }
 
     /// Ends its loops and closes its chunk store. Its database is closed by the one who runs the replicas.
