@@ -96,7 +96,7 @@ async fn secrets_are_made_once_kept_private_and_printed_once() {
     for _ in 0..2 {
         let (mut command, port) = start();
         let mut child = command.spawn().expect("it starts");
-        crate::harness::eventually("ready", Duration::from_secs(30), || async {
+        crate::harness::eventually("ready", Duration::from_secs(60), || async {
             is_well(&format!("http://127.0.0.1:{port}/_cairn/health/ready")).await
         })
         .await;

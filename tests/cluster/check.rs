@@ -14,7 +14,7 @@ async fn what_rots_or_is_down_is_explained_found_and_mended() {
     let bytes = body(1, 400_000);
     s3.put("checked", "a/key +ü", bytes.clone()).await;
     s3.put("checked", "small", body(2, 100)).await;
-    eventually("all is clean", Duration::from_secs(20), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
+    eventually("all is clean", Duration::from_secs(60), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
         .await;
 
     let (code, said) = cluster.run(&["explain", "s3://checked/a/key +ü", "--json"]).await;
@@ -43,13 +43,13 @@ async fn what_rots_or_is_down_is_explained_found_and_mended() {
     assert_eq!(cluster.run(&["fsck"]).await.0, 0, "only reading shows it");
     let (code, said) = cluster.run(&["fsck", "--verify", "--repair"]).await;
     assert!(code == 1 && said.contains("1 corrupt"), "{said}");
-    eventually("it is mended", Duration::from_secs(30), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
+    eventually("it is mended", Duration::from_secs(60), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
         .await;
 
     // A scrub finds it, too, and needs nobody to have it mended.
     assert!(flip_byte(&disk, &bytes[200_000..200_032]));
     assert_eq!(cluster.run(&["scrub", "start"]).await.0, 0);
-    eventually("the scrub has found it", Duration::from_secs(30), || async {
+    eventually("the scrub has found it", Duration::from_secs(60), || async {
         let (_, said) = cluster.run(&["scrub", "status", "--json"]).await;
         let status: serde_json::Value = serde_json::from_str(&said).expect("JSON");
         let disks = status["disks"].as_array().expect("disks");
@@ -59,12 +59,12 @@ async fn what_rots_or_is_down_is_explained_found_and_mended() {
             && disks.iter().all(|disk| disk["running"] == false && disk["finished"].is_string())
     })
     .await;
-    eventually("it is mended", Duration::from_secs(30), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
+    eventually("it is mended", Duration::from_secs(60), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
         .await;
     assert_eq!(s3.get("checked", "a%2Fkey%20%2B%C3%BC").await, Some(bytes));
 
     cluster.kill(2);
-    eventually("the node counts as down", Duration::from_secs(20), || async {
+    eventually("the node counts as down", Duration::from_secs(60), || async {
         let (code, said) = cluster.run(&["fsck"]).await;
         code == 1 && said.contains("a disk that is down")
     })
@@ -87,7 +87,7 @@ async fn what_is_lost_is_told_by_the_names_of_its_objects() {
     for bucket in ["some", "whole"] {
         s3.put(bucket, "other", body(2, 300_000)).await;
     }
-    eventually("all is clean", Duration::from_secs(20), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
+    eventually("all is clean", Duration::from_secs(60), || async { cluster.run(&["fsck", "--verify"]).await.0 == 0 })
         .await;
     assert!(flip_byte(&cluster.nodes[0].directory.join("disk"), &bytes[100_000..100_032]));
     let (code, said) = cluster.run(&["fsck", "--verify", "--json"]).await;

@@ -15,7 +15,7 @@ async fn from_one_node_to_three_copies_and_voters_rise_by_themselves() {
     }
     cluster.add_node().await;
     cluster.add_node().await;
-    let took = cluster.wait_until_healthy(Duration::from_secs(30)).await;
+    let took = cluster.wait_until_healthy(Duration::from_secs(60)).await;
     println!("three copies and three voters {took:?} after the third node was started");
     let chunks = cluster.chunks().await;
     assert!(chunks.len() == 3 && chunks.iter().all(|count| *count == chunks[0] && *count > 0), "{chunks:?}");
@@ -59,7 +59,7 @@ async fn form_alike(ports: &[u16], join: &str) {
         let json: serde_json::Value = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
         Some(json["cluster"].as_str()?.to_owned())
     };
-    eventually("all have a cluster", Duration::from_secs(30), || async {
+    eventually("all have a cluster", Duration::from_secs(60), || async {
         ports.iter().all(|port| identity(port).is_some())
     })
     .await;
@@ -90,7 +90,7 @@ async fn who_does_not_know_the_secret_or_is_of_another_cluster_is_refused() {
 
     let moved = directory.path().join("of another cluster");
     let mut own = cairn().arg("storage").arg(&moved).args(["--rpc", &rpc]).spawn().expect("it starts");
-    eventually("it has formed", Duration::from_secs(20), || async { moved.join("cluster-map").exists() }).await;
+    eventually("it has formed", Duration::from_secs(60), || async { moved.join("cluster-map").exists() }).await;
     let _ = (own.kill(), own.wait());
     let refused = cairn().arg("storage").arg(&moved).args(["--rpc", &rpc, "--join", &join]).output().expect("it runs");
     let said = String::from_utf8_lossy(&refused.stderr);

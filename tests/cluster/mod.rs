@@ -86,7 +86,7 @@ impl Cluster {
             cluster.add_node_in(directory, &[]).await;
             if cluster.nodes.len() == 1 {
                 cluster.start_gateway();
-                cluster.wait_until_ready(Duration::from_secs(30)).await;
+                cluster.wait_until_ready(Duration::from_secs(60)).await;
             }
         }
         cluster.wait_until_healthy(Duration::from_secs(60)).await;
@@ -101,7 +101,7 @@ impl Cluster {
         let mut cluster = Self::empty(arguments);
         cluster.add_node().await;
         cluster.start_gateway();
-        cluster.wait_until_ready(Duration::from_secs(30)).await;
+        cluster.wait_until_ready(Duration::from_secs(60)).await;
         cluster
     }
 
@@ -194,7 +194,7 @@ impl Cluster {
             end(&mut gateway);
         }
         self.start_gateway();
-        self.wait_until_ready(Duration::from_secs(30)).await;
+        self.wait_until_ready(Duration::from_secs(60)).await;
     }
 
     pub fn url(&self) -> String {

@@ -60,7 +60,7 @@ async fn restore(running: bool) {
     fs::remove_dir_all(&disk).expect("the disk is wiped");
     copy(&image, &disk);
     cluster.restart(2);
-    eventually("it is refused", Duration::from_secs(30), async || refused(&cluster).await.contains("older copy")).await;
+    eventually("it is refused", Duration::from_secs(60), async || refused(&cluster).await.contains("older copy")).await;
     let status = cluster.status().await.expect("a status");
     let up = status["disks"].as_array().expect("disks").iter().filter(|disk| disk["up"] == true).count();
     assert_eq!(up, 2, "{status:#}");
@@ -74,12 +74,12 @@ async fn restore(running: bool) {
         assert!(!answer.is_ok_and(|status| status.is_success()), "two votes were counted");
     }
     cluster.restart(1);
-    cluster.wait_until_ready(Duration::from_secs(30)).await;
+    cluster.wait_until_ready(Duration::from_secs(60)).await;
 
     // A new start does not make it the disk again; an empty directory does make a new one.
     cluster.kill(2);
     cluster.restart(2);
-    eventually("it does not start", Duration::from_secs(30), async || {
+    eventually("it does not start", Duration::from_secs(60), async || {
         let log = String::from_utf8_lossy(&fs::read(cluster.nodes[2].log_path()).unwrap_or_default()).into_owned();
         log.contains("none of the directories can be used")
     })

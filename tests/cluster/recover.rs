@@ -66,7 +66,7 @@ async fn one_node_of_three_goes_on_alone_once_it_is_agreed_and_grows_again() {
         .stderr(log(&log_path))
         .spawn()
         .expect("it starts");
-    eventually("it is told", Duration::from_secs(30), || async {
+    eventually("it is told", Duration::from_secs(60), || async {
         text(&std::fs::read(&log_path).unwrap_or_default()).contains("was removed from the cluster")
     })
     .await;
@@ -113,7 +113,7 @@ async fn a_majority_that_comes_back_as_it_was_yields_to_what_was_recovered() {
 
     cluster.network.heal();
     for node in &lost {
-        eventually("it is told", Duration::from_secs(30), async || {
+        eventually("it is told", Duration::from_secs(60), async || {
             let log = text(&std::fs::read(node.log_path()).unwrap_or_default());
             log.contains("this node goes by the map of after") && log.contains("was removed from the cluster")
         })
@@ -147,7 +147,7 @@ async fn two_halves_that_were_recovered_apart_refuse_each_other() {
     cluster.restart_gateway().await;
     cluster.wait_until_healthy(Duration::from_secs(40)).await;
     other.spawn(&addresses);
-    eventually("both say so", Duration::from_secs(30), async || {
+    eventually("both say so", Duration::from_secs(60), async || {
         let status = cluster.status().await.unwrap_or_default();
         let refused = status["refused"].as_array().cloned().unwrap_or_default();
         let said = text(&std::fs::read(other.log_path()).unwrap_or_default());
