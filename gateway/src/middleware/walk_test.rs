@@ -368,8 +368,8 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
     for operation in built() {
         let shape = shape(operation);
         // Each of them is another resource, or the admin API, with the bucket in the other place.
-        for key in ["public", "bbb/secret", "_cairn/admin/v1/users"] {
-            let key = if shape.of_bucket { "" } else { key };
+        let keys: &[&str] = if shape.of_bucket { &[""] } else { &["public", "bbb/secret", "_cairn/admin/v1/users"] };
+        for &key in keys {
             for (signed_host, path) in [("127.0.0.1:9000", format!("/aaa/{key}")), ("aaa.localhost", format!("/{key}"))]
             {
                 for way in WAYS {
