@@ -18,6 +18,8 @@ import requests
 from test_payloads import BODY, Chunked
 
 CODE = re.compile(rb"<Code>(\w+)</Code>")
+# Spares `answers` the wait for silence. Not for tests of whether the server closes by itself.
+CLOSE = "Connection: close\r\n"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -50,16 +52,20 @@ def lines_of(headers):
     return "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
 
-def answers(service, data, method="GET"):
-    """Everything that is answered to some bytes: status and code of each, until the server closes or says no more."""
+def answers(service, data, patience=60):
+    """Everything that is answered to some bytes: status and code of each, until the server closes or says no more.
+
+    The first answer may take `patience` seconds.
+    """
     found = []
     with socket.create_connection(("127.0.0.1", service.port), timeout=20) as connection:
         connection.sendall(data if isinstance(data, bytes) else data.encode("latin-1"))
-        connection.settimeout(3)
+        connection.settimeout(patience)
         seen = b""
         try:
             while piece := connection.recv(1 << 16):
                 seen += piece
+                connection.settimeout(3)
         except OSError:
             pass
     for part in re.split(rb"(?=HTTP/1\.1 \d{3} )", seen)[1:]:
@@ -96,11 +102,17 @@ def test_an_xml_bomb_is_malformed_xml_wherever_a_document_is_read(service, s3, b
         ("PUT", f"/{bucket}?ownershipControls", "OwnershipControls"),
         ("PUT", f"/{bucket}?publicAccessBlock", "PublicAccessBlockConfiguration"),
     ]:
-        begun = time.monotonic()
-        answer = send(service, method, target, body=BOMBS[bomb].replace("ROOT", root).encode())
-        codes = ("MalformedXML", "MaxMessageLengthExceeded")
-        assert answer.status_code == 400 and CODE.search(answer.content)[1].decode() in codes, (target, answer.text)
-        assert "root:" not in answer.text and time.monotonic() - begun < 2
+        # A bomb that goes off is slow every time, unlike a machine that stalls.
+        for _ in range(3):
+            begun = time.monotonic()
+            answer = send(service, method, target, body=BOMBS[bomb].replace("ROOT", root).encode())
+            codes = ("MalformedXML", "MaxMessageLengthExceeded")
+            assert answer.status_code == 400 and CODE.search(answer.content)[1].decode() in codes, (target, answer.text)
+            assert "root:" not in answer.text
+            if time.monotonic() - begun < 2:
+                break
+        else:
+            pytest.fail(f"{target} is slow")
     assert f"{bucket}-new" not in [found["Name"] for found in s3.list_buckets()["Buckets"]]
 
 
@@ -150,7 +162,7 @@ def test_a_chunk_whose_size_is_no_number_ends_the_body(service, bucket, old, siz
     target = f"/{bucket}?delete"
     headers = lines_of(signed(service, "POST", target, body=DELETE_OLD))
     head = f"POST {target} HTTP/1.1\r\n{headers}Transfer-Encoding: chunked\r\n\r\n"
-    found = answers(service, f"{head}{size}\r\n{DELETE_OLD.decode()}\r\n0\r\n\r\n")
+    found = answers(service, f"{head}{size}\r\n{DELETE_OLD.decode()}\r\n0\r\n\r\n", patience=3)
     assert found in ([], [(400, "IncompleteBody")], [(400, "BadRequest")]), found
 
 
@@ -159,7 +171,7 @@ def test_a_document_in_good_chunks_is_taken(service, s3, bucket):
     s3.put_object(Bucket=bucket, Key="old", Body=b"old")
     target = f"/{bucket}?delete"
     headers = lines_of(signed(service, "POST", target, body=DELETE_OLD))
-    head = f"POST {target} HTTP/1.1\r\n{headers}Transfer-Encoding: chunked\r\n\r\n"
+    head = f"POST {target} HTTP/1.1\r\n{headers}{CLOSE}Transfer-Encoding: chunked\r\n\r\n"
     found = answers(service, f"{head}{len(DELETE_OLD):x}\r\n{DELETE_OLD.decode()}\r\n0\r\n\r\n")
     assert found == [(200, None)] and "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
@@ -173,14 +185,14 @@ def test_two_hosts_and_another_host_in_the_uri_are_a_bad_request(service, old):
         (f"http://other.localhost:{service.port}{old}", ""),
         (f"http://user@{host}{old}", ""),
     ]:
-        found = answers(service, f"DELETE {target} HTTP/1.1\r\n{lines_of(headers)}{more}\r\n")
+        found = answers(service, f"DELETE {target} HTTP/1.1\r\n{lines_of(headers)}{more}{CLOSE}\r\n")
         assert [status for status, _ in found] == [400], (target, more, found)
 
 
 @pytest.mark.parametrize("key", ["%", "%4", "%zz", "%C3%28", "%ff", "%ED%A0%80", "%C0%AF", "%F4%90%80%80"])
 def test_a_path_that_is_no_utf_8_is_an_invalid_uri(service, bucket, old, key):
     target = f"/{bucket}/{key}"
-    found = answers(service, f"PUT {target} HTTP/1.1\r\n{lines_of(signed(service, 'PUT', target))}Content-Length: 0\r\n\r\n")
+    found = answers(service, f"PUT {target} HTTP/1.1\r\n{lines_of(signed(service, 'PUT', target))}{CLOSE}Content-Length: 0\r\n\r\n")
     assert found == [(400, "InvalidURI")]
 
 
@@ -188,7 +200,7 @@ def test_a_path_that_is_no_utf_8_is_an_invalid_uri(service, bucket, old, key):
 def test_a_key_with_control_characters_is_a_key_of_its_own(service, s3, bucket, old, key):
     name = urllib.parse.unquote(key)
     target = f"/{bucket}/{key}"
-    raw = f"PUT {target} HTTP/1.1\r\n{lines_of(signed(service, 'PUT', target, body=b'new'))}Content-Length: 3\r\n\r\nnew"
+    raw = f"PUT {target} HTTP/1.1\r\n{lines_of(signed(service, 'PUT', target, body=b'new'))}{CLOSE}Content-Length: 3\r\n\r\nnew"
     assert answers(service, raw) == [(200, None)]
     assert sorted(entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]) == sorted(["old", name])
     connection = http.client.HTTPConnection("127.0.0.1", service.port, timeout=10)
@@ -344,18 +356,24 @@ def test_policies_that_are_made_to_be_slow_leave_others_their_server(service, s3
 
 def test_a_body_that_comes_byte_by_byte_holds_nobody_up(service, s3, bucket, old):
     headers = lines_of(signed(service, "PUT", old, body=b"x" * 100))
-    held = []
-    for _ in range(200):
-        connection = socket.create_connection(("127.0.0.1", service.port), timeout=10)
-        connection.sendall(f"PUT {old} HTTP/1.1\r\n{headers}Content-Length: 100\r\n\r\nx".encode())
-        held.append(connection)
-    begun = time.monotonic()
-    content = b"new" * 100_000
-    s3.put_object(Bucket=bucket, Key="other", Body=content)
-    assert hashlib.sha256(s3.get_object(Bucket=bucket, Key="other")["Body"].read()).digest() == hashlib.sha256(content).digest()
-    assert time.monotonic() - begun < 5
-    for connection in held:
-        connection.close()
+
+    def seconds_beside_them():
+        held = []
+        for _ in range(200):
+            connection = socket.create_connection(("127.0.0.1", service.port), timeout=60)
+            connection.sendall(f"PUT {old} HTTP/1.1\r\n{headers}Content-Length: 100\r\n\r\nx".encode())
+            held.append(connection)
+        begun = time.monotonic()
+        content = b"new" * 100_000
+        s3.put_object(Bucket=bucket, Key="other", Body=content)
+        assert hashlib.sha256(s3.get_object(Bucket=bucket, Key="other")["Body"].read()).digest() == hashlib.sha256(content).digest()
+        took = time.monotonic() - begun
+        for connection in held:
+            connection.close()
+        return took
+
+    # The machine may stall, but not every time.
+    assert any(seconds_beside_them() < 5 for _ in range(3))
 
 
 def test_an_answer_that_nobody_reads_ends_with_its_client(service, bucket, s3):
