@@ -4,13 +4,14 @@ import http.client
 import json
 import socket
 import ssl
+import time
 
 import pytest
 from cryptography.hazmat.primitives import hashes
 
 from conftest import REGION
 from pki import Authority, SecureServer, read
-from tools import eventually, run
+from tools import before_expiry, eventually, run
 
 PROXY = "127.0.0.9"
 
@@ -109,14 +110,19 @@ def test_open_connections_and_resumed_sessions_outlast_neither_user_nor_certific
         answer.begin()
         return answer.read().decode()
 
-    context = context_of(authority.issue("anna", seconds=8))
-    with connect(context) as brief, connect(context_of(authority.issue("carl"))) as carls:
-        assert "annas" in buckets(brief)
+    def use(ends):
+        context = context_of(authority.issue("anna", seconds=ends - time.time()))
+        stream = connect(context)
+        assert "annas" in buckets(stream)
+        return context, stream
+
+    context, brief = before_expiry(use)
+    with brief, connect(context_of(authority.issue("carl"))) as carls:
         server.command("user", "add", "carl")
         assert "ListAllMyBucketsResult" in buckets(carls)
         server.command("user", "disable", "carl")
         eventually(lambda: "names no user" in buckets(carls), seconds=5)
-        eventually(lambda: "has expired" in buckets(brief))
+        eventually(lambda: "has expired" in buckets(brief), seconds=120)
         with connect(context, brief.session) as resumed:
             assert resumed.session_reused and "has expired" in buckets(resumed)
 

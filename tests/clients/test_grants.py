@@ -1,7 +1,6 @@
 """What owners of buckets grant, key by key, with their own keys: who reads, who writes, until when, and what goes before it."""
 
 import concurrent.futures
-import datetime
 import json
 import os
 import subprocess
@@ -13,7 +12,7 @@ import requests
 
 from conftest import BINARY, Service
 from expect import error
-from tools import run
+from tools import before_expiry, run
 
 UNSIGNED = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
 
@@ -116,12 +115,15 @@ def test_a_grant_ends_by_itself_or_is_revoked_and_is_listed_until_then(service, 
     def listed(*arguments):
         return [(grant["user"], grant["key"], grant["right"]) for grant in cairn("grants", *arguments)["grants"]]
 
-    ends = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=8)
-    until = ends.strftime("%Y-%m-%dT%H:%M:%SZ")
-    cairn("grant", name, "read", f"s3://{bucket}/a", "--until", until)
-    assert [grant["until"] for grant in cairn("grants", f"s3://{bucket}")["grants"]] == [until.replace("Z", ".000Z")]
-    them.get_object(Bucket=bucket, Key="a")
-    while datetime.datetime.now(datetime.timezone.utc) < ends:
+    def use(ends):
+        until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
+        cairn("grant", name, "read", f"s3://{bucket}/a", "--until", until)
+        assert [grant["until"] for grant in cairn("grants", f"s3://{bucket}")["grants"]] == [until.replace("Z", ".000Z")]
+        them.get_object(Bucket=bucket, Key="a")
+        return ends
+
+    ends = before_expiry(use)
+    while time.time() < ends + 0.1:
         time.sleep(0.1)
     with error("AccessDenied", 403):
         them.get_object(Bucket=bucket, Key="a")

@@ -10,6 +10,7 @@ import pytest
 
 from conftest import BINARY, Keys, Service
 from expect import error
+from tools import before_expiry
 
 
 @pytest.fixture
@@ -165,11 +166,14 @@ def test_a_narrowed_key_of_root_is_no_administrator(cluster, cairn, service, fil
 
 def test_a_key_ends_by_itself(cairn, service, someone):
     name, _ = someone
-    ends = int(time.time()) + 8
-    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends))
-    made = cairn("key", "add", name, "--expires", soon)
-    client = service.client(Keys(made["access_key"], made["secret_key"]))
-    client.list_buckets()
+
+    def use(ends):
+        made = cairn("key", "add", name, "--expires", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends)))
+        client = service.client(Keys(made["access_key"], made["secret_key"]))
+        client.list_buckets()
+        return client, ends
+
+    client, ends = before_expiry(use)
     time.sleep(max(0, ends + 1 - time.time()))
     with error("InvalidAccessKeyId", 403):
         client.list_buckets()

@@ -211,14 +211,17 @@ def test_objects_end_by_their_tags(quick, short):
     put_rules(quick, short, rule(Expiration={"Days": 1}) | {"Filter": by_tags("a", "b")})
     until(lambda: keys(quick, short) == ["a", "none", "other"])
     filtered = rule(Expiration={"Days": 1}) | {"Filter": by_tags("a")}
-    put_rules(quick, short, filtered)
-    assert quick.get_bucket_lifecycle_configuration(Bucket=short)["Rules"] == [filtered]
+    late = rule(Expiration={"Days": 9_999}) | {"ID": "late", "Filter": by_tags("late")}
+    put_rules(quick, short, filtered, late)
+    assert quick.get_bucket_lifecycle_configuration(Bucket=short)["Rules"] == [filtered, late]
     until(lambda: keys(quick, short) == ["none", "other"])
     time.sleep(2 * DAY)
     assert keys(quick, short) == ["none", "other"]
     assert "Expiration" not in quick.head_object(Bucket=short, Key="other")
-    quick.put_object_tagging(Bucket=short, Key="other", Tagging={"TagSet": [{"Key": "a", "Value": "1"}]})
+    # With a tag by which it is due, it could be gone before the HEAD.
+    quick.put_object_tagging(Bucket=short, Key="other", Tagging={"TagSet": [{"Key": "late", "Value": "1"}]})
     assert "Expiration" in quick.head_object(Bucket=short, Key="other")
+    quick.put_object_tagging(Bucket=short, Key="other", Tagging={"TagSet": [{"Key": "a", "Value": "1"}]})
     until(lambda: keys(quick, short) == ["none"])
 
 

@@ -9,7 +9,7 @@ import uuid
 import pytest
 from conftest import BINARY, Cluster, Service
 from expect import error
-from tools import run
+from tools import before_expiry, run
 
 LOCKED = "Access Denied because object protected by object lock."
 
@@ -68,24 +68,26 @@ def test_governance_is_bypassed_by_who_may_and_asks_for_it(s3, lockable):
     s3.delete_bucket(Bucket=lockable)
 
 
-def test_compliance_is_bypassed_by_nobody_until_it_ends(s3, cluster, service, lockable):
-    version = s3.put_object(
-        Bucket=lockable, Key="k", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon(8)
-    )["VersionId"]
+def test_compliance_is_bypassed_by_nobody_until_it_ends(s3, cluster, service):
     root = service.client(cluster.root)
-    for client in (s3, root):
-        with error("AccessDenied", 403):
-            client.delete_object(Bucket=lockable, Key="k", VersionId=version, BypassGovernanceRetention=True)
-        with error("AccessDenied", 403):
-            client.put_object_retention(
-                Bucket=lockable, Key="k", Retention={}, BypassGovernanceRetention=True
-            )
-    # A delete marker deletes nothing.
-    marker = s3.delete_object(Bucket=lockable, Key="k")["VersionId"]
-    s3.delete_object(Bucket=lockable, Key="k", VersionId=marker)
-    longer = {"Mode": "COMPLIANCE", "RetainUntilDate": soon(9)}
-    s3.put_object_retention(Bucket=lockable, Key="k", Retention=longer)
-    deadline = time.monotonic() + 60
+
+    def lock(ends):
+        name = f"test-{uuid.uuid4().hex[:16]}"
+        s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+        at = {"Bucket": name, "Key": "k"}
+        version = s3.put_object(**at, Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=ends)["VersionId"]
+        for client in (s3, root):
+            with error("AccessDenied", 403):
+                client.delete_object(**at, VersionId=version, BypassGovernanceRetention=True)
+            with error("AccessDenied", 403):
+                client.put_object_retention(**at, Retention={}, BypassGovernanceRetention=True)
+        # A delete marker deletes nothing.
+        s3.delete_object(**at, VersionId=s3.delete_object(**at)["VersionId"])
+        s3.put_object_retention(**at, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": ends + 1})
+        return name, version
+
+    lockable, version = before_expiry(lock)
+    deadline = time.monotonic() + 120
     while time.monotonic() < deadline:
         try:
             s3.delete_object(Bucket=lockable, Key="k", VersionId=version)

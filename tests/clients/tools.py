@@ -7,6 +7,8 @@ import random
 import subprocess
 import time
 
+import pytest
+
 
 def run(*command, env=None, ok=True, timeout=300):
     """Runs a program to its end and gives what it printed; fails with its words where `ok` is not met."""
@@ -23,6 +25,21 @@ def eventually(look, seconds=60):
         assert time.monotonic() < deadline, f"not within {seconds} s"
         time.sleep(0.1)
     return found
+
+
+def before_expiry(attempt):
+    """The result of `attempt(ends)`, which makes something that expires at that Unix time and uses it while it is valid.
+
+    An attempt that fails in its last second or later proves nothing, so it is repeated with more time.
+    """
+    for seconds in (4, 15):
+        ends = int(time.time()) + seconds
+        try:
+            return attempt(ends)
+        except (Exception, pytest.fail.Exception):
+            if time.time() < ends - 1:
+                raise
+    return attempt(int(time.time()) + 60)
 
 
 def make_file(path: pathlib.Path, size: int, seed: int = 0) -> str:
