@@ -200,7 +200,7 @@ fn of_buckets(view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
         Query::Bucket { bucket } => Ok(Answer::Bucket(view.bucket(*bucket)?)),
         Query::BucketSettings { bucket } => bucket_settings(view, *bucket),
         Query::Object { bucket, key, which, wanted, limit } => {
-            let Some(settings) = view.settings(*bucket)? else {
+            let Some(settings) = view.cached_settings(*bucket)? else {
                 return Ok(Answer::Object { settings: None, object: None, marker: None });
             };
             let object = read::object(view, (*bucket, key), *which, *wanted, bounded(*limit))?;

@@ -189,7 +189,7 @@ impl GroupStore {
         batch.put_cf(&general, keys.marker().bytes, stored::encode(&Marker(Bytes::copy_from_slice(marker)))?);
         self.drop_generations(&mut batch, 1, Some(new))?;
         let mut generation = self.generation.write();
-        self.db.write_opt(batch, &synced())?;
+        self.write_buckets(batch, &synced())?;
         *generation = new;
         drop(generation);
         *live = Live::load(&self.db, keys, true)?;

@@ -15,7 +15,7 @@ use super::overlay::{Overlay, handle};
 use super::query::{Answer, Query};
 use super::schema::{self, Cf, FIRST_GENERATION, KeyRange, Keys, SCHEMA};
 use super::stored::{self, GroupState, Marker, Pointer, Stored};
-use super::view::View;
+use super::view::{Epochs, View};
 use crate::types::GroupId;
 
 /// The state of one group on one disk. Any number of queries go on beside one apply.
@@ -27,6 +27,8 @@ pub struct GroupStore {
     pub(super) group: GroupId,
     /// The generation in use. Held while a view is taken, so that none is taken of a generation that is gone.
     pub(super) generation: RwLock<u32>,
+    /// What new views share; `None` while buckets are being changed. Held while a view is taken, too.
+    epochs: RwLock<Option<Epochs>>,
     /// Held by whoever writes.
     pub(super) live: Mutex<Live>,
 }
@@ -56,7 +58,8 @@ impl GroupStore {
         }
         let generation = pointer.as_ref().map_or(FIRST_GENERATION, |pointer| pointer.generation);
         let live = Live::load(&db, Keys::new(group, generation), pointer.is_some())?;
-        let store = Self { db, group, generation: RwLock::new(generation), live: Mutex::new(live) };
+        let epochs = RwLock::new(Some(Epochs::default()));
+        let store = Self { db, group, generation: RwLock::new(generation), epochs, live: Mutex::new(live) };
         store.clear_after(generation)?;
         Ok(store)
     }
@@ -85,7 +88,7 @@ impl GroupStore {
             results.push(applier.entry(*log_index, batch.borrow())?);
         }
 
-        let Applier { mut overlay, state, .. } = applier;
+        let Applier { mut overlay, state, changes_buckets, .. } = applier;
         if !live.pointed {
             overlay.put(schema::pointer(self.group), &Pointer { schema: SCHEMA, generation })?;
         }
@@ -93,7 +96,12 @@ impl GroupStore {
             overlay.put(keys.state(), &state)?;
         }
         overlay.put(keys.marker(), &Marker(bytes::Bytes::copy_from_slice(marker)))?;
-        self.db.write_opt(overlay.into_batch()?, &WriteOptions::default())?;
+        let (batch, unsynced) = (overlay.into_batch()?, WriteOptions::default());
+        if changes_buckets {
+            self.write_buckets(batch, &unsynced)?;
+        } else {
+            self.db.write_opt(batch, &unsynced)?;
+        }
         *live = Live { state, marker: Some(marker.to_vec()), pointed: true };
         Ok(results)
     }
@@ -122,7 +130,7 @@ impl GroupStore {
         let mut generation = self.generation.write();
         let mut batch = WriteBatch::default();
         self.drop_generations(&mut batch, 0, None)?;
-        self.db.write_opt(batch, &synced())?;
+        self.write_buckets(batch, &synced())?;
         *live = Live::default();
         *generation = FIRST_GENERATION;
         Ok(())
@@ -131,7 +139,17 @@ impl GroupStore {
     /// The state as it is now, whatever is applied later.
     pub(super) fn view(&self) -> View<'_> {
         let generation = self.generation.read();
-        View::new(&self.db, Keys::new(self.group, *generation))
+        let epochs = self.epochs.read();
+        View::new(&self.db, Keys::new(self.group, *generation), epochs.clone())
+    }
+
+    /// Writes what changes the records of buckets; the caller holds `live`. No view from before shares its [`Epochs`] with one
+    /// from after. One that is taken meanwhile may be of either state, and shares none.
+    pub(super) fn write_buckets(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(), MetaError> {
+        *self.epochs.write() = None;
+        self.db.write_opt(batch, options)?;
+        *self.epochs.write() = Some(Epochs::default());
+        Ok(())
     }
 
     /// Removes what is left of generations after `generation`: an install that was cut off.

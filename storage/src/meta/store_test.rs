@@ -141,6 +141,34 @@ fn corrupt_values_are_errors_and_an_apply_that_meets_one_writes_nothing() {
 }
 
 #[test]
+fn a_cached_epoch_is_that_of_the_view_whatever_changes_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = Rig::over(GroupStore::open(open_db(dir.path()), GroupId(1)).unwrap());
+    let epoch = |rig: &Rig| rig.store.view().cached_settings(BUCKET).unwrap();
+    assert_eq!(epoch(&rig), None);
+    rig.run(create_bucket(BUCKET)).unwrap();
+    assert_eq!(epoch(&rig), Some(0));
+    let frames: Vec<_> = rig.store.snapshot_reader().unwrap().map(Result::unwrap).collect();
+    let install = |rig: &Rig| rig.store.install(frames.iter().cloned().map(Ok), b"m").unwrap();
+    rig.set(Setting::Policy, Some(b"policy")).unwrap();
+    assert_eq!(epoch(&rig), Some(1));
+
+    rig.set(Setting::Policy, None).unwrap();
+    let old = rig.store.view();
+    install(&rig);
+    assert_eq!(old.cached_settings(BUCKET).unwrap(), Some(2));
+    assert_eq!(epoch(&rig), Some(0), "what an old view reads late stays with it");
+    drop(old);
+
+    rig.run(Command::SealBucket { bucket: BUCKET }).unwrap();
+    assert_eq!(epoch(&rig), None);
+    install(&rig);
+    assert_eq!(epoch(&rig), Some(0));
+    rig.store.wipe().unwrap();
+    assert_eq!(epoch(&rig), None);
+}
+
+#[test]
 fn synthetic_load_applies_without_a_refusal() {
     let store = fresh_store();
     let mut load = super::super::synthetic::Load::new(BUCKET, 7);

@@ -1,5 +1,9 @@
 //! A group's state at one moment, for reads that must agree.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, ReadTier, Snapshot};
 
 use super::error::MetaError;
@@ -11,17 +15,25 @@ use crate::types::BucketId;
 
 pub(super) type Iter<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
+/// The epochs of buckets' settings, as far as they were read. Shared only by views between which no bucket has changed, so
+/// that what one has read is what each would read.
+pub(super) type Epochs = Arc<RwLock<BTreeMap<BucketId, u64>>>;
+
+/// The most buckets in [`Epochs`]; the others are read each time.
+const MAX_EPOCHS: usize = 4_096;
+
 pub(super) struct View<'a> {
     db: &'a DB,
     snapshot: Snapshot<'a>,
     /// Whether what is not in memory is an error, [`MetaError::needs_disk`], rather than read.
     in_memory: bool,
+    epochs: Option<Epochs>,
     pub(super) keys: Keys,
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new(db: &'a DB, keys: Keys) -> Self {
-        Self { db, snapshot: db.snapshot(), in_memory: false, keys }
+    pub(super) fn new(db: &'a DB, keys: Keys, epochs: Option<Epochs>) -> Self {
+        Self { db, snapshot: db.snapshot(), in_memory: false, epochs, keys }
     }
 
     pub(super) fn in_memory(self) -> Self {
@@ -79,6 +91,20 @@ impl<'a> View<'a> {
     /// The epoch of the settings of a bucket that is here and not sealed.
     pub(super) fn settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
         Ok(self.bucket(bucket)?.map(|(_, epoch)| epoch))
+    }
+
+    /// The same, without a read where another view has made it.
+    pub(super) fn cached_settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
+        let Some(epochs) = &self.epochs else { return self.settings(bucket) };
+        if let Some(epoch) = epochs.read().get(&bucket) {
+            return Ok(Some(*epoch));
+        }
+        let Some(epoch) = self.settings(bucket)? else { return Ok(None) };
+        let mut epochs = epochs.write();
+        if epochs.len() < MAX_EPOCHS {
+            epochs.insert(bucket, epoch);
+        }
+        Ok(Some(epoch))
     }
 
     /// A bucket that is here and not sealed, and the epoch of its settings.

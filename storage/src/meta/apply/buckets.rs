@@ -12,6 +12,12 @@ use super::{Applied, Applier, demand, less, more};
 use crate::types::BucketId;
 
 impl Applier<'_> {
+    /// The one way to write the record of a bucket: views cache what it says.
+    pub(super) fn put_bucket(&mut self, bucket: BucketId, stored: &StoredBucket) -> Result<(), MetaError> {
+        self.changes_buckets = true;
+        self.overlay.put(self.keys.bucket(bucket), stored)
+    }
+
     /// `Command::CreateBucket`.
     pub(super) fn create_bucket(&mut self, bucket: &BucketRecord) -> Applied<Outcome> {
         let slot = self.keys.bucket(bucket.id);
@@ -21,8 +27,10 @@ impl Applier<'_> {
             None => {}
         }
         let record = BucketRecord { created_ms: self.noted_ms, sealed: false, ..bucket.clone() };
-        self.overlay
-            .put(slot, &StoredBucket::Kept { record: record.clone(), epoch: 0, versioning: Versioning::default() })?;
+        self.put_bucket(
+            bucket.id,
+            &StoredBucket::Kept { record: record.clone(), epoch: 0, versioning: Versioning::default() },
+        )?;
         if self.share_of(bucket.id)?.is_some() {
             self.keep_usage(bucket.id, Some(&Usage::default()))?;
         }
@@ -53,7 +61,7 @@ impl Applier<'_> {
             for (setting, value) in settings {
                 self.overlay.put(self.keys.setting(bucket.id, *setting), &StoredSetting(value.clone()))?;
             }
-            self.overlay.put(slot, &StoredBucket::Kept { record: record.clone(), epoch: 1, versioning })?;
+            self.put_bucket(bucket.id, &StoredBucket::Kept { record: record.clone(), epoch: 1, versioning })?;
         }
         Ok(outcome)
     }
@@ -74,7 +82,7 @@ impl Applier<'_> {
         }
 
         let record = BucketRecord { sealed: true, ..record };
-        self.overlay.put(slot, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
+        self.put_bucket(bucket, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
         self.overlay.put(self.keys.sealed_bucket(bucket), &Flag)?;
         self.keep_usage(bucket, None)?;
         self.overlay.delete(self.keys.bookmark(bucket));
@@ -120,7 +128,7 @@ impl Applier<'_> {
         if left == 0 {
             return Ok(Outcome::Progress { taken: limit, more: true });
         }
-        self.overlay.put(self.keys.bucket(bucket), &StoredBucket::Purged)?;
+        self.put_bucket(bucket, &StoredBucket::Purged)?;
         self.overlay.delete(self.keys.sealed_bucket(bucket));
         self.overlay.delete(self.keys.upload_count(bucket));
         Ok(Outcome::Progress { taken: limit - left + 1, more: false })

@@ -57,6 +57,8 @@ type Applied<T> = Result<T, Failure>;
 pub(super) struct Applier<'a> {
     pub(super) overlay: Overlay<'a>,
     pub(super) state: GroupState,
+    /// Whether the record of a bucket was written.
+    pub(super) changes_buckets: bool,
     keys: Keys,
     group: GroupId,
     /// The place in the log of the command that is being applied.
@@ -70,7 +72,16 @@ pub(super) struct Applier<'a> {
 
 impl<'a> Applier<'a> {
     pub(super) fn new(overlay: Overlay<'a>, keys: Keys, group: GroupId, state: GroupState) -> Self {
-        Self { overlay, state, keys, group, place: VersionId::default(), stamped_ms: 0, noted_ms: 0 }
+        Self {
+            overlay,
+            state,
+            changes_buckets: false,
+            keys,
+            group,
+            place: VersionId::default(),
+            stamped_ms: 0,
+            noted_ms: 0,
+        }
     }
 
     /// Applies the entry at `log_index`; answers each of its envelopes.

@@ -45,7 +45,7 @@ impl Applier<'_> {
             Some(value) => self.overlay.put(slot, &StoredSetting(value.clone()))?,
             None => self.overlay.delete(slot),
         }
-        self.overlay.put(self.keys.bucket(bucket), &StoredBucket::Kept { record, epoch, versioning })?;
+        self.put_bucket(bucket, &StoredBucket::Kept { record, epoch, versioning })?;
         Ok(Outcome::Settings(epoch))
     }
 }
