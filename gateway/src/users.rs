@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
+use crate::auth::KeyCache;
 use crate::error::{Code, S3Error};
 use crate::gate::{Caller, Identity, Library, Rights, Role};
 use crate::gateway::unexpected;
@@ -63,13 +64,15 @@ pub(crate) struct Known {
     /// As the root group keeps it: it is opened at its first use, and not for all users with each change of one.
     kept_secret_key: String,
     opened: OnceLock<Zeroizing<String>>,
+    /// Of this secret, which never changes: a key that is rotated is known anew.
+    pub signing_key: KeyCache,
     /// From then on the key opens nothing.
     expires_ms: Option<u64>,
 }
 
 impl Known {
     fn new(caller: Caller, kept_secret_key: String, expires_ms: Option<u64>) -> Self {
-        Self { caller, kept_secret_key, opened: OnceLock::new(), expires_ms }
+        Self { caller, kept_secret_key, opened: OnceLock::new(), signing_key: KeyCache::default(), expires_ms }
     }
 
     /// The holder of a session.

@@ -24,7 +24,7 @@ pub(crate) use chunked::target as chunked_target;
 pub use chunked::{ChunkedPayload, Decoder};
 pub use error::{AuthError, Mismatch, Place};
 pub use post::{BadForm, SignedForm};
-pub use signature::signing_key;
+pub use signature::{KeyCache, signing_key};
 pub use verify::{Parsed, SignedRequest, parse};
 
 #[cfg(test)]

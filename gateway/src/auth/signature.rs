@@ -3,7 +3,9 @@
 //! Source: Amazon S3 API Reference, "Signature Calculations for the Authorization Header", Tasks 2 and 3.
 
 use hmac::{Hmac, KeyInit, Mac};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+use zeroize::Zeroizing;
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub(super) const TERMINATOR: &str = "aws4_request";
@@ -38,9 +40,35 @@ impl Scope {
     }
 }
 
+/// The longest region whose key is cached, in bytes: where any region is taken, the client chooses it.
+const MAX_CACHED_REGION_LEN: usize = 64;
+
+/// The signing key that was last derived from one secret. It must be kept with that secret, serve no other, and go when the
+/// secret does.
+#[derive(Default)]
+pub struct KeyCache(Mutex<Option<Box<Derived>>>);
+
+struct Derived {
+    scope: Scope,
+    key: Zeroizing<[u8; 32]>,
+}
+
+impl KeyCache {
+    /// As [`Scope::key`].
+    pub(super) fn key(&self, scope: &Scope, secret: &str) -> Key {
+        let cached = self.0.lock().as_ref().filter(|last| last.scope == *scope).map(|last| *last.key);
+        let key = cached.unwrap_or_else(|| {
+            let key = signing_key(secret, &scope.date, &scope.region, &scope.service);
+            if scope.region.len() <= MAX_CACHED_REGION_LEN {
+                *self.0.lock() = Some(Box::new(Derived { scope: scope.clone(), key: Zeroizing::new(key) }));
+            }
+            key
+        });
+        keyed(&key)
+    }
+}
+
 /// The key that signs all requests of one day, region and service. The date is such as `20130524`.
-///
-/// Four short HMACs, well under two microseconds: cheaper than a cache that must be locked and forget revoked keys.
 pub fn signing_key(secret: &str, date: &str, region: &str, service: &str) -> [u8; 32] {
     let mut first = Vec::with_capacity(4 + secret.len());
     first.extend_from_slice(b"AWS4");
@@ -107,6 +135,23 @@ mod tests {
             reference.update(b"message");
             assert_eq!(mac(&key, "message"), <[u8; 32]>::from(reference.finalize().into_bytes()), "{length}");
         }
+    }
+
+    #[test]
+    fn a_cached_key_serves_its_own_scope_only() {
+        let (cache, long) = (KeyCache::default(), "r".repeat(MAX_CACHED_REGION_LEN + 1));
+        for (date, region, service) in [
+            ("20130524", "a", "s3"),
+            ("20130524", "a", "s3"),
+            ("20130525", "a", "s3"),
+            ("20130525", "b", "s3"),
+            ("20130525", "b", "sts"),
+            ("20130525", long.as_str(), "sts"),
+        ] {
+            let scope = Scope { date: date.to_owned(), region: region.to_owned(), service: service.to_owned() };
+            assert_eq!(sign(&cache.key(&scope, "secret"), b"text"), sign(&scope.key("secret"), b"text"), "{scope}");
+        }
+        assert_eq!(cache.0.lock().as_ref().unwrap().scope.region, "b");
     }
 
     /// The example of the AWS General Reference, "Deriving the signing key".

@@ -13,7 +13,7 @@ use super::chunked::{Chain, ChunkedPayload};
 use super::date::{self, Moment};
 use super::error::{AuthError, CREDENTIAL_PREFIX, Mismatch, Place};
 use super::query;
-use super::signature::{self, ALGORITHM, EMPTY_SHA256, Hex, Scope, TERMINATOR};
+use super::signature::{self, ALGORITHM, EMPTY_SHA256, Hex, KeyCache, Scope, TERMINATOR};
 use super::{Payload, RequestHead, Rules, version2};
 
 /// How far a request's time may be from ours, either way.
@@ -516,10 +516,15 @@ impl SignedRequest {
 
     /// Whether the secret has made this signature; if so, how the body is to be checked.
     pub fn verify(&self, secret: &str) -> Result<Payload, AuthError> {
+        self.verify_cached(secret, &KeyCache::default())
+    }
+
+    /// The same, with the cache that is kept with this secret.
+    pub fn verify_cached(&self, secret: &str, cache: &KeyCache) -> Result<Payload, AuthError> {
         let mut chained = None;
         match &self.signs {
             Signs::Version4 { scope, timestamp, forms } => {
-                let key = scope.key(secret);
+                let key = cache.key(scope, secret);
                 let sign = |form: &[u8]| {
                     let string_to_sign = signature::string_to_sign(timestamp, scope, form);
                     (signature::sign(&key, string_to_sign.as_bytes()), string_to_sign)

@@ -77,7 +77,7 @@ pub(super) async fn authenticate(
     let signer = signer(&claim, &head.headers, &target.query)?;
     let known = signer.find(gateway).await?;
     trail.claimed(key);
-    let payload = claim.verify(known.secret_key(&gateway.settings().keyring, key)?)?;
+    let payload = claim.verify_cached(known.secret_key(&gateway.settings().keyring, key)?, &known.signing_key)?;
     trail.signed_by(&known.caller);
     for (name, value) in claim.presigned_headers() {
         match head.headers.get(name) {
