@@ -63,7 +63,9 @@ impl Tags {
     /// # Errors
     /// `InvalidArgument` for what is no query, or names a key twice; as [`Tags::new`] for the tags in it.
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let Some(value) = headers.get(TAGGING) else { return Ok(Self::default()) };
+        let Some(value) = headers.get(const { http::HeaderName::from_static(TAGGING) }) else {
+            return Ok(Self::default());
+        };
         if headers.contains_key("x-amz-copy-source") && !Self::are_replaced(headers)? {
             return Ok(Self::default());
         }

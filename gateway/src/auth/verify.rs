@@ -23,7 +23,9 @@ pub(super) const MAX_EXPIRES_SECONDS: u64 = 7 * 24 * 60 * 60;
 /// No client declares more than one.
 const MAX_TRAILERS: usize = 16;
 
-const CONTENT_SHA256: &str = "x-amz-content-sha256";
+const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
+const DATE: HeaderName = HeaderName::from_static("x-amz-date");
+const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 /// Whose request it is, as far as the request itself says.
@@ -273,7 +275,7 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
 }
 
 fn from_version2(claim: version2::Claim, headers: &HeaderMap) -> Result<SignedRequest, AuthError> {
-    let of_query = claim.headers.iter().find(|(name, _)| name == CONTENT_SHA256).map(|(_, value)| value);
+    let of_query = claim.headers.iter().find(|(name, _)| *name == CONTENT_SHA256).map(|(_, value)| value);
     let body = body_without_chain(headers.get(CONTENT_SHA256).or(of_query), headers)?;
     let version2::Claim { access_key, signature, strings, headers, place } = claim;
     Ok(SignedRequest {
@@ -347,7 +349,7 @@ fn has_no_body(headers: &HeaderMap) -> bool {
 
 /// `x-amz-date` if there is one, whatever it says, else `Date`; both may come in either form.
 pub(super) fn header_moment(headers: &HeaderMap) -> Option<Moment> {
-    let value = headers.get("x-amz-date").or_else(|| headers.get(header::DATE))?;
+    let value = headers.get(DATE).or_else(|| headers.get(header::DATE))?;
     Moment::from_any(value.to_str().ok()?.trim())
 }
 
@@ -421,7 +423,8 @@ fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result
     // is written there, so that a short list must not name a long header again and again.
     let mut signed: Vec<&str> = list.split(';').collect();
     signed.sort_unstable();
-    let is_name = |name: &&str| HeaderName::from_bytes(name.as_bytes()).is_ok();
+    let is_usual = |name: &str| matches!(name, "host" | "x-amz-content-sha256" | "x-amz-date");
+    let is_name = |name: &&str| is_usual(name) || HeaderName::from_bytes(name.as_bytes()).is_ok();
     if !signed.is_sorted_by(|one, next| one != next) || !signed.iter().all(is_name) {
         return Err(AuthError::malformed(
             place,
@@ -467,7 +470,7 @@ fn parse_body(body_hash: &str, headers: &HeaderMap) -> Result<Body, AuthError> {
             Body::Sha256(hash)
         }
     };
-    if headers.contains_key("x-amz-trailer") {
+    if headers.contains_key(TRAILER) {
         // A checksum that is promised and never comes must not go unnoticed.
         return Err(AuthError::MalformedTrailer("x-amz-trailer is there, but x-amz-content-sha256 speaks of none"));
     }
@@ -478,7 +481,7 @@ fn parse_body(body_hash: &str, headers: &HeaderMap) -> Result<Body, AuthError> {
 fn declared_trailers(headers: &HeaderMap) -> Result<Vec<HeaderName>, AuthError> {
     let bad = || AuthError::BadHeader("x-amz-trailer".to_owned());
     let mut names = Vec::new();
-    for value in headers.get_all("x-amz-trailer") {
+    for value in headers.get_all(TRAILER) {
         for name in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             if name.is_empty() {
                 continue;

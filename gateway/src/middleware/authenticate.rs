@@ -111,7 +111,10 @@ pub(super) async fn authenticate(
 /// By what a claim is signed. The token of a session is in the head or, of a presigned URL, in the query, and signed there
 /// like all `x-amz-*`.
 pub(super) fn signer(claim: &SignedRequest, headers: &HeaderMap, query: &Params) -> Result<Signer, S3Error> {
-    let in_head = headers.get_all(TOKEN).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let in_head = headers
+        .get_all(const { HeaderName::from_static(TOKEN) })
+        .iter()
+        .map(|value| String::from_utf8_lossy(value.as_bytes()));
     let is_token = |(name, _): &&(String, String)| claim.place() == Place::Query && name.eq_ignore_ascii_case(TOKEN);
     let in_query = query.0.iter().filter(is_token).map(|(_, value)| value.into());
     let mut tokens = in_head.chain(in_query).filter(|token| !token.is_empty());
@@ -158,6 +161,9 @@ const LISTS: &[&str] = &["x-amz-object-attributes", "x-amz-optional-object-attri
 
 /// A signature does not tell two headers from one with a comma in it, so that what must be one is there once.
 fn check_once(headers: &HeaderMap) -> Result<(), S3Error> {
+    if headers.len() == headers.keys_len() {
+        return Ok(());
+    }
     for name in headers.keys().map(HeaderName::as_str) {
         let is_list = name.starts_with("x-amz-meta-") || LISTS.contains(&name);
         if name.starts_with("x-amz-") && !is_list && headers.get_all(name).iter().nth(1).is_some() {

@@ -68,6 +68,7 @@ const UNKNOWN: &str = "Unknown";
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
+const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 
 /// Answers requests. Cheap to clone.
 #[derive(Clone)]
@@ -266,7 +267,7 @@ impl Service {
         }
         let left = home.settle(expects_continue).await;
         self.finish_head(&mut response, &progress.id, left);
-        progress.trail.version(response.headers().get("x-amz-version-id"));
+        progress.trail.version(response.headers().get(VERSION_ID));
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
             entry.ended.error = failed;

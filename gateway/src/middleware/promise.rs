@@ -85,6 +85,10 @@ const READ: &[&str] = &[
 pub fn check(row: &Row, headers: &HeaderMap) -> Result<(), S3Error> {
     for (name, value) in headers {
         let name = name.as_str();
+        // What nearly every request has promises nothing, and need not be held against all the lists.
+        if matches!(name, "authorization" | "host" | "user-agent" | "x-amz-content-sha256" | "x-amz-date") {
+            continue;
+        }
         if !reads(row, name) {
             // Whoever reads has nothing to choose, and S3 says so.
             let is_choice = name.starts_with(ENCRYPTION) && matches!(row.method, "GET" | "HEAD");

@@ -111,10 +111,11 @@ impl Customer {
         is_confidential: impl FnOnce() -> bool,
     ) -> Result<Option<Self>, S3Error> {
         const START: &str = "Requests specifying Server Side Encryption with Customer provided keys must";
-        let [algorithm, key, md5] = names.map(|name| headers.get(name).map(HeaderValue::as_bytes));
-        if algorithm.is_none() && key.is_none() && md5.is_none() {
+        // A request's few names are gone through faster than these long ones are hashed.
+        if !headers.keys().any(|name| names.contains(&name.as_str())) {
             return Ok(None);
         }
+        let [algorithm, key, md5] = names.map(|name| headers.get(name).map(HeaderValue::as_bytes));
         let missing = |name, what| invalid(name, &format!("{START} provide {what}."));
         let algorithm = algorithm.ok_or_else(|| missing(names[0], "a valid encryption algorithm"))?;
         let key = key.ok_or_else(|| missing(names[1], "an appropriate secret key"))?;

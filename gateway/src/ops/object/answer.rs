@@ -20,7 +20,7 @@ use crate::sse;
 use crate::storage_class;
 use crate::xml::{Document, MAX_PARTS, http_date, url_encode};
 
-const CHECKSUM_MODE: &str = "x-amz-checksum-mode";
+const CHECKSUM_MODE: HeaderName = HeaderName::from_static("x-amz-checksum-mode");
 const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type");
 const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
