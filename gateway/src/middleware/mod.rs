@@ -339,7 +339,8 @@ impl Service {
             return Box::pin(cors::preflight(gateway, &head, &target)).await;
         }
         progress.foreign = Foreign::of(&head, &target);
-        if let Ok(row) = router::route(&head.method, &target, &head.headers) {
+        let (routed, headers_sent) = (router::route(&head.method, &target, &head.headers).ok(), head.headers.len());
+        if let Some(row) = routed {
             progress.operation = row.operation.as_str();
             if let Some(log) = Log::of(gateway, &target.bucket) {
                 self.entry(row, &head, &target, progress).log = Some(log);
@@ -359,7 +360,8 @@ impl Service {
         }
         authenticate::count(gateway, (&signed.caller, &signed.access_key), &head)?;
         // Only now: a presigned query holds headers, too, the source of a copy among them.
-        let row = router::route(&head.method, &target, &head.headers).map_err(|error| {
+        let routed = routed.filter(|_| head.headers.len() == headers_sent);
+        let row = routed.map_or_else(|| router::route(&head.method, &target, &head.headers), Ok).map_err(|error| {
             // Who has not signed is told of nothing but what is open to all.
             if signed.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
         })?;
