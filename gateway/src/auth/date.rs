@@ -45,8 +45,12 @@ impl Moment {
     pub(super) fn iso_basic(self) -> String {
         let at = self.0;
         let (year, month, day) = at.to_calendar_date();
-        let join = |high: i32, middle: u8, low: u8| high * 10_000 + i32::from(middle) * 100 + i32::from(low);
-        format!("{}T{:06}Z", join(year, month.into(), day), join(at.hour().into(), at.minute(), at.second()))
+        let digits = |two: u8| [b'0' + two / 10, b'0' + two % 10];
+        let mut text = *b"00000000T000000Z";
+        let date = [(year / 100) as u8, (year % 100) as u8, u8::from(month), day];
+        text[..8].copy_from_slice(date.map(digits).as_flattened());
+        text[9..15].copy_from_slice([at.hour(), at.minute(), at.second()].map(digits).as_flattened());
+        std::str::from_utf8(&text).unwrap_or_default().to_owned()
     }
 
     /// Whether it falls on a day such as `20130524`.
@@ -89,6 +93,7 @@ mod tests {
         }
         assert_eq!(moment.ms(), 1_369_353_600_000);
         assert_eq!(moment.iso_basic(), "20130524T000000Z");
+        assert_eq!(Moment::from_any("19991231T235807Z").unwrap().iso_basic(), "19991231T235807Z");
         assert_eq!(moment.iso_extended(), "2013-05-24T00:00:00Z");
         assert_eq!(Moment::from_ms(1_369_353_600_999), Some(moment));
     }

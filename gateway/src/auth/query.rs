@@ -90,6 +90,7 @@ pub(super) fn write_canonical(out: &mut Vec<u8>, raw_query: &str, skip: Option<&
         .map(|(name, value)| (name, reencode(value)))
         .collect();
     encoded.sort_unstable();
+    out.reserve(raw_query.len());
     for (index, (name, value)) in encoded.iter().enumerate() {
         if index > 0 {
             out.push(b'&');

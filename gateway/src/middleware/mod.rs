@@ -473,7 +473,9 @@ impl Service {
 
 /// 16 upper-case hexadecimal digits.
 fn new_id() -> Arc<str> {
-    format!("{:016X}", rand::rng().random::<u64>()).into()
+    let number = rand::rng().random::<u64>();
+    let digits: [u8; 16] = std::array::from_fn(|at| b"0123456789ABCDEF"[((number >> (4 * at)) & 15) as usize]);
+    std::str::from_utf8(&digits).unwrap_or_default().into()
 }
 
 /// Works on a request. A panic is an `InternalError` of this request alone.

@@ -211,7 +211,12 @@ pub fn kind_name(kind: ChecksumKind) -> &'static str {
 }
 
 pub fn insert_etag(etag: &ETag, headers: &mut HeaderMap) {
-    if let Ok(value) = HeaderValue::try_from(quoted(etag)) {
+    let mut plain = [b'"'; 34];
+    let value = match (etag.parts, hex::encode_to_slice(etag.md5, &mut plain[1..33])) {
+        (None, Ok(())) => HeaderValue::from_bytes(&plain),
+        _ => HeaderValue::try_from(quoted(etag)),
+    };
+    if let Ok(value) = value {
         headers.insert(ETAG, value);
     }
 }

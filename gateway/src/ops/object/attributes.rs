@@ -116,6 +116,9 @@ pub fn override_headers(query: &Params, headers: &mut HeaderMap) -> Result<(), S
 
 /// The header value of a kept text, byte for byte; `None` where it can be none, which only text from elsewhere could be.
 pub fn as_sent(text: &str) -> Option<HeaderValue> {
+    if text.is_ascii() {
+        return HeaderValue::from_str(text).ok();
+    }
     HeaderValue::from_bytes(&latin_1(text)?).ok()
 }
 
