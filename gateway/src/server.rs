@@ -285,17 +285,16 @@ async fn speak<F: Future<Output = Answer>>(
     let answer = service_fn(move |mut request: http::Request<Incoming>| {
         let notes = notes.clone();
         request.extensions_mut().insert(said);
-        let answered = answer(request);
-        async move {
-            let active = notes.active();
-            let answer = answered.await;
+        let active = notes.active();
+        // An async block would have room for this large future twice, and copy it.
+        answer(request).map(move |answer: Answer| {
             match answer.left {
                 Left::Finished => {}
                 Left::NotBegun => notes.leave(MAX_BODY),
                 Left::Unread(bytes) => notes.leave(bytes),
             }
             Ok::<_, Infallible>(answer.response.map(|body| Answering { body, _active: active }))
-        }
+        })
     });
     // hyper's own bounds are beyond ours: what it refuses it cannot say in S3's form.
     let served = http1::Builder::new()

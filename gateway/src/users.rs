@@ -343,7 +343,7 @@ impl Users {
             }
             if state.table_within(OLDEST).is_some() { PROMPT } else { PATIENCE }
         };
-        self.wait(patience, |state| state.current().is_some()).await;
+        Box::pin(self.wait(patience, |state| state.current().is_some())).await;
         let state = self.shared.state.borrow();
         state.table_within(OLDEST).map(find).ok_or_else(|| Code::ServiceUnavailable.into())
     }

@@ -72,14 +72,14 @@ pub struct Access {
 impl Access {
     /// Looks the bucket up and judges. What is remembered may be out of date, so that only the groups deny, and say whose
     /// the bucket is where one owner is expected.
-    pub(super) async fn open(
+    pub(super) fn open(
         gateway: &Gateway,
         caller: (&Caller, Circumstances),
         actions: &'static [&'static str],
         place: (&str, &str),
         expected_owner: Option<&HeaderValue>,
-    ) -> Result<Self, S3Error> {
-        Self::open_of_upload(gateway, caller, actions, place, expected_owner, OnceLock::new()).await
+    ) -> impl Future<Output = Result<Self, S3Error>> {
+        Self::open_of_upload(gateway, caller, actions, place, expected_owner, OnceLock::new())
     }
 
     /// The same, as who has initiated the upload that it is about, or has not.
