@@ -48,6 +48,9 @@ impl Pace {
         if let Some(since) = self.since.take() {
             self.left = self.left.saturating_sub(since.elapsed());
         }
+        if self.left == self.window {
+            return;
+        }
         let earned = match (bytes, self.rate) {
             (0, _) => Duration::ZERO,
             (_, 0) => self.window,

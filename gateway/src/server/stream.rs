@@ -185,7 +185,11 @@ impl AsyncWrite for Stream {
         {
             return Poll::Ready(Ok(first.len()));
         }
-        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+        match bufs {
+            // `send` goes to the socket directly, `writev` by way of the kernel's file layer.
+            [only] => Pin::new(&mut self.inner).poll_write(cx, only),
+            _ => Pin::new(&mut self.inner).poll_write_vectored(cx, bufs),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
