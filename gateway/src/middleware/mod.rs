@@ -68,6 +68,7 @@ const UNKNOWN: &str = "Unknown";
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
+const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 
 /// Answers requests. Cheap to clone.
 #[derive(Clone)]
@@ -266,7 +267,7 @@ impl Service {
         }
         let left = home.settle(expects_continue).await;
         self.finish_head(&mut response, &progress.id, left);
-        progress.trail.version(response.headers().get("x-amz-version-id"));
+        progress.trail.version(response.headers().get(VERSION_ID));
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
             entry.ended.error = failed;
@@ -338,7 +339,8 @@ impl Service {
             return Box::pin(cors::preflight(gateway, &head, &target)).await;
         }
         progress.foreign = Foreign::of(&head, &target);
-        if let Ok(row) = router::route(&head.method, &target, &head.headers) {
+        let (routed, headers_sent) = (router::route(&head.method, &target, &head.headers).ok(), head.headers.len());
+        if let Some(row) = routed {
             progress.operation = row.operation.as_str();
             if let Some(log) = Log::of(gateway, &target.bucket) {
                 self.entry(row, &head, &target, progress).log = Some(log);
@@ -358,7 +360,8 @@ impl Service {
         }
         authenticate::count(gateway, (&signed.caller, &signed.access_key), &head)?;
         // Only now: a presigned query holds headers, too, the source of a copy among them.
-        let row = router::route(&head.method, &target, &head.headers).map_err(|error| {
+        let routed = routed.filter(|_| head.headers.len() == headers_sent);
+        let row = routed.map_or_else(|| router::route(&head.method, &target, &head.headers), Ok).map_err(|error| {
             // Who has not signed is told of nothing but what is open to all.
             if signed.caller.is_anonymous() { Code::AccessDenied.into() } else { error }
         })?;
@@ -470,7 +473,9 @@ impl Service {
 
 /// 16 upper-case hexadecimal digits.
 fn new_id() -> Arc<str> {
-    format!("{:016X}", rand::rng().random::<u64>()).into()
+    let number = rand::rng().random::<u64>();
+    let digits: [u8; 16] = std::array::from_fn(|at| b"0123456789ABCDEF"[((number >> (4 * at)) & 15) as usize]);
+    std::str::from_utf8(&digits).unwrap_or_default().into()
 }
 
 /// Works on a request. A panic is an `InternalError` of this request alone.

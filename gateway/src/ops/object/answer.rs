@@ -20,7 +20,7 @@ use crate::sse;
 use crate::storage_class;
 use crate::xml::{Document, MAX_PARTS, http_date, url_encode};
 
-const CHECKSUM_MODE: &str = "x-amz-checksum-mode";
+const CHECKSUM_MODE: HeaderName = HeaderName::from_static("x-amz-checksum-mode");
 const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type");
 const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
@@ -211,7 +211,12 @@ pub fn kind_name(kind: ChecksumKind) -> &'static str {
 }
 
 pub fn insert_etag(etag: &ETag, headers: &mut HeaderMap) {
-    if let Ok(value) = HeaderValue::try_from(quoted(etag)) {
+    let mut plain = [b'"'; 34];
+    let value = match (etag.parts, hex::encode_to_slice(etag.md5, &mut plain[1..33])) {
+        (None, Ok(())) => HeaderValue::from_bytes(&plain),
+        _ => HeaderValue::try_from(quoted(etag)),
+    };
+    if let Ok(value) = value {
         headers.insert(ETAG, value);
     }
 }
