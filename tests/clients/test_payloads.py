@@ -178,6 +178,13 @@ def test_an_upload_whose_condition_does_not_hold_is_refused_before_its_body(serv
     assert s3.get_object(Bucket=bucket, Key="there")["Body"].read() == b"first"
 
 
+def test_an_empty_upload_that_gets_no_100_continue_ends_its_connection(service, s3, bucket):
+    url = s3.generate_presigned_url("put_object", Params={"Bucket": bucket, "Key": "empty"})
+    for headers, connection in [({"Expect": "100-continue"}, "close"), ({}, None)]:
+        answer = requests.put(url, data=b"", headers=headers)
+        assert (answer.status_code, answer.headers.get("connection")) == (200, connection)
+
+
 def test_an_early_refusal_is_readable_by_a_client_that_sends_on(service, bucket):
     body = b"x" * 1_000_000
     head = f"PUT /{bucket}/key HTTP/1.1\r\nhost: 127.0.0.1:{service.port}\r\ncontent-length: {len(body)}\r\n\r\n"

@@ -223,6 +223,7 @@ impl Service {
         let (started, in_flight) = (Instant::now(), InFlight::new());
         let (head, body) = request.into_parts();
         let expects_continue = head.headers.get(header::EXPECT).is_some_and(|value| !value.is_empty());
+        let skips_continue = expects_continue && body.is_end_stream() && head.version == http::Version::HTTP_11;
         let is_head = head.method == http::Method::HEAD;
         let limits = &self.0.hooks.limits;
         let (inbound, home) = Inbound::new(body, Pace::new(limits.min_rate, limits.read_window));
@@ -267,6 +268,11 @@ impl Service {
         }
         let left = home.settle(expects_continue).await;
         self.finish_head(&mut response, &progress.id, left);
+        if skips_continue {
+            // hyper sends no `100 Continue` for an empty body. The AWS CLI would then take this status for that of its
+            // next upload on the connection, and hang until its timeout.
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         progress.trail.version(response.headers().get(VERSION_ID));
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
