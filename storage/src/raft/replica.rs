@@ -98,7 +98,7 @@ impl Replica {
     pub(super) fn leads(&self) -> Option<u64> {
         let vote = self.log.standing().elected_vote(self.id).filter(|_| !self.is_stopped())?;
         // One that was let go by its group keeps its vote, and leads no more.
-        let is_voter = self.membership().voter_ids().any(|voter| voter == self.id);
+        let is_voter = self.membership().get_joint_config().iter().any(|voters| voters.contains(&self.id));
         is_voter.then_some(vote.leader_id.term)
     }
 
