@@ -26,6 +26,7 @@ pub(super) struct Fake {
     pub disks: Vec<Arc<FakeDisk>>,
     map: Mutex<Arc<ClusterMap>>,
     down: Mutex<HashSet<DiskId>>,
+    local: Mutex<HashSet<DiskId>>,
     pub commands: Mutex<Vec<(GroupId, Command)>>,
     manifests: Mutex<HashMap<ManifestId, Vec<ChunkSpan>>>,
     pub queries: AtomicUsize,
@@ -88,6 +89,7 @@ impl Fake {
             disks,
             map: Mutex::new(Arc::new(map)),
             down: Mutex::default(),
+            local: Mutex::default(),
             commands: Mutex::default(),
             manifests: Mutex::default(),
             queries: AtomicUsize::new(0),
@@ -105,6 +107,10 @@ impl Fake {
 
     pub(super) fn set_down(&self, disk: usize) {
         self.down.lock().insert(self.disks[disk].id);
+    }
+
+    pub(super) fn set_local(&self, disk: usize) {
+        self.local.lock().insert(self.disks[disk].id);
     }
 
     pub(super) fn set_state(&self, disk: usize, state: DiskState) {
@@ -168,6 +174,10 @@ impl Disks for Fake {
 
     fn is_up(&self, id: DiskId) -> bool {
         !self.down.lock().contains(&id)
+    }
+
+    fn is_local(&self, id: DiskId) -> bool {
+        self.local.lock().contains(&id)
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {

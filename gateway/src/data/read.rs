@@ -160,11 +160,12 @@ impl Reader {
     }
 
     /// The chunk's homes, and all disks that may have it in the order in which to ask them: as placement has them,
-    /// then those that take no chunks any more; of these first the ones that are up and were not slow lately.
+    /// then those that take no chunks any more; of these first the ones that are up and were not slow lately, and of those
+    /// a home in this process.
     fn candidates(&self, id: &ChunkId) -> (Vec<DiskId>, VecDeque<(DiskId, u32)>) {
         let map = self.client.map();
         let mut order = (self.place)(id, &map);
-        let homes = order.iter().take(map.copies()).copied().collect();
+        let homes: Vec<DiskId> = order.iter().take(map.copies()).copied().collect();
         for disk in &map.disks {
             if disk.state != DiskState::Removed && !order.contains(&disk.id) {
                 order.push(disk.id);
@@ -173,7 +174,8 @@ impl Reader {
         let slow = self.slow.lock();
         order.sort_by_cached_key(|disk| {
             let is_slow = !slow.is_empty() && slow.get(disk).is_some_and(|since| since.elapsed() < SLOW);
-            (!self.client.is_up(*disk), is_slow)
+            let is_near = homes.contains(disk) && self.client.is_local(*disk);
+            (!self.client.is_up(*disk), is_slow, !is_near)
         });
         (homes, order.into_iter().map(|disk| (disk, 1)).collect())
     }

@@ -145,6 +145,25 @@ async fn a_disk_that_is_down_is_asked_last_and_one_that_is_drained_is_asked() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_local_disk_is_asked_first_if_it_is_a_home_and_as_long_as_it_is_not_slow() {
+    let fake = Fake::new(4);
+    let path = fake.path(DataSettings::default());
+    let chunk = numbered(10, 1);
+    let plan = whole(&chunk, &fake);
+    let asked = async || {
+        assert_eq!(read(&path, plan.clone()).await.unwrap(), chunk);
+        fake.disks.iter().map(|disk| disk.gets.lock().drain(..).count()).collect::<Vec<_>>()
+    };
+    fake.set_local(3);
+    assert_eq!(asked().await, [1, 0, 0, 0]);
+    fake.set_local(2);
+    assert_eq!(asked().await, [0, 0, 1, 0]);
+    fake.mood(2, |mood| mood.get_delay = FOREVER);
+    assert_eq!(asked().await, [1, 0, 1, 0]);
+    assert_eq!(asked().await, [1, 0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_disk_is_asked_again() {
     let fake = Fake::new(1);
     fake.mood(0, |mood| mood.busy_gets = 2);

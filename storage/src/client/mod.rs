@@ -142,6 +142,11 @@ pub trait Disks: Send + Sync + 'static {
     /// Whether the disk answered lately. A disk that did not is tried last for reads, and passed over for writes.
     fn is_up(&self, id: DiskId) -> bool;
 
+    /// Whether the disk is open in this process, so that its bytes cross no network.
+    fn is_local(&self, _id: DiskId) -> bool {
+        false
+    }
+
     /// How the nodes and disks are, for people.
     fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>>;
 }
@@ -209,6 +214,10 @@ impl Client {
 
     pub fn is_up(&self, id: DiskId) -> bool {
         self.disks.is_up(id)
+    }
+
+    pub fn is_local(&self, id: DiskId) -> bool {
+        self.disks.is_local(id)
     }
 
     /// How the nodes and disks are, for people.

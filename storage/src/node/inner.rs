@@ -419,6 +419,10 @@ impl Disks for Inner {
         }
     }
 
+    fn is_local(&self, id: DiskId) -> bool {
+        self.local.read().contains_key(&id)
+    }
+
     fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
         let own = self.own_hello();
         let mut nodes = vec![NodeNews {
