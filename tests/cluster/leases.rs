@@ -29,7 +29,7 @@ struct CachingGateway {
     metrics: String,
 }
 
-fn address() -> String {
+pub(super) fn address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
@@ -77,7 +77,7 @@ async fn metric(address: &str, name: &str) -> u64 {
 }
 
 /// Notes one read or write of a key; whether it was answered.
-async fn act(s3: &S3, history: &History, key: usize, action: Action) -> bool {
+pub(super) async fn act(s3: &S3, history: &History, key: usize, action: Action) -> bool {
     let (method, body) = match action {
         Action::Write(value) => ("PUT", value.to_le_bytes().to_vec()),
         _ => ("GET", Vec::new()),

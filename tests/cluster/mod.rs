@@ -18,6 +18,7 @@ mod proxy;
 mod recover;
 mod repair_speed;
 mod rounds;
+mod servers;
 mod status;
 mod transports;
 mod versions;
@@ -41,7 +42,7 @@ const COPIES: usize = 3;
 const CHUNK: usize = 64 << 10;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One `cairn storage` process and its directory.
+/// One `cairn storage` process and its directory; `cairn server` where its arguments have `--listen`.
 pub struct Node {
     /// From 0 on.
     pub index: usize,
@@ -379,9 +380,10 @@ impl Node {
         assert!(self.child.is_none(), "the node runs already");
         let own = self.proxy.address();
         let others: Vec<&str> = addresses.iter().filter(|address| **address != own).map(String::as_str).collect();
+        let serves_s3 = self.arguments.iter().any(|argument| argument == "--listen");
         let mut command = cairn();
         command
-            .arg("storage")
+            .arg(if serves_s3 { "server" } else { "storage" })
             .arg(self.directory.join("disk"))
             .args(["--rpc", &format!("127.0.0.1:{}", self.rpc_port), "--advertise", &own])
             .args(&self.arguments)

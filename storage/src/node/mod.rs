@@ -5,6 +5,7 @@ mod control;
 mod disk;
 mod form;
 mod greet;
+mod groups;
 mod inner;
 mod join;
 mod offline;
@@ -378,9 +379,9 @@ fn wire(
         .unwrap_or_else(|| Kept { map: form::first_map(identity, entry.clone(), Epoch(0), |_| 1), places: Vec::new() });
     let session = rand::random();
     let recovering = Recovery::load(&options.directories).is_some_and(|recovery| recovery.generation.is_some());
-    let parts = Parts { entry, session, options, memory, replicas: replicas.clone(), remote, map, places, recovering };
+    let parts = Parts { entry, session, options, memory, replicas, remote, map, places, recovering };
     let inner = Arc::new(Inner::new(identity, parts));
-    let client = Client::new(Arc::new(replicas), inner.clone());
+    let client = Client::new(Arc::new(groups::Groups(inner.clone())), inner.clone());
     Ok(Arc::new(View { inner, client }))
 }
 
@@ -461,3 +462,7 @@ mod overload_tests;
 #[cfg(test)]
 #[path = "scale_test.rs"]
 mod scale_tests;
+
+#[cfg(test)]
+#[path = "groups_test.rs"]
+mod groups_tests;

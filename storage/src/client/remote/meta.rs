@@ -55,18 +55,19 @@ impl Leaders {
 
 impl Remote {
     fn leader(&self, group: GroupId) -> Option<(DiskId, String)> {
-        let disk = {
-            let mut leaders = self.leaders.lock();
-            let disk = *leaders.disks.get(&group)?;
-            match leaders.failed.get_mut(&disk) {
-                Some(at) if at.elapsed() <= DISTRUST_FOR => return None,
-                // This request alone finds out whether it is back.
-                Some(at) => *at = Instant::now(),
-                None => {}
-            }
-            disk
-        };
-        self.address_of(disk).filter(|address| !self.is_avoided(address)).map(|address| (disk, address))
+        let disk = *self.leaders.lock().disks.get(&group)?;
+        Some((disk, self.trusted_address(disk)?))
+    }
+
+    /// Where a leader is, unless it has failed lately.
+    fn trusted_address(&self, disk: DiskId) -> Option<String> {
+        match self.leaders.lock().failed.get_mut(&disk) {
+            Some(at) if at.elapsed() <= DISTRUST_FOR => return None,
+            // This request alone finds out whether it is back.
+            Some(at) => *at = Instant::now(),
+            None => {}
+        }
+        self.address_of(disk).filter(|address| !self.is_avoided(address))
     }
 
     async fn ask_at<A: DeserializeOwned>(
@@ -104,22 +105,48 @@ impl Remote {
     async fn look_up(self: &Arc<Self>, group: GroupId, query: ObjectQuery) -> Result<Answer, ServiceError> {
         let begun = Instant::now();
         let leader = self.leader(group);
-        if let Some((disk, address)) = leader.clone() {
-            let lookups = self.leaders.lock().lookups(group, disk);
-            let remote = self.clone();
-            let send = move |queries: Vec<ObjectQuery>| {
-                Box::pin(async move {
-                    let answers = remote.look_up_at(&address, group, &queries).await;
-                    answers.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); queries.len()])
-                })
-            };
-            let asked = tokio::time::timeout(LEADER_TIMEOUT, lookups.ask(query.clone(), send)).await;
-            if let Some(answer) = self.judge_leader(disk, asked.ok().flatten()) {
-                return answer;
-            }
+        if let Some((disk, address)) = leader.clone()
+            && let Some(answer) = self.look_up_in_batch((disk, address), group, &query).await
+        {
+            return answer;
         }
         let question = wire::encode(&Query::from(query)).map_err(|error| ServiceError::Refused(error.to_string()))?;
         Box::pin(self.ask_around(group, &path::query(group), question, begun, leader)).await
+    }
+
+    /// For a node, which knows who leads: asks only the leader on `disk`, in a batch. `None` where that gave no final answer
+    /// within [`LEADER_TIMEOUT`], or has failed lately.
+    pub(crate) async fn look_up_at_leader(
+        self: &Arc<Self>,
+        disk: DiskId,
+        group: GroupId,
+        query: &ObjectQuery,
+    ) -> Option<Result<Answer, ServiceError>> {
+        self.look_up_in_batch((disk, self.trusted_address(disk)?), group, query).await
+    }
+
+    /// The disk to which the group's last batch went.
+    #[cfg(test)]
+    pub(crate) fn batched_to(&self, group: GroupId) -> Option<DiskId> {
+        self.leaders.lock().lookups.get(&group).map(|(disk, _)| *disk)
+    }
+
+    async fn look_up_in_batch(
+        self: &Arc<Self>,
+        (disk, address): (DiskId, String),
+        group: GroupId,
+        query: &ObjectQuery,
+    ) -> Option<Result<Answer, ServiceError>> {
+        let lookups = self.leaders.lock().lookups(group, disk);
+        let remote = self.clone();
+        let send = move |queries: Vec<ObjectQuery>| {
+            Box::pin(async move {
+                let answers = remote.look_up_at(&address, group, &queries).await;
+                answers.unwrap_or_else(|error| vec![Err(ServiceError::from(error)); queries.len()])
+            })
+        };
+        let asked = tokio::time::timeout(LEADER_TIMEOUT, lookups.ask(query.clone(), send)).await;
+        self.judge_leader(disk, asked.ok().flatten())
     }
 
     async fn look_up_at(

@@ -1,0 +1,69 @@
+//! Lookups at nodes that do not lead.
+
+use futures::future::join_all;
+
+use super::tests::*;
+use super::*;
+use crate::client::MetaService;
+use crate::meta::Answer;
+use crate::meta::query::{ObjectQuery, Wanted};
+use crate::meta::record::Which;
+use crate::types::{BucketId, GroupEntry};
+
+fn lookup(bucket: BucketId, key: usize) -> ObjectQuery {
+    ObjectQuery { bucket, key: key.to_string(), which: Which::Current, wanted: Wanted::From(0), limit: 1 }
+}
+
+/// Of the keys 0 to 39, asked all at once.
+async fn lookups(node: &Node, bucket: BucketId) -> Vec<Answer> {
+    let client = node.client();
+    join_all((0..40).map(|key| client.query(GROUP, lookup(bucket, key).into())))
+        .await
+        .into_iter()
+        .map(Result::unwrap)
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_batches_its_lookups_to_the_leader_and_goes_on_when_that_is_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = vec![start(&dir.path().join("0"), 1).await];
+    for name in ["1", "2"] {
+        let (join, secret) = (vec![nodes[0].rpc_address().to_string()], Some(nodes[0].secret().clone()));
+        nodes.push(Node::start(NodeOptions { join, secret, ..options(&dir.path().join(name), 1) }).await.unwrap());
+    }
+    let has_grown = |node: &Node| {
+        let is_settled = |group: &&GroupEntry| group.replicas.len() == 3 && group.all().count() == 3;
+        node.map().groups.iter().filter(is_settled).count() == 5
+    };
+    eventually("three voters of each group", async || nodes.iter().all(has_grown)).await;
+    let bucket = make_bucket(&nodes[0].client(), "things").await;
+    let before = lookups(&nodes[0], bucket).await;
+    put(&nodes[0].client(), bucket, "7", b"an object").await;
+    let after = lookups(&nodes[0], bucket).await;
+    assert_eq!((0..40).filter(|key| before[*key] != after[*key]).collect::<Vec<_>>(), [7]);
+
+    // The lead may still move, as the nodes spread it.
+    let leader_of = |node: &Node| MetaService::leader(&node.view.inner.replicas, GROUP);
+    let leads = |node: &Node| leader_of(node).is_some_and(|leader| node.client().is_local(leader));
+    eventually("both followers batch", async || {
+        let mut batching = 0;
+        for node in &nodes {
+            assert_eq!(lookups(node, bucket).await, after);
+            batching += usize::from(!leads(node) && node.view.inner.remote.batched_to(GROUP) == leader_of(node));
+        }
+        batching == 2
+    })
+    .await;
+
+    let gone = nodes.remove(nodes.iter().position(leads).unwrap_or(0));
+    let disk = gone.view.inner.local_disks()[0].id();
+    gone.shutdown().await;
+    for node in &nodes {
+        let groups = groups::Groups(node.view.inner.clone());
+        let answer = groups.look_up(disk, GROUP, lookup(bucket, 7)).await;
+        assert_eq!(answer.unwrap(), after[7], "though it asks the old leader first");
+        assert_eq!(lookups(node, bucket).await, after);
+    }
+    join_all(nodes.into_iter().map(Node::shutdown)).await;
+}

@@ -1,0 +1,85 @@
+//! Three nodes that each serve S3 themselves: reads at any of them are linearizable, whoever leads and whatever becomes of it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::history::{Action, History};
+use super::leases::{act, address, leader};
+use super::workload::new_value;
+use super::{Cluster, linearizable};
+use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, eventually};
+
+const PATIENCE: Duration = Duration::from_secs(180);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_is_cut_off_paused_or_killed() {
+    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    cluster.name_nodes();
+    cluster.s3().create_bucket("hot").await;
+    let servers = [0, 1, 2].map(|node| {
+        let listen = address();
+        cluster.kill(node);
+        cluster.nodes[node].arguments.extend(["--listen".to_owned(), listen.clone()]);
+        cluster.restart(node);
+        S3::new(format!("http://{listen}"), ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
+    });
+    cluster.wait_until_whole(PATIENCE).await;
+    cluster.restart_gateway().await;
+
+    // Each node writes one key and reads all, by enough readers that its lookups share batches.
+    let (history, stop, mut clients) = (History::new(3), CancellationToken::new(), JoinSet::new());
+    // For each node, how many reads and how many writes it has answered.
+    let answered: Arc<[[AtomicU64; 2]; 3]> = Arc::default();
+    for (node, s3) in servers.iter().enumerate() {
+        for (key, writes) in [(node, true), (0, false), (1, false), (2, false), (node, false)] {
+            let (s3, history, stop, answered) = (s3.clone(), history.clone(), stop.clone(), answered.clone());
+            clients.spawn(async move {
+                while !stop.is_cancelled() {
+                    let action = if writes { Action::Write(new_value()) } else { Action::Read };
+                    let is_answered = act(&s3, &history, key, action).await;
+                    answered[node][usize::from(writes)].fetch_add(u64::from(is_answered), Relaxed);
+                    let rest = Duration::from_millis(if is_answered { 50 } else { 500 });
+                    stop.run_until_cancelled(tokio::time::sleep(rest)).await;
+                }
+            });
+        }
+    }
+    let go_on = async |nodes: &[usize]| {
+        let counts = || nodes.iter().flat_map(|node| &answered[*node]).map(|count| count.load(Relaxed));
+        let before: Vec<u64> = counts().collect();
+        let have_grown = async || counts().zip(&before).all(|(now, before)| now > before + 10);
+        eventually("reads and writes go on", PATIENCE, have_grown).await;
+    };
+    let settled = async |cluster: &Cluster| {
+        cluster.wait_until_whole(PATIENCE).await;
+        go_on(&[0, 1, 2]).await;
+        let leader = leader(cluster).await;
+        (leader, [1, 2].map(|by| (leader + by) % 3))
+    };
+
+    let (cut_off, others) = settled(&cluster).await;
+    others.iter().for_each(|other| cluster.network.cut(cut_off, *other));
+    go_on(&others).await;
+    cluster.network.heal();
+
+    let (paused, others) = settled(&cluster).await;
+    cluster.freeze(paused);
+    go_on(&others).await;
+    cluster.thaw(paused);
+
+    let (killed, others) = settled(&cluster).await;
+    cluster.kill(killed);
+    go_on(&others).await;
+    cluster.restart(killed);
+
+    settled(&cluster).await;
+    stop.cancel();
+    clients.join_all().await;
+    for (key, events) in history.keys().iter().enumerate() {
+        assert_eq!(linearizable::check(events), Ok(()), "key {key}: {events:?}");
+    }
+}
