@@ -1,8 +1,12 @@
-//! Buffers for large reads, used again and again: fresh memory costs a page fault for every 4 KiB, which is about what
-//! it costs to copy them. Holds on to at most [`KEPT`] buffers in the whole process.
+//! Buffers for the bytes of large chunks, used again and again: fresh memory costs a page fault for every 4 KiB, which is
+//! about what it costs to copy them. Holds on to at most [`KEPT`] buffers in the whole process.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+
+use crate::direct::ALIGNMENT;
 
 /// The length of a buffer, in bytes: large enough that a system call does not matter, small enough that its checksum
 /// is computed while it is still in the processor's cache.
@@ -12,30 +16,37 @@ const KEPT: usize = 256;
 
 static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
-/// A buffer of [`BUFFER`] bytes that goes back to the others when the last piece of it is dropped.
+/// A buffer of [`BUFFER`] bytes that begins where a page of memory does. It goes back to the others when the last piece of it
+/// is dropped.
 pub struct Buffer(Box<[u8]>);
 
 impl Buffer {
     /// One that was used before, with whatever is in it, or a new one.
     pub fn take() -> Self {
         let kept = FREE.lock().pop();
-        Self(kept.unwrap_or_else(|| vec![0; BUFFER].into_boxed_slice()))
+        Self(kept.unwrap_or_else(|| vec![0; BUFFER + ALIGNMENT].into_boxed_slice()))
     }
 
     pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
+
+    fn aligned(&self) -> Range<usize> {
+        let start = self.0.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        start..start + BUFFER
+    }
 }
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.0[self.aligned()]
     }
 }
 
 impl AsMut<[u8]> for Buffer {
     fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.0
+        let aligned = self.aligned();
+        &mut self.0[aligned]
     }
 }
 
@@ -45,6 +56,92 @@ impl Drop for Buffer {
         let mut free = FREE.lock();
         if free.len() < KEPT {
             free.push(buffer);
+        }
+    }
+}
+
+/// Gathers a chunk that arrives in pieces of any length, so that it lies in memory as it will on the disk. Each piece is
+/// copied while it is in the processor's cache, and its own memory is free for the next. A chunk that is shorter than a
+/// buffer stays in its pieces: it goes through the page cache.
+pub struct Gathered {
+    is_short: bool,
+    full: Vec<Bytes>,
+    /// The buffer that is being filled, and which of its bytes are the chunk's.
+    open: Option<Buffer>,
+    filled: Range<usize>,
+}
+
+impl Gathered {
+    /// For a chunk of `len` bytes whose first is to lie `place` bytes into a page.
+    pub fn new(len: usize, place: usize) -> Self {
+        let place = place % ALIGNMENT;
+        Self { is_short: len < BUFFER, full: Vec::new(), open: None, filled: place..place }
+    }
+
+    /// The most memory that a chunk of `len` bytes takes, in bytes.
+    pub fn memory(len: usize) -> usize {
+        if len < BUFFER { len } else { (ALIGNMENT + len).next_multiple_of(BUFFER) }
+    }
+
+    pub fn push(&mut self, piece: Bytes) {
+        if self.is_short {
+            return self.full.push(piece);
+        }
+        let mut bytes = &piece[..];
+        while !bytes.is_empty() {
+            let room = &mut self.open.get_or_insert_with(Buffer::take).as_mut()[self.filled.end..];
+            let (now, later) = bytes.split_at(bytes.len().min(room.len()));
+            room[..now.len()].copy_from_slice(now);
+            self.filled.end += now.len();
+            bytes = later;
+            if self.filled.end == BUFFER {
+                self.close();
+            }
+        }
+    }
+
+    /// All that was pushed, end to end.
+    pub fn finish(mut self) -> Vec<Bytes> {
+        self.close();
+        self.full
+    }
+
+    fn close(&mut self) {
+        let filled = std::mem::take(&mut self.filled);
+        self.full.extend(self.open.take().map(|buffer| buffer.freeze().slice(filled)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn what_is_gathered_is_whole_and_lies_as_on_the_disk(
+            place in 0..ALIGNMENT,
+            lengths in prop::collection::vec(prop_oneof![0..3usize, 0..2 * BUFFER, Just(BUFFER)], 0..5),
+        ) {
+            let all: Bytes = (0..lengths.iter().sum()).map(|at: usize| (at % 251) as u8).collect();
+            let (mut gathered, mut rest) = (Gathered::new(all.len(), place), all.clone());
+            for len in lengths {
+                gathered.push(rest.split_to(len));
+            }
+            let pieces = gathered.finish();
+            prop_assert!(pieces.concat() == all);
+            if all.len() < BUFFER {
+                return Ok(());
+            }
+            prop_assert!(pieces.len() * BUFFER <= Gathered::memory(all.len()));
+            let mut offset = place;
+            for piece in pieces {
+                prop_assert_eq!(piece.as_ptr().addr() % ALIGNMENT, offset % ALIGNMENT);
+                offset += piece.len();
+            }
         }
     }
 }

@@ -14,7 +14,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::CHUNK_UNIT;
 use super::reply::{Refusal, answer, decode};
-use crate::client::{DiskError, RepairService};
+use crate::buffer::Gathered;
+use crate::client::{DiskError, RepairService, place_in_page};
 use crate::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
 use crate::wire::{Pieces, message};
 
@@ -42,7 +43,7 @@ pub(super) async fn store(
     let len = len
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| Refusal::malformed("a chunk has a length of 1 byte to 8 MiB"))?;
-    let _room = room(&state, len).await?;
+    let _room = room(&state, Gathered::memory(len)).await?;
     let data = tokio::time::timeout(BODY_TIMEOUT, collect(body, len, chunk))
         .await
         .map_err(|_| Refusal::late("the chunk did not come in time"))?
@@ -51,9 +52,9 @@ pub(super) async fn store(
     Ok(StatusCode::OK)
 }
 
-/// The pieces of the body as they come, if they are `len` bytes with the hash of `chunk`.
+/// The bytes of the body, if they are `len` bytes with the hash of `chunk`.
 async fn collect(mut body: Body, len: usize, chunk: ChunkId) -> Result<Vec<Bytes>, &'static str> {
-    let mut pieces = Vec::new();
+    let mut gathered = Gathered::new(len, place_in_page(len));
     let mut hasher = blake3::Hasher::new();
     let late = |_| "the chunk stalled on its way";
     while let Some(frame) = tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await.map_err(late)? {
@@ -61,13 +62,13 @@ async fn collect(mut body: Body, len: usize, chunk: ChunkId) -> Result<Vec<Bytes
             return Err("the chunk was cut off");
         };
         hasher.update(&piece);
-        pieces.push(piece);
         if hasher.count() > len as u64 {
             return Err("the chunk is longer than was said");
         }
+        gathered.push(piece);
     }
     if hasher.count() == len as u64 && *hasher.finalize().as_bytes() == chunk.hash {
-        Ok(pieces)
+        Ok(gathered.finish())
     } else {
         Err("the bytes are not those of the chunk's hash")
     }
