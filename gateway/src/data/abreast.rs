@@ -1,25 +1,23 @@
 //! MD5, of several bodies at once. It takes more of a processor than all else that is done with a body, and its steps wait
-//! for each other; but eight bodies side by side, each in a lane of the same registers, take hardly longer than two. Who
-//! comes while nobody hashes begins at once; who comes later goes together with all who wait.
+//! for each other; but sixteen bodies side by side, each in a lane of the same registers, take less time than two. Who
+//! comes while nobody hashes begins at once; who comes later is taken along from the next piece on.
 
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::sync::{LazyLock, mpsc};
 
 use bytes::Bytes;
-use fearless_simd::{Level, Simd, dispatch, prelude::*, u32x8};
+use fearless_simd::{Level, Simd, dispatch, prelude::*, u32x8, u32x16};
 use md5::block_api::compress;
 use parking_lot::Mutex;
 
-const LANES: usize = 8;
-/// From so many bodies on the lanes are faster than one after the other.
-const COMPANY: usize = 3;
-/// How many blocks of each lane are brought into the order of the registers at once.
-const BATCH: usize = 8;
+const LANES: usize = 16;
 
 type Block = [u8; 64];
 type State = [u32; 4];
 
 /// The MD5 of a body on its way (RFC 1321).
+#[derive(Clone)]
 pub(super) struct Md5 {
     state: State,
     /// In bytes.
@@ -39,12 +37,12 @@ impl Md5 {
         self.rest.extend_from_slice(rest);
     }
 
-    /// The same, together with other bodies where there are any. Blocking, for milliseconds.
-    pub(super) fn update_abreast(&mut self, bytes: &Bytes) {
-        let blocks = self.begin(bytes);
-        let (blocks, rest) = blocks.split_at(blocks.len() - blocks.len() % size_of::<Block>());
-        self.rest.extend_from_slice(rest);
-        self.state = hash(self.state, bytes.slice_ref(blocks));
+    /// The same for each of the pieces, together with other bodies where there are any. Blocking, for milliseconds.
+    pub(super) fn update_abreast(&mut self, pieces: &[Bytes]) {
+        match QUEUE.hash(Job { md5: self.clone(), pieces: pieces.iter().cloned().collect() }) {
+            Some(md5) => *self = md5,
+            None => pieces.iter().for_each(|piece| self.update(piece)),
+        }
     }
 
     /// Takes what completes the block that was begun, and returns the others.
@@ -76,110 +74,134 @@ impl Md5 {
     }
 }
 
-/// Whole blocks that wait for their turn.
-struct Waiting {
-    state: State,
-    blocks: Bytes,
-    turn: mpsc::SyncSender<Turn>,
+/// What is still to be hashed of one body.
+struct Job {
+    md5: Md5,
+    pieces: VecDeque<Bytes>,
 }
+
+/// A job whose thread waits, and the way to that thread.
+type Waiting = (Job, mpsc::SyncSender<Turn>);
 
 /// What somebody who waits is told.
 enum Turn {
-    Done(State),
-    /// To hash these, too.
-    Lead(Vec<Waiting>),
+    Done(Md5),
+    /// To go on with the job itself, and take the others along.
+    Lead(Job),
 }
 
-/// Who waits, and how many threads hash.
-static QUEUE: Mutex<(VecDeque<Waiting>, usize)> = Mutex::new((VecDeque::new(), 0));
+/// Half of the processors hash at once, as it is half of the work. More would leave nobody waiting.
+static QUEUE: LazyLock<Queue> = LazyLock::new(|| {
+    Queue::new(std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2)))
+});
 
-/// How many threads hash at once: half of the processors, as it is half of the work. More would leave nobody waiting.
-static THREADS: LazyLock<usize> =
-    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2)));
+/// Who waits, and how many more threads may hash.
+struct Queue(Mutex<(VecDeque<Waiting>, usize)>);
 
-/// Adds whole blocks to a state.
-fn hash(mut state: State, blocks: Bytes) -> State {
-    let others = match turn(state, &blocks) {
-        Turn::Done(state) => return state,
-        Turn::Lead(others) => others,
-    };
-    let _place = Place;
-    if others.is_empty() {
-        compress(&mut state, blocks.as_chunks().0);
-        return state;
+impl Queue {
+    fn new(threads: usize) -> Self {
+        Self(Mutex::new((VecDeque::new(), threads)))
     }
-    let mut lanes = vec![(state, blocks.as_chunks().0)];
-    lanes.extend(others.iter().map(|other| (other.state, other.blocks.as_chunks().0)));
-    hash_abreast(&mut lanes);
-    let mut states = lanes.into_iter().map(|(state, _)| state);
-    state = states.next().unwrap_or(state);
-    for (other, state) in others.iter().zip(states) {
-        // It waits for this, and for nothing else.
-        let _ = other.turn.send(Turn::Done(state));
-    }
-    state
-}
 
-/// Waits where enough threads hash already.
-fn turn(state: State, blocks: &Bytes) -> Turn {
-    let (turn, told) = mpsc::sync_channel(1);
-    {
-        let mut queue = QUEUE.lock();
-        if queue.1 < *THREADS {
-            queue.1 += 1;
-            return Turn::Lead(Vec::new());
-        }
-        queue.0.push_back(Waiting { state, blocks: blocks.clone(), turn });
-    }
-    told.recv().unwrap_or_else(|_| {
-        // Whoever was to do it panicked, and has given its place away.
-        QUEUE.lock().1 += 1;
-        Turn::Lead(Vec::new())
-    })
-}
-
-/// One of the threads that hash. Dropped, it goes to the first who waits, with the others as company.
-struct Place;
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut queue = QUEUE.lock();
-        if let Some(first) = queue.0.pop_front() {
-            let others = if queue.0.len() + 1 < COMPANY { 0 } else { queue.0.len().min(LANES - 1) };
-            let others = queue.0.drain(..others).collect();
-            if first.turn.send(Turn::Lead(others)).is_ok() {
-                return;
+    /// `None` where the thread that took the job along has panicked.
+    fn hash(&self, job: Job) -> Option<Md5> {
+        let mut own = match self.turn(job)? {
+            Turn::Done(md5) => return Some(md5),
+            Turn::Lead(job) => job,
+        };
+        let mut place = Place { queue: self, company: Vec::new() };
+        while !own.pieces.is_empty() {
+            place.fill();
+            hash_next_pieces(place.company.iter_mut().map(|(job, _)| job).chain([&mut own]));
+            for (job, turn) in place.company.extract_if(.., |(job, _)| job.pieces.is_empty()) {
+                // It waits for this, and for nothing else.
+                let _ = turn.send(Turn::Done(job.md5));
             }
         }
-        queue.1 -= 1;
+        Some(own.md5)
+    }
+
+    /// Waits where enough threads hash already.
+    fn turn(&self, job: Job) -> Option<Turn> {
+        let (turn, told) = mpsc::sync_channel(1);
+        {
+            let (waiting, free) = &mut *self.0.lock();
+            if *free > 0 {
+                *free -= 1;
+                return Some(Turn::Lead(job));
+            }
+            waiting.push_back((job, turn));
+        }
+        told.recv().ok()
     }
 }
 
-/// Adds its blocks to each of the states, at most [`LANES`].
-fn hash_abreast(lanes: &mut [(State, &[Block])]) {
-    loop {
-        let mut open: Vec<_> = lanes.iter_mut().filter(|(_, blocks)| !blocks.is_empty()).collect();
-        if open.len() < COMPANY {
-            open.into_iter().for_each(|(state, blocks)| compress(state, std::mem::take(blocks)));
-            return;
+/// That of a thread that hashes. Dropped, it goes to the first of its company, or else to the first who waits.
+struct Place<'a> {
+    queue: &'a Queue,
+    company: Vec<Waiting>,
+}
+
+impl Place<'_> {
+    /// Gives the free lanes to those who wait.
+    fn fill(&mut self) {
+        let waiting = &mut self.queue.0.lock().0;
+        let count = waiting.len().min(LANES - 1 - self.company.len());
+        self.company.extend(waiting.drain(..count));
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            // Their jobs may be in the middle of a piece.
+            self.company.clear();
         }
-        let count = open.iter().map(|(_, blocks)| blocks.len()).min().unwrap_or(0);
-        // Lanes that are left over hash the blocks of the first, for nothing.
-        let mut states = [[0; LANES]; 4];
-        let mut now: [&[Block]; LANES] = [&open[0].1[..count]; LANES];
-        for (lane, (state, blocks)) in open.iter().enumerate() {
-            now[lane] = &blocks[..count];
-            (0..4).for_each(|word| states[word][lane] = state[word]);
-        }
-        dispatch!(Level::new(), simd => compress_lanes(simd, &mut states, &now));
-        for (lane, (state, blocks)) in open.iter_mut().enumerate() {
-            *blocks = &blocks[count..];
-            (0..4).for_each(|word| state[word] = states[word][lane]);
+        let (waiting, free) = &mut *self.queue.0.lock();
+        self.company.drain(..).rev().for_each(|unfinished| waiting.push_front(unfinished));
+        *free += 1;
+        while *free > 0
+            && let Some((job, turn)) = waiting.pop_front()
+        {
+            *free -= usize::from(turn.send(Turn::Lead(job)).is_ok());
         }
     }
 }
 
-type Words<S> = u32x8<S>;
+/// Hashes one piece of each of at most [`LANES`] jobs.
+fn hash_next_pieces<'a>(jobs: impl Iterator<Item = &'a mut Job>) {
+    let mut next: Vec<_> = jobs.filter_map(|job| Some((job.pieces.pop_front()?, &mut job.md5))).collect();
+    let lanes = next.iter_mut().map(|(piece, md5)| {
+        let (blocks, rest) = md5.begin(piece).as_chunks();
+        md5.rest.extend_from_slice(rest);
+        (&mut md5.state, blocks)
+    });
+    hash_abreast(lanes.collect());
+}
+
+/// A body's state, and blocks that are to be added to it.
+type Lane<'a> = (&'a mut State, &'a [Block]);
+
+fn hash_abreast(mut lanes: Vec<Lane<'_>>) {
+    while lanes.len() > 1 {
+        let count = lanes.iter().map(|(_, blocks)| blocks.len()).min().unwrap_or(0);
+        dispatch!(Level::new(), simd => compress_all(simd, &mut lanes, count));
+        lanes.iter_mut().for_each(|(_, blocks)| *blocks = &blocks[count..]);
+        lanes.retain(|(_, blocks)| !blocks.is_empty());
+    }
+    lanes.into_iter().for_each(|(state, blocks)| compress(state, blocks));
+}
+
+/// Adds the first `count` blocks of each lane. Sixteen at once are slower than eight, and do not fit registers of 128 bits.
+#[inline(always)]
+fn compress_all<S: Simd>(simd: S, lanes: &mut [Lane<'_>], count: usize) {
+    if lanes.len() > 8 && size_of::<S::u32s>() >= size_of::<[u32; 8]>() {
+        return compress_lanes::<S, u32x16<S>, 16>(simd, lanes, count);
+    }
+    for lanes in lanes.chunks_mut(8) {
+        compress_lanes::<S, u32x8<S>, 8>(simd, lanes, count);
+    }
+}
 
 /// RFC 1321, 3.4: the integer parts of 2^32 times the sines of 1 to 64.
 #[rustfmt::skip]
@@ -194,54 +216,76 @@ const SINES: [u32; 64] = [
     0x6fa8_7e4f, 0xfe2c_e6e0, 0xa301_4314, 0x4e08_11a1, 0xf753_7e82, 0xbd3a_f235, 0x2ad7_d2bb, 0xeb86_d391,
 ];
 
-/// Adds to the state of each lane its blocks; all lanes have as many.
+/// Adds the first `count` blocks of each of 1 to `N` bodies. `V` has `N` lanes, 8 or 16.
 #[inline(always)]
-fn compress_lanes<S: Simd>(simd: S, states: &mut [[u32; LANES]; 4], lanes: &[&[Block]; LANES]) {
-    let mut state = states.map(|words| Words::from_slice(simd, &words));
-    let mut words = [[[0; LANES]; 16]; BATCH];
-    let count = lanes[0].len();
-    for start in (0..count).step_by(BATCH) {
-        let batch = start..count.min(start + BATCH);
-        for (lane, blocks) in lanes.iter().enumerate() {
-            for (block, words) in blocks[batch.clone()].iter().zip(&mut words) {
-                for (four, word) in block.as_chunks().0.iter().zip(words) {
-                    word[lane] = u32::from_le_bytes(*four);
-                }
-            }
+fn compress_lanes<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
+    simd: S,
+    bodies: &mut [Lane<'_>],
+    count: usize,
+) {
+    // Lanes that are left over hash the last body once more, for nothing.
+    let body = |lane: usize| &bodies[lane.min(bodies.len() - 1)];
+    let lanes: [&[Block]; N] = std::array::from_fn(|lane| &body(lane).1[..count]);
+    let mut state = [0, 1, 2, 3].map(|word| V::from_fn(simd, |lane| body(lane).0[word]));
+    // A constant would be added last in each step, where the next one waits for it.
+    let sines = black_box(&SINES);
+    for at in 0..count {
+        let (words, mut next) = (&transposed(simd, &lanes, at), state);
+        round(&mut next, words, &sines[..16], |step| step, [7, 12, 17, 22], |b, c, d| d ^ (b & (c ^ d)));
+        round(&mut next, words, &sines[16..32], |step| 5 * step + 1, [5, 9, 14, 20], |b, c, d| c ^ (d & (b ^ c)));
+        round(&mut next, words, &sines[32..48], |step| 3 * step + 5, [4, 11, 16, 23], |b, c, d| b ^ c ^ d);
+        round(&mut next, words, &sines[48..], |step| 7 * step, [6, 10, 15, 21], |b, c, d| c ^ (b | !d));
+        for (word, next) in state.iter_mut().zip(next) {
+            *word += next;
         }
-        for words in &words[..batch.len()] {
-            let mut next = state;
-            round(simd, &mut next, words, 0, |step| step, [7, 12, 17, 22], |b, c, d| d ^ (b & (c ^ d)));
-            round(simd, &mut next, words, 1, |step| 5 * step + 1, [5, 9, 14, 20], |b, c, d| c ^ (d & (b ^ c)));
-            round(simd, &mut next, words, 2, |step| 3 * step + 5, [4, 11, 16, 23], |b, c, d| b ^ c ^ d);
-            round(simd, &mut next, words, 3, |step| 7 * step, [6, 10, 15, 21], |b, c, d| c ^ (b | !d));
-            for (word, next) in state.iter_mut().zip(next) {
-                *word += next;
+    }
+    for (lane, (own, _)) in bodies.iter_mut().enumerate() {
+        **own = state.map(|words| words[lane]);
+    }
+}
+
+/// The sixteen words of the block `at`, each from all lanes. A square of `N` rows is transposed by interleaving its upper half
+/// with its lower, log2(`N`) times.
+#[inline(always)]
+fn transposed<S: Simd, V: SimdInt<S, Element = u32>, const N: usize>(
+    simd: S,
+    lanes: &[&[Block]; N],
+    at: usize,
+) -> [V; 16] {
+    let mut words = [V::splat(simd, 0); 16];
+    for (square, rows) in words.as_chunks_mut::<N>().0.iter_mut().enumerate() {
+        for (row, blocks) in rows.iter_mut().zip(lanes) {
+            let mut numbers = [0; N];
+            for (number, four) in numbers.iter_mut().zip(&blocks[at].as_chunks().0[square * N..]) {
+                *number = u32::from_le_bytes(*four);
+            }
+            *row = V::from_slice(simd, &numbers);
+        }
+        for _ in 0..N.ilog2() {
+            let before = *rows;
+            for row in 0..N / 2 {
+                (rows[2 * row], rows[2 * row + 1]) = before[row].interleave(before[row + N / 2]);
             }
         }
     }
-    for (words, state) in states.iter_mut().zip(state) {
-        state.store_slice(words);
-    }
+    words
 }
 
 /// One of the four rounds: which word each step takes, how far it rotates, and how it mixes three words of the state.
 #[inline(always)]
-fn round<S: Simd>(
-    simd: S,
-    state: &mut [Words<S>; 4],
-    words: &[[u32; LANES]; 16],
-    number: usize,
+fn round<S: Simd, V: SimdInt<S, Element = u32>>(
+    state: &mut [V; 4],
+    words: &[V; 16],
+    sines: &[u32],
     word: impl Fn(usize) -> usize,
     shifts: [u32; 4],
-    mix: impl Fn(Words<S>, Words<S>, Words<S>) -> Words<S>,
+    mix: impl Fn(V, V, V) -> V,
 ) {
     let [mut a, mut b, mut c, mut d] = *state;
     // Written out, so that the compiler knows every place and every shift.
     macro_rules! step {
         ($a:ident, $b:ident, $c:ident, $d:ident, $step:expr) => {
-            let word = Words::from_slice(simd, &words[word($step) % 16]);
-            let sum = $a + (word + SINES[16 * number + $step]) + mix($b, $c, $d);
+            let sum = $a + (words[word($step) % 16] + sines[$step]) + mix($b, $c, $d);
             $a = $b + ((sum << shifts[$step % 4]) | (sum >> (32 - shifts[$step % 4])));
         };
     }
@@ -282,7 +326,7 @@ mod tests {
                 let (mut one_way, mut other) = (Md5::new(), Md5::new());
                 for piece in all.chunks(cut) {
                     one_way.update(piece);
-                    other.update_abreast(&all.slice_ref(piece));
+                    other.update_abreast(&[all.slice_ref(piece)]);
                 }
                 assert_eq!(one_way.finish(), expected(&all), "{length} bytes, cut every {cut}");
                 assert_eq!(other.finish(), expected(&all), "{length} bytes, cut every {cut}");
@@ -293,11 +337,11 @@ mod tests {
     #[test]
     fn lanes_do_not_mix_whatever_their_number_and_their_lengths() {
         for count in 1..=LANES {
-            for lengths in [[64; LANES], [640, 64, 0, 6400, 64_000, 640, 128, 1024]] {
-                let bodies: Vec<Bytes> = (0..count).map(|lane| bytes(lengths[lane], lane)).collect();
-                let mut lanes: Vec<_> = bodies.iter().map(|body| (Md5::new().state, body.as_chunks().0)).collect();
-                hash_abreast(&mut lanes);
-                for (body, (state, _)) in bodies.iter().zip(lanes) {
+            for lengths in [[64; 8], [640, 64, 0, 6400, 64_000, 640, 128, 1024]] {
+                let bodies: Vec<Bytes> = (0..count).map(|lane| bytes(lengths[lane % 8], lane)).collect();
+                let mut states = vec![Md5::new().state; count];
+                hash_abreast(states.iter_mut().zip(&bodies).map(|(state, body)| (state, body.as_chunks().0)).collect());
+                for (body, state) in bodies.iter().zip(states) {
                     let whole = Md5 { state, length: body.len() as u64, rest: Vec::new() };
                     assert_eq!(whole.finish(), expected(body), "{count} lanes, {} bytes", body.len());
                 }
@@ -312,10 +356,50 @@ mod tests {
                 scope.spawn(move || {
                     let body = bytes(1_000_000 + thread * 1001, thread);
                     let mut md5 = Md5::new();
-                    body.chunks(100_000 + thread).for_each(|piece| md5.update_abreast(&body.slice_ref(piece)));
+                    let pieces: Vec<_> = body.chunks(100_000 + thread).map(|piece| body.slice_ref(piece)).collect();
+                    pieces.chunks(1 + thread % 4).for_each(|pieces| md5.update_abreast(pieces));
                     assert_eq!(md5.finish(), expected(&body), "thread {thread}");
                 });
             }
         });
+    }
+
+    fn job(pieces: &[Bytes]) -> Job {
+        Job { md5: Md5::new(), pieces: pieces.iter().cloned().collect() }
+    }
+
+    /// A job that waits although a place is free, as if it had come a moment after the next who asks.
+    fn wait(queue: &Queue, pieces: &[Bytes]) -> mpsc::Receiver<Turn> {
+        let (turn, told) = mpsc::sync_channel(1);
+        queue.0.lock().0.push_back((job(pieces), turn));
+        told
+    }
+
+    #[test]
+    fn who_leads_finishes_shorter_jobs_and_hands_its_place_to_a_longer_one() {
+        let queue = Queue::new(1);
+        let pieces: Vec<Bytes> = (0..5).map(|seed| bytes(1000 + seed, seed)).collect();
+        let (longer, shorter) = (wait(&queue, &pieces), wait(&queue, &pieces[4..]));
+        assert_eq!(queue.hash(job(&pieces[1..3])).unwrap().finish(), expected(&pieces[1..3].concat()));
+        let Ok(Turn::Done(md5)) = shorter.try_recv() else { panic!("it was not taken along") };
+        assert_eq!(md5.finish(), expected(&pieces[4]));
+        let Ok(Turn::Lead(Job { mut md5, pieces: left })) = longer.try_recv() else { panic!("it does not lead") };
+        assert_eq!((left.len(), queue.0.lock().1), (3, 0));
+        left.iter().for_each(|piece| md5.update(piece));
+        assert_eq!(md5.finish(), expected(&pieces.concat()));
+    }
+
+    #[test]
+    fn a_leader_that_panics_frees_its_place_and_hands_on_no_job_that_it_has_begun() {
+        let queue = Queue::new(0);
+        let told = wait(&queue, &[bytes(64, 1)]);
+        let lead = || {
+            let mut place = Place { queue: &queue, company: Vec::new() };
+            place.fill();
+            panic!("in the middle of a piece");
+        };
+        assert!(std::thread::scope(|scope| scope.spawn(lead).join()).is_err());
+        assert!(told.recv().is_err());
+        assert_eq!(queue.0.lock().1, 1);
     }
 }

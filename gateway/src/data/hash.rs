@@ -53,13 +53,13 @@ impl Digests {
         self.update_others(bytes);
     }
 
-    /// As `update`. So long a piece is never hashed on a worker of the runtime: it may wait for others.
-    fn take(&mut self, piece: &Bytes) {
-        if piece.len() > IN_PLACE {
-            self.md5.update_abreast(piece);
-            self.update_others(piece);
+    /// As `update` for each. So long a batch is never hashed on a worker of the runtime: it may wait for others.
+    fn take(&mut self, pieces: &[Bytes]) {
+        if pieces.iter().map(Bytes::len).sum::<usize>() > IN_PLACE {
+            pieces.iter().for_each(|piece| self.update_others(piece));
+            self.md5.update_abreast(pieces);
         } else {
-            self.update(piece);
+            pieces.iter().for_each(|piece| self.update(piece));
         }
     }
 
@@ -141,9 +141,7 @@ impl Hashers {
             self.chunk.reset();
             self.length = 0;
         }
-        for piece in &unseen {
-            self.body.take(piece);
-        }
+        self.body.take(&unseen);
     }
 }
 
