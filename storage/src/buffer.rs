@@ -78,7 +78,7 @@ impl Gathered {
         Self { is_short: len < BUFFER, full: Vec::new(), open: None, filled: place..place }
     }
 
-    /// The most memory that a chunk of `len` bytes takes, in bytes.
+    /// The most room in pieces or buffers that a chunk of `len` bytes takes, in bytes.
     pub fn memory(len: usize) -> usize {
         if len < BUFFER { len } else { (ALIGNMENT + len).next_multiple_of(BUFFER) }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -30,19 +31,20 @@ async fn reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_is_cut_o
     cluster.wait_until_whole(PATIENCE).await;
     cluster.restart_gateway().await;
 
-    // Each node writes one key and reads all, by enough readers that its lookups share batches.
+    // Each node writes one key and reads all, six at a time, so that lookups share batches.
     let (history, stop, mut clients) = (History::new(3), CancellationToken::new(), JoinSet::new());
     // For each node, how many reads and how many writes it has answered.
     let answered: Arc<[[AtomicU64; 2]; 3]> = Arc::default();
     for (node, s3) in servers.iter().enumerate() {
-        for (key, writes) in [(node, true), (0, false), (1, false), (2, false), (node, false)] {
+        for (keys, writes) in [(vec![node], true), (vec![0, 1, 2, 0, 1, 2], false)] {
             let (s3, history, stop, answered) = (s3.clone(), history.clone(), stop.clone(), answered.clone());
             clients.spawn(async move {
                 while !stop.is_cancelled() {
                     let action = if writes { Action::Write(new_value()) } else { Action::Read };
-                    let is_answered = act(&s3, &history, key, action).await;
+                    let acts = keys.iter().map(|key| act(&s3, &history, *key, action));
+                    let is_answered = join_all(acts).await.into_iter().all(|is_answered| is_answered);
                     answered[node][usize::from(writes)].fetch_add(u64::from(is_answered), Relaxed);
-                    let rest = Duration::from_millis(if is_answered { 50 } else { 500 });
+                    let rest = Duration::from_millis(if is_answered { 100 } else { 500 });
                     stop.run_until_cancelled(tokio::time::sleep(rest)).await;
                 }
             });
@@ -51,7 +53,7 @@ async fn reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_is_cut_o
     let go_on = async |nodes: &[usize]| {
         let counts = || nodes.iter().flat_map(|node| &answered[*node]).map(|count| count.load(Relaxed));
         let before: Vec<u64> = counts().collect();
-        let have_grown = async || counts().zip(&before).all(|(now, before)| now > before + 10);
+        let have_grown = async || counts().zip(&before).all(|(now, before)| now > before + 5);
         eventually("reads and writes go on", PATIENCE, have_grown).await;
     };
     let settled = async |cluster: &Cluster| {

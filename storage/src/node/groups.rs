@@ -17,7 +17,7 @@ use crate::wire::message::MAX_LOOKUP_KEY_LEN;
 pub struct Groups(pub Arc<Inner>);
 
 impl Groups {
-    /// The replicas find the leader where `leader` is not it any more.
+    /// The replicas find the leader where `leader` is not it any more, and wait for one that has no place for more lookups.
     pub(super) async fn look_up(
         &self,
         leader: DiskId,
@@ -25,8 +25,8 @@ impl Groups {
         query: ObjectQuery,
     ) -> Result<Answer, ServiceError> {
         match self.0.remote.look_up_at_leader(leader, group, &query).await {
+            None | Some(Err(ServiceError::Busy)) => self.0.replicas.query(group, query.into()).await,
             Some(answer) => answer,
-            None => self.0.replicas.query(group, query.into()).await,
         }
     }
 }

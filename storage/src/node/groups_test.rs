@@ -1,10 +1,11 @@
 //! Lookups at nodes that do not lead.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use futures::future::join_all;
 
 use super::tests::*;
 use super::*;
-use crate::client::MetaService;
 use crate::meta::Answer;
 use crate::meta::query::{ObjectQuery, Wanted};
 use crate::meta::record::Which;
@@ -25,10 +26,10 @@ async fn lookups(node: &Node, bucket: BucketId) -> Vec<Answer> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_batches_its_lookups_to_the_leader_and_goes_on_when_that_is_gone() {
+async fn nodes_with_and_without_a_replica_batch_their_lookups_to_the_leader_and_go_on_when_that_is_gone() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = vec![start(&dir.path().join("0"), 1).await];
-    for name in ["1", "2"] {
+    for name in ["1", "2", "3"] {
         let (join, secret) = (vec![nodes[0].rpc_address().to_string()], Some(nodes[0].secret().clone()));
         nodes.push(Node::start(NodeOptions { join, secret, ..options(&dir.path().join(name), 1) }).await.unwrap());
     }
@@ -44,20 +45,25 @@ async fn a_follower_batches_its_lookups_to_the_leader_and_goes_on_when_that_is_g
     assert_eq!((0..40).filter(|key| before[*key] != after[*key]).collect::<Vec<_>>(), [7]);
 
     // The lead may still move, as the nodes spread it.
-    let leader_of = |node: &Node| MetaService::leader(&node.view.inner.replicas, GROUP);
-    let leads = |node: &Node| leader_of(node).is_some_and(|leader| node.client().is_local(leader));
-    eventually("both followers batch", async || {
-        let mut batching = 0;
+    let disk_of = |node: &Node| node.view.inner.local_disks()[0].id();
+    let leads = |node: &Node| {
+        let replicas = node.view.inner.replicas.local_replicas();
+        replicas.iter().any(|replica| replica.group == GROUP && replica.leads && replica.voters.len() == 3)
+    };
+    let leader = AtomicUsize::new(0);
+    eventually("all others batch to the leader", async || {
         for node in &nodes {
             assert_eq!(lookups(node, bucket).await, after);
-            batching += usize::from(!leads(node) && node.view.inner.remote.batched_to(GROUP) == leader_of(node));
         }
-        batching == 2
+        let Some(at) = nodes.iter().position(leads) else { return false };
+        leader.store(at, Relaxed);
+        let batches = |node: &&Node| node.view.inner.remote.batched_to(GROUP) == Some(disk_of(&nodes[at]));
+        nodes.iter().filter(batches).count() == 3
     })
     .await;
 
-    let gone = nodes.remove(nodes.iter().position(leads).unwrap_or(0));
-    let disk = gone.view.inner.local_disks()[0].id();
+    let gone = nodes.remove(leader.into_inner());
+    let disk = disk_of(&gone);
     gone.shutdown().await;
     for node in &nodes {
         let groups = groups::Groups(node.view.inner.clone());

@@ -379,6 +379,12 @@ impl Inner {
         self.publish_places();
         self.check_all_lives();
         self.set_up(up);
+        for group in &self.map().groups {
+            let leader = self.peers.lock().leader(group.id);
+            if let Some((leader, _)) = leader {
+                self.replicas.prefer_member(group.id, leader);
+            }
+        }
         if hello.epoch > self.map().epoch {
             self.refresh.notify_one();
         }

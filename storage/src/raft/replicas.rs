@@ -344,6 +344,16 @@ impl Replicas {
         self.inner.groups.write().entry(group).or_default().members = members.into();
     }
 
+    /// Has that member asked first, which is said to lead. Only for speed; it holds until the members are set anew.
+    pub fn prefer_member(&self, group: GroupId, leader: ReplicaId) {
+        let mut groups = self.inner.groups.write();
+        if let Some(group) = groups.get_mut(&group)
+            && let Some(at) = group.members.iter().position(|(member, _)| *member == leader)
+        {
+            Arc::make_mut(&mut group.members).swap(0, at);
+        }
+    }
+
     /// Whether a replica runs here.
     pub fn runs(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.inner.find(group, replica).is_some()

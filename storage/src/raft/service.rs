@@ -46,6 +46,11 @@ fn leader_of(replicas: &[Arc<Replica>]) -> Option<Arc<Replica>> {
     leaders.max_by_key(|(term, _)| *term).map(|(_, replica)| replica.clone())
 }
 
+/// Who leads in the latest term that any of the replicas has heard of.
+fn known_leader(replicas: &[Arc<Replica>]) -> Option<(u64, ReplicaId, DiskId)> {
+    replicas.iter().filter_map(|replica| replica.known_leader()).max()
+}
+
 /// Where the leader of a group is asked.
 enum Place {
     Here(Arc<Replica>),
@@ -75,10 +80,7 @@ impl<'a> Attempts<'a> {
         if let Some(leader) = leader_of(replicas) {
             return Some(Place::Here(leader));
         }
-        let hint = self.hint.take().or_else(|| {
-            let newest = replicas.iter().filter_map(|replica| replica.known_leader()).max();
-            newest.map(|(_, replica, disk)| (replica, disk))
-        });
+        let hint = self.hint.take().or_else(|| known_leader(replicas).map(|(_, replica, disk)| (replica, disk)));
         if let Some((replica, disk)) = hint.filter(|(_, disk)| !self.inner.has_disk(*disk)) {
             return Some(Place::Elsewhere(replica, disk));
         }
@@ -107,6 +109,23 @@ impl<'a> Attempts<'a> {
             }
             let newest = leader_of(&self.inner.replicas(self.group));
             if until == self.deadline || !newest.is_some_and(|newest| Arc::ptr_eq(&newest, leader)) {
+                return Err(Missed::Unavailable);
+            }
+        }
+    }
+
+    /// Asks a query of a replica elsewhere, until the replicas here hear that another was elected: one that is paused or cut off
+    /// says nothing.
+    async fn query_elsewhere(&self, replica: ReplicaId, disk: DiskId, query: Query) -> Result<Reply, Missed> {
+        let known = || known_leader(&self.inner.replicas(self.group));
+        let before = known();
+        let mut answer = std::pin::pin!(self.inner.ask(self.group, replica, disk, Body::Query(Box::new(query))));
+        loop {
+            if let Ok(answer) = tokio::time::timeout(GLANCE, &mut answer).await {
+                return answer;
+            }
+            let now = known();
+            if now > before && now.is_some_and(|(_, leader, _)| leader != replica) {
                 return Err(Missed::Unavailable);
             }
         }
@@ -186,7 +205,7 @@ impl Replicas {
                     }
                 }
                 Some(Place::Elsewhere(replica, disk)) => {
-                    match Box::pin(self.inner.ask(group, replica, disk, Body::Query(Box::new(query.clone())))).await {
+                    match Box::pin(attempts.query_elsewhere(replica, disk, query.clone())).await {
                         Ok(Reply::Query(answer)) => return Ok(*answer),
                         Ok(reply) => missed_by(reply),
                         Err(missed) => missed,
@@ -437,8 +456,8 @@ async fn answer_peer(target: &Replica, body: Body) -> Result<Reply, Box<dyn std:
 
 impl MetaService for Replicas {
     fn leader(&self, group: GroupId) -> Option<DiskId> {
-        let newest = self.inner.replicas(group).iter().filter_map(|replica| replica.known_leader()).max();
-        // Without a replica here, any member is nearer to it, and will name it.
+        let newest = known_leader(&self.inner.replicas(group));
+        // Without a replica here, the first member was said to lead, or else is nearer to who does, and will name it.
         newest.map(|(.., disk)| disk).or_else(|| Some(*self.inner.members(group).iter().map(|(_, disk)| disk).next()?))
     }
 

@@ -1,6 +1,7 @@
 //! Replicas in processes of their own, which reach each other by encoded messages only.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::testing::*;
 use super::super::{Origin, RemoteTransport, Settings};
@@ -73,6 +74,36 @@ async fn any_process_takes_commands_and_queries() {
         assert!(process.holds(1).await && process.holds(4).await);
         assert!(!process.holds(5).await);
     }
+    network.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_without_a_replica_asks_first_whom_it_is_told_to_prefer() {
+    let network = Network::formed(Settings { election_min_ms: 1_500, election_max_ms: 2_000, ..settings() }).await;
+    let (follower, leader) = (network.follower().await, network.leader().await);
+    for (first, requests) in [(follower, 2), (leader, 1)] {
+        network.gateway.replicas.prefer_member(GROUP, ReplicaId(first));
+        network.wires.requests.store(0, Relaxed);
+        network.gateway.put(first).await;
+        assert_eq!(network.wires.requests.load(Relaxed), requests);
+    }
+    network.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_to_a_silent_leader_is_asked_anew_when_another_is_elected() {
+    let network = Network::formed(Settings { election_min_ms: 1_500, election_max_ms: 2_000, ..settings() }).await;
+    let (follower, leader) = (network.follower().await, network.leader().await);
+    let [follower, old] = [follower, leader].map(|number| &network.processes[number as usize - 1]);
+    follower.put(1).await;
+    *network.wires.swallows_queries.lock() = Some(disk(leader));
+    let before = network.wires.requests.load(Relaxed);
+    let depose = async {
+        old.until("the query", |_| network.wires.requests.load(Relaxed) > before).await;
+        old.replicas.remove_disk(disk(leader)).await;
+    };
+    let (holds, ()) = tokio::join!(tokio::time::timeout(Duration::from_secs(60), follower.holds(1)), depose);
+    assert_eq!(holds, Ok(true));
     network.shutdown().await;
 }
 

@@ -323,6 +323,10 @@ pub(super) async fn holds(service: &dyn MetaService, number: u64) -> bool {
 #[derive(Default)]
 pub(super) struct Wires {
     ends: parking_lot::Mutex<BTreeMap<DiskId, Replicas>>,
+    /// How many commands and queries were sent.
+    pub(super) requests: std::sync::atomic::AtomicUsize,
+    /// The disk to which queries go and are never heard of again, whatever their time.
+    pub(super) swallows_queries: parking_lot::Mutex<Option<DiskId>>,
     /// How long each piece of a snapshot takes.
     pub(super) snapshot_pause: parking_lot::Mutex<Duration>,
 }
@@ -346,9 +350,15 @@ impl RemoteTransport for Wires {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
         async move {
+            let body = message::Message::decode(&message).expect("a message of ours").body;
+            if matches!(body, message::Body::Command(_) | message::Body::Query(_)) {
+                self.requests.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            }
+            if matches!(body, message::Body::Query(_)) && *self.swallows_queries.lock() == Some(disk) {
+                return std::future::pending().await;
+            }
             let end = self.ends.lock().get(&disk).cloned();
             let end = end.ok_or_else(|| TransportError("cut".to_owned()))?;
-            let body = message::Message::decode(&message).expect("a message of ours").body;
             if matches!(body, message::Body::SnapshotFrame { .. }) {
                 let pause = *self.snapshot_pause.lock();
                 tokio::time::sleep(pause).await;

@@ -114,7 +114,7 @@ impl Remote {
         Box::pin(self.ask_around(group, &path::query(group), question, begun, leader)).await
     }
 
-    /// For a node, which knows who leads: asks only the leader on `disk`, in a batch. `None` where that gave no final answer
+    /// For a node, which hears by itself who leads: asks only the leader on `disk`, in a batch. `None` where that gave no final answer
     /// within [`LEADER_TIMEOUT`], or has failed lately.
     pub(crate) async fn look_up_at_leader(
         self: &Arc<Self>,
@@ -125,10 +125,12 @@ impl Remote {
         self.look_up_in_batch((disk, self.trusted_address(disk)?), group, query).await
     }
 
-    /// The disk to which the group's last batch went.
+    /// The disk to which the group's last batch went, if that has answered as its leader and has not failed since.
     #[cfg(test)]
     pub(crate) fn batched_to(&self, group: GroupId) -> Option<DiskId> {
-        self.leaders.lock().lookups.get(&group).map(|(disk, _)| *disk)
+        let leaders = self.leaders.lock();
+        let (disk, _) = leaders.lookups.get(&group)?;
+        (leaders.disks.get(&group) == Some(disk) && !leaders.failed.contains_key(disk)).then_some(*disk)
     }
 
     async fn look_up_in_batch(
