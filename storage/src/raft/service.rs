@@ -65,14 +65,14 @@ struct Attempts<'a> {
     pause: Duration,
     /// What the last one asked said of who leads.
     hint: Option<(ReplicaId, DiskId)>,
-    /// How many of the known members were asked in vain.
-    asked: usize,
+    /// Who was asked elsewhere, in order.
+    asked: Vec<ReplicaId>,
 }
 
 impl<'a> Attempts<'a> {
     fn new(inner: &'a Inner, group: GroupId) -> Self {
         let deadline = Instant::now() + inner.settings.retry_for;
-        Self { inner, group, deadline, pause: FIRST_PAUSE, hint: None, asked: 0 }
+        Self { inner, group, deadline, pause: FIRST_PAUSE, hint: None, asked: Vec::new() }
     }
 
     /// Whom to ask next. Prefers a leader here, then whoever is said to lead, then any member.
@@ -81,17 +81,16 @@ impl<'a> Attempts<'a> {
             return Some(Place::Here(leader));
         }
         let hint = self.hint.take().or_else(|| known_leader(replicas).map(|(_, replica, disk)| (replica, disk)));
-        if let Some((replica, disk)) = hint.filter(|(_, disk)| !self.inner.has_disk(*disk)) {
-            return Some(Place::Elsewhere(replica, disk));
-        }
-        let members = self.inner.members(self.group);
-        let elsewhere: Vec<_> = members.iter().filter(|(_, disk)| !self.inner.has_disk(*disk)).collect();
-        if elsewhere.is_empty() {
-            return None;
-        }
-        let (replica, disk) = *elsewhere[self.asked % elsewhere.len()];
-        self.asked += 1;
+        let (replica, disk) = hint.filter(|(_, disk)| !self.inner.has_disk(*disk)).or_else(|| self.next_member())?;
+        self.asked.push(replica);
         Some(Place::Elsewhere(replica, disk))
+    }
+
+    /// The first member elsewhere that was not asked yet, or else the one that was asked longest ago.
+    fn next_member(&self) -> Option<(ReplicaId, DiskId)> {
+        let members = self.inner.members(self.group);
+        let elsewhere = members.iter().filter(|(_, disk)| !self.inner.has_disk(*disk));
+        elsewhere.min_by_key(|(member, _)| self.asked.iter().rposition(|asked| asked == member)).copied()
     }
 
     /// Waits for an answer of a leader here, until the deadline, or until another leads: one that hangs on its disk does
@@ -114,18 +113,16 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Asks a query of a replica elsewhere, until the replicas here hear that another was elected: one that is paused or cut off
-    /// says nothing.
+    /// Asks a query of a replica elsewhere, until another is said to lead: one that is paused or cut off says nothing.
     async fn query_elsewhere(&self, replica: ReplicaId, disk: DiskId, query: Query) -> Result<Reply, Missed> {
-        let known = || known_leader(&self.inner.replicas(self.group));
-        let before = known();
+        let before = self.inner.likely_leader(self.group);
         let mut answer = std::pin::pin!(self.inner.ask(self.group, replica, disk, Body::Query(Box::new(query))));
         loop {
             if let Ok(answer) = tokio::time::timeout(GLANCE, &mut answer).await {
                 return answer;
             }
-            let now = known();
-            if now > before && now.is_some_and(|(_, leader, _)| leader != replica) {
+            let now = self.inner.likely_leader(self.group);
+            if now != before && now.is_some_and(|(leader, _)| leader != replica) {
                 return Err(Missed::Unavailable);
             }
         }
@@ -296,6 +293,13 @@ impl Replicas {
 }
 
 impl Inner {
+    /// Who leads, as far as the replicas here know. Else the first member: it was said to lead, or is nearer to who does, and
+    /// will name it.
+    fn likely_leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
+        let known = known_leader(&self.replicas(group)).map(|(_, replica, disk)| (replica, disk));
+        known.or_else(|| self.members(group).first().copied())
+    }
+
     async fn ask(&self, group: GroupId, replica: ReplicaId, disk: DiskId, body: Body) -> Result<Reply, Missed> {
         self.ask_within(group, replica, disk, body, REMOTE_TIMEOUT).await
     }
@@ -456,9 +460,7 @@ async fn answer_peer(target: &Replica, body: Body) -> Result<Reply, Box<dyn std:
 
 impl MetaService for Replicas {
     fn leader(&self, group: GroupId) -> Option<DiskId> {
-        let newest = known_leader(&self.inner.replicas(group));
-        // Without a replica here, the first member was said to lead, or else is nearer to who does, and will name it.
-        newest.map(|(.., disk)| disk).or_else(|| Some(*self.inner.members(group).iter().map(|(_, disk)| disk).next()?))
+        self.inner.likely_leader(group).map(|(_, disk)| disk)
     }
 
     fn command(

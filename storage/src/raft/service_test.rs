@@ -108,6 +108,26 @@ async fn a_query_to_a_silent_leader_is_asked_anew_when_another_is_elected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_without_a_replica_leaves_a_silent_member_when_another_is_said_to_lead() {
+    let network = Network::formed(Settings { election_min_ms: 1_500, election_max_ms: 2_000, ..settings() }).await;
+    let (silent, leader) = (network.follower().await, network.leader().await);
+    let gateway = &network.gateway;
+    gateway.put(1).await;
+    // Preferring the leader swaps the two, which puts the silent one where the second attempt would look.
+    let order = [silent, leader, 6 - silent - leader];
+    gateway.replicas.set_members(GROUP, order.map(|number| (ReplicaId(number), disk(number))).into());
+    *network.wires.swallows_queries.lock() = Some(disk(silent));
+    network.wires.requests.store(0, Relaxed);
+    let tell = async {
+        gateway.until("the query", |_| network.wires.requests.load(Relaxed) > 0).await;
+        gateway.replicas.prefer_member(GROUP, ReplicaId(leader));
+    };
+    let (holds, ()) = tokio::join!(tokio::time::timeout(Duration::from_secs(60), gateway.holds(1)), tell);
+    assert_eq!(holds, Ok(true));
+    network.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_cut_off_catches_up_by_a_snapshot_over_the_wire() {
     let small = Settings { log_bytes: 2 << 20, log_entries: 4, log_cache_bytes: 1 << 20, ..settings() };
     let mut network = Network::formed(small).await;
