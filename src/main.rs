@@ -42,6 +42,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// How long what hangs in the threads is waited for at the end.
 const THREADS_PATIENCE: Duration = Duration::from_secs(5);
 
+/// A busy worker of the runtime looks for ready sockets after so many tasks. With tokio's 61, when each moves a piece of a
+/// large body, a small request lies unseen for milliseconds.
+const TASKS_PER_POLL: u32 = 7;
+
 fn main() {
     let status = run(Arguments::parse()).unwrap_or_else(|error| {
         eprintln!("cairn: {}", in_words(&error));
@@ -77,7 +81,7 @@ fn run(arguments: Arguments) -> Result<u8> {
     if !matches!(arguments.command, Command::Client(_)) {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().event_interval(TASKS_PER_POLL).enable_all().build()?;
     let ended = command(&runtime, arguments.command);
     // A thread that waits for a disk must not keep the process.
     runtime.shutdown_timeout(THREADS_PATIENCE);

@@ -1,10 +1,12 @@
 //! The hashes of a body on its way in: BLAKE3 for each chunk, and MD5, SHA-256 and checksum for the whole; and its
 //! encryption, between the two. What takes long is done away from the runtime's workers, one batch at a time, in order.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_storage::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use md5::Digest;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinHandle;
 
 use super::abreast::Md5;
@@ -15,6 +17,25 @@ use crate::error::{Code, S3Error};
 
 /// Batches up to this length, in bytes, are hashed where they are: 0.2 ms of MD5, hardly more than a thread's wake-up.
 const IN_PLACE: usize = 128 << 10;
+
+/// A turn at hashing for each processor, first come first served. More threads would hash no faster, and a worker of the
+/// runtime, with the small requests that it has, would wait for a time slice of each.
+#[derive(Clone)]
+pub(super) struct Turns(Arc<Semaphore>);
+
+/// `None` for a batch that is hashed in place.
+type Turn = Option<OwnedSemaphorePermit>;
+
+impl Turns {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))))
+    }
+
+    async fn next(&self) -> Turn {
+        // It is never closed.
+        self.0.clone().acquire_owned().await.ok()
+    }
+}
 
 /// The hashes of a whole body.
 pub(super) struct Digests {
@@ -54,9 +75,11 @@ impl Digests {
     }
 
     /// As `update` for each. So long a batch is never hashed on a worker of the runtime: it may wait for others.
-    fn take(&mut self, pieces: &[Bytes]) {
+    fn take(&mut self, pieces: &[Bytes], turn: Turn) {
         if pieces.iter().map(Bytes::len).sum::<usize>() > IN_PLACE {
             pieces.iter().for_each(|piece| self.update_others(piece));
+            // MD5 has a bound of its own, and its lanes fill only while many wait for it.
+            drop(turn);
             self.md5.update_abreast(pieces);
         } else {
             pieces.iter().for_each(|piece| self.update(piece));
@@ -118,7 +141,7 @@ impl Hashers {
 
     /// The chunk's hash comes first where it can: the chunk is on its way to the disks while the slower hashes go on. What is
     /// encrypted has to be seen by these before.
-    fn take(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>) {
+    fn take(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>, turn: Turn) {
         let new = self.pieces.len();
         for mut block in blocks {
             if let Some(key) = &self.key {
@@ -141,12 +164,15 @@ impl Hashers {
             self.chunk.reset();
             self.length = 0;
         }
-        self.body.take(&unseen);
+        self.body.take(&unseen, turn);
     }
 }
 
 /// The hashes of one body, and at most one batch that is being hashed.
-pub(super) struct Lane(State);
+pub(super) struct Lane {
+    state: State,
+    turns: Turns,
+}
 
 enum State {
     Idle(Box<Hashers>),
@@ -157,19 +183,19 @@ enum State {
 
 impl Lane {
     /// With a key the chunks are encrypted.
-    pub(super) fn new(body: Digests, key: Option<DataKey>) -> Self {
-        Self(State::Idle(Box::new(Hashers::new(body, key))))
+    pub(super) fn new(body: Digests, key: Option<DataKey>, turns: Turns) -> Self {
+        Self { state: State::Idle(Box::new(Hashers::new(body, key))), turns }
     }
 
     /// Whether a batch can be taken without waiting for the one before.
     pub(super) fn is_idle(&self) -> bool {
-        match &self.0 {
+        match &self.state {
             State::Busy(job) => job.is_finished(),
             State::Idle(_) | State::Broken => true,
         }
     }
 
-    /// Takes the next batch of a chunk, when the one before is done.
+    /// Takes the next batch of a chunk, when the one before is done and it has a turn.
     pub(super) async fn feed(&mut self, blocks: Vec<Block>) -> Result<(), S3Error> {
         self.start(blocks, None).await
     }
@@ -189,12 +215,13 @@ impl Lane {
     async fn start(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>) -> Result<(), S3Error> {
         let mut hashers = self.idle().await?;
         let length: usize = blocks.iter().map(|block| block.as_ref().len()).sum();
-        self.0 = if length <= IN_PLACE {
-            hashers.take(blocks, end);
+        self.state = if length <= IN_PLACE {
+            hashers.take(blocks, end, None);
             State::Idle(hashers)
         } else {
+            let turn = self.turns.next().await;
             State::Busy(tokio::task::spawn_blocking(move || {
-                hashers.take(blocks, end);
+                hashers.take(blocks, end, turn);
                 hashers
             }))
         };
@@ -202,7 +229,7 @@ impl Lane {
     }
 
     async fn idle(&mut self) -> Result<Box<Hashers>, S3Error> {
-        match std::mem::replace(&mut self.0, State::Broken) {
+        match std::mem::replace(&mut self.state, State::Broken) {
             State::Idle(hashers) => Ok(hashers),
             State::Busy(job) => job.await.map_err(|error| {
                 tracing::error!(%error, "a hashing job did not come back");
@@ -210,5 +237,38 @@ impl Lane {
             }),
             State::Broken => Err(Code::InternalError.into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
+
+    use super::super::pool::Pool;
+    use super::*;
+
+    async fn batch(mut bytes: Bytes) -> Vec<Block> {
+        let len = bytes.len();
+        let mut block = Pool::new(len).reserve(len, Duration::ZERO).await.unwrap().block(false).unwrap();
+        assert_eq!(block.fill(&mut bytes, len), len);
+        vec![block]
+    }
+
+    #[tokio::test]
+    async fn only_a_long_batch_waits_for_a_turn_and_it_gives_it_back() {
+        let turns = Turns(Arc::new(Semaphore::new(1)));
+        let mut lane = Lane::new(Digests::new(false, None), None, turns.clone());
+        let body: Bytes = (0..=2 * IN_PLACE).map(|at| (at % 251) as u8).collect();
+        let (short, long) = (batch(body.slice(..IN_PLACE)).await, batch(body.slice(IN_PLACE..)).await);
+        let taken = turns.next().await;
+        assert!(matches!(lane.feed(short).now_or_never(), Some(Ok(()))));
+        let mut ending = Box::pin(lane.end_chunk(long));
+        assert!((&mut ending).now_or_never().is_none());
+        drop(taken);
+        assert_eq!(ending.await.unwrap().await.unwrap().hash, *blake3::hash(&body).as_bytes());
+        assert_eq!(lane.finish().await.unwrap().md5[..], md5::Md5::digest(&body)[..]);
+        assert_eq!(turns.0.available_permits(), 1);
     }
 }

@@ -33,6 +33,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
 pub use self::cipher::{DataKey, Seal};
+use self::hash::Turns;
 pub use self::intake::Intake;
 use self::intake::Source;
 use self::pool::Pool;
@@ -55,6 +56,7 @@ struct Shared {
     writer: Writer,
     reader: Arc<Reader>,
     room: Arc<Room>,
+    turns: Turns,
     /// Wakes the uploads that have put off hashing a chunk.
     hash_now: Notify,
 }
@@ -127,6 +129,7 @@ impl DataPath {
             writer: Writer::new(client.clone(), place, &settings),
             reader: Arc::new(Reader::new(client, place, settings.clone(), room.clone())),
             room,
+            turns: Turns::new(),
             hash_now: Notify::new(),
             settings,
         }))

@@ -180,7 +180,6 @@ impl Cutter {
             [shared.settings.chunk_size, MAX_CHUNK_LEN].map(|room| if is_sealed { text_len(room) } else { room });
         Self {
             writes: Writes::new(shared.clone(), group),
-            shared,
             length: terms.length,
             taken: 0,
             chunks: 0,
@@ -190,7 +189,8 @@ impl Cutter {
             appetite: chunk_size,
             open: None,
             unhashed: Vec::new(),
-            lane: Lane::new(digests, terms.key.clone()),
+            lane: Lane::new(digests, terms.key.clone(), shared.turns.clone()),
+            shared,
         }
     }
 
