@@ -7,7 +7,8 @@ use bytes::Bytes;
 use cairn_storage::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use md5::Digest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::JoinError;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::abreast::Md5;
 use super::checksum::Hasher;
@@ -26,14 +27,22 @@ pub(super) struct Turns(Arc<Semaphore>);
 /// `None` for a batch that is hashed in place.
 type Turn = Option<OwnedSemaphorePermit>;
 
+type Job<T> = AbortOnDropHandle<Result<T, JoinError>>;
+
 impl Turns {
     pub(super) fn new() -> Self {
         Self(Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))))
     }
 
-    async fn next(&self) -> Turn {
-        // It is never closed.
-        self.0.clone().acquire_owned().await.ok()
+    /// Does the work on a thread where it may block, when it has a turn. A task of its own waits for that: a request that
+    /// its client keeps from being polled would be given the turn, and keep it.
+    fn run<T: Send + 'static>(&self, work: impl FnOnce(Turn) -> T + Send + 'static) -> Job<T> {
+        let turns = self.0.clone();
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            // It is never closed.
+            let turn = turns.acquire_owned().await.ok();
+            tokio::task::spawn_blocking(move || work(turn)).await
+        }))
     }
 }
 
@@ -176,7 +185,7 @@ pub(super) struct Lane {
 
 enum State {
     Idle(Box<Hashers>),
-    Busy(JoinHandle<Box<Hashers>>),
+    Busy(Job<Box<Hashers>>),
     /// A job did not come back: the process is shutting down, or the job panicked.
     Broken,
 }
@@ -195,7 +204,7 @@ impl Lane {
         }
     }
 
-    /// Takes the next batch of a chunk, when the one before is done and it has a turn.
+    /// Takes the next batch of a chunk, when the one before is done.
     pub(super) async fn feed(&mut self, blocks: Vec<Block>) -> Result<(), S3Error> {
         self.start(blocks, None).await
     }
@@ -219,8 +228,7 @@ impl Lane {
             hashers.take(blocks, end, None);
             State::Idle(hashers)
         } else {
-            let turn = self.turns.next().await;
-            State::Busy(tokio::task::spawn_blocking(move || {
+            State::Busy(self.turns.run(move |turn| {
                 hashers.take(blocks, end, turn);
                 hashers
             }))
@@ -231,7 +239,7 @@ impl Lane {
     async fn idle(&mut self) -> Result<Box<Hashers>, S3Error> {
         match std::mem::replace(&mut self.state, State::Broken) {
             State::Idle(hashers) => Ok(hashers),
-            State::Busy(job) => job.await.map_err(|error| {
+            State::Busy(job) => job.await.flatten().map_err(|error| {
                 tracing::error!(%error, "a hashing job did not come back");
                 Code::InternalError.into()
             }),
@@ -245,6 +253,7 @@ mod tests {
     use std::time::Duration;
 
     use futures::FutureExt;
+    use tokio::time::timeout;
 
     use super::super::pool::Pool;
     use super::*;
@@ -257,18 +266,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_long_batch_waits_for_a_turn_and_it_gives_it_back() {
+    async fn a_long_batch_waits_for_a_turn_and_gives_it_back_though_nobody_polls_its_lane() {
         let turns = Turns(Arc::new(Semaphore::new(1)));
         let mut lane = Lane::new(Digests::new(false, None), None, turns.clone());
         let body: Bytes = (0..=2 * IN_PLACE).map(|at| (at % 251) as u8).collect();
         let (short, long) = (batch(body.slice(..IN_PLACE)).await, batch(body.slice(IN_PLACE..)).await);
-        let taken = turns.next().await;
-        assert!(matches!(lane.feed(short).now_or_never(), Some(Ok(()))));
-        let mut ending = Box::pin(lane.end_chunk(long));
-        assert!((&mut ending).now_or_never().is_none());
+        let taken = turns.0.acquire().await.unwrap();
+        lane.feed(short).await.unwrap();
+        assert!(lane.is_idle(), "a short one needs none");
+        let mut hashed = lane.end_chunk(long).now_or_never().unwrap().unwrap();
+        assert!(timeout(Duration::from_millis(50), &mut hashed).await.is_err());
         drop(taken);
-        assert_eq!(ending.await.unwrap().await.unwrap().hash, *blake3::hash(&body).as_bytes());
+        assert_eq!(hashed.await.unwrap().hash, *blake3::hash(&body).as_bytes());
+        assert!(timeout(Duration::from_secs(60), turns.0.acquire()).await.is_ok());
         assert_eq!(lane.finish().await.unwrap().md5[..], md5::Md5::digest(&body)[..]);
-        assert_eq!(turns.0.available_permits(), 1);
     }
 }
