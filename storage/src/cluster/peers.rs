@@ -404,11 +404,13 @@ impl Peers {
         ended.find(|ended| (ended.group, ended.replica) == (group, replica)).map(|ended| ended.broken)
     }
 
-    /// Whether another node that is up says that it leads the group.
+    /// Whether another node that is up says that it leads the group. Of several, the one that answered last: a leader that
+    /// has fallen silent counts as up for a while.
     pub fn leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
         let now = Instant::now();
         let up = self.nodes.values().filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < UP_FOR));
-        up.flat_map(|peer| &peer.leads).find(|lead| lead.0 == group).map(|(_, replica, disk)| (*replica, *disk))
+        let claims = up.filter_map(|peer| Some((peer.answered, peer.leads.iter().find(|lead| lead.0 == group)?)));
+        claims.max_by_key(|(answered, _)| *answered).map(|(_, (_, replica, disk))| (*replica, *disk))
     }
 
     /// What the other nodes said last of themselves and their disks, and whether they are up.

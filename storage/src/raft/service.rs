@@ -115,14 +115,16 @@ impl<'a> Attempts<'a> {
 
     /// Asks a query of a replica elsewhere, until another is said to lead: one that is paused or cut off says nothing.
     async fn query_elsewhere(&self, replica: ReplicaId, disk: DiskId, query: Query) -> Result<Reply, Missed> {
-        let before = self.inner.likely_leader(self.group);
+        // The first member is only a guess: its election must count as news.
+        let news = || (known_leader(&self.inner.replicas(self.group)), self.inner.likely_leader(self.group));
+        let before = news();
         let mut answer = std::pin::pin!(self.inner.ask(self.group, replica, disk, Body::Query(Box::new(query))));
         loop {
             if let Ok(answer) = tokio::time::timeout(GLANCE, &mut answer).await {
                 return answer;
             }
-            let now = self.inner.likely_leader(self.group);
-            if now != before && now.is_some_and(|(leader, _)| leader != replica) {
+            let now = news();
+            if now != before && now.1.is_some_and(|(leader, _)| leader != replica) {
                 return Err(Missed::Unavailable);
             }
         }
