@@ -15,8 +15,11 @@ use crate::server::Sockets;
 use crate::wire::Protocol;
 
 /// A socket for each node, and what they wait with: each with a directory of its own, and addresses of the `seen`.
-async fn alike(dir: &Path, expected: usize, seen: &[&[usize]]) -> Vec<(NodeOptions, Sockets)> {
-    let bind = async |_| Sockets::bind("127.0.0.1:0", Protocol::default()).await.unwrap();
+///
+/// Each listens at an IP address that nobody else uses. At 127.0.0.1 another test's node could be given the port of one that
+/// has ended, and would refuse those who still ask there.
+async fn alike(dir: &Path, world: u8, expected: usize, seen: &[&[usize]]) -> Vec<(NodeOptions, Sockets)> {
+    let bind = async |node| Sockets::bind(&format!("127.1.{world}.{}:0", node + 1), Protocol::default()).await.unwrap();
     let listeners = futures::future::join_all((0..seen.len()).map(bind)).await;
     let addresses: Vec<_> = listeners.iter().map(|listener| listener.address.to_string()).collect();
     let nodes = listeners.into_iter().enumerate().map(|(number, listener)| {
@@ -32,11 +35,11 @@ async fn alike(dir: &Path, expected: usize, seen: &[&[usize]]) -> Vec<(NodeOptio
 async fn of_two_nodes_that_see_a_third_and_not_each_other_one_forms_a_cluster() {
     let credentials = Credentials::new(&Secret::new("the secret of nodes alike").unwrap(), None).unwrap();
     let mut worlds = tokio::task::JoinSet::new();
-    for _ in 0..8 {
+    for world in 0..8 {
         let credentials = credentials.clone();
         worlds.spawn(async move {
             let dir = TempDir::new().unwrap();
-            let nodes = alike(dir.path(), 2, &[&[2], &[2], &[0, 1]]).await;
+            let nodes = alike(dir.path(), world, 2, &[&[2], &[2], &[0, 1]]).await;
             // The third sees both, and is granted nothing.
             let ballot = Ballot { own: Candidate { node: u64::MAX, round: 0 }, granted: None };
             let third = &nodes[2].0.directories[0];
