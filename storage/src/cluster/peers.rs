@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable;
 use crate::types::{ClusterMap, ClusterMapV1, DiskId, Epoch, GroupId, Life, NodeEntry, NodeId, ReplicaId};
-use crate::wire::{self, DiskNews, Hello, NodeNews, Place, RefusedNode, Stale};
+use crate::wire::{self, DiskNews, Hello, Lead, NodeNews, Place, RefusedNode, Stale};
 
 /// The file in a data directory that keeps the map and the places for the next start.
 pub const FILE: &str = "cluster-map";
@@ -136,7 +136,7 @@ struct Peer {
     settled_per_minute: u64,
     session: u64,
     disks: Vec<DiskNews>,
-    leads: Vec<(GroupId, ReplicaId, DiskId)>,
+    leads: Vec<Lead>,
     /// When it answered us last.
     answered: Option<Instant>,
 }
@@ -404,13 +404,13 @@ impl Peers {
         ended.find(|ended| (ended.group, ended.replica) == (group, replica)).map(|ended| ended.broken)
     }
 
-    /// Whether another node that is up says that it leads the group. Of several, the one that answered last: a leader that
-    /// has fallen silent counts as up for a while.
+    /// Whether another node that is up says that it leads the group. Of several, the one that was elected last: a deposed
+    /// leader may go on saying so, and one that has fallen silent counts as up for a while.
     pub fn leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
         let now = Instant::now();
         let up = self.nodes.values().filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < UP_FOR));
-        let claims = up.filter_map(|peer| Some((peer.answered, peer.leads.iter().find(|lead| lead.0 == group)?)));
-        claims.max_by_key(|(answered, _)| *answered).map(|(_, (_, replica, disk))| (*replica, *disk))
+        let claims = up.flat_map(|peer| &peer.leads).filter(|lead| lead.group == group);
+        claims.max_by_key(|lead| lead.term).map(|lead| (lead.replica, lead.disk))
     }
 
     /// What the other nodes said last of themselves and their disks, and whether they are up.

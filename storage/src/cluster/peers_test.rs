@@ -52,15 +52,15 @@ fn a_disk_that_moved_is_found_where_it_started_last() {
     assert!(peers.refused()[0].why.contains("older copy"));
 }
 
-#[tokio::test]
-async fn of_two_nodes_that_say_they_lead_the_one_that_answered_last_is_believed() {
+#[test]
+fn of_two_nodes_that_say_they_lead_the_one_that_was_elected_last_is_believed() {
     let (mut peers, group) = (Peers::new(NodeId(1), 1, Vec::new()), GroupId(1));
-    for node in [2, 3, 2] {
-        let leader = (ReplicaId(node), disk(node as u8));
-        peers.hear(&Hello { leads: vec![(group, leader.0, leader.1)], ..hello(node, 1, &[]) }, true).unwrap();
-        assert_eq!(peers.leader(group), Some(leader));
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    for (node, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2)] {
+        let lead = Lead { group, term, replica: ReplicaId(node), disk: disk(node as u8) };
+        peers.hear(&Hello { leads: vec![lead], ..hello(node, 1, &[]) }, true).unwrap();
+        assert_eq!(peers.leader(group), Some((ReplicaId(believed), disk(believed as u8))));
     }
+    assert_eq!(peers.leader(GroupId(2)), None);
 }
 
 #[test]

@@ -23,7 +23,9 @@ use crate::server::Backend;
 use crate::types::{
     ChunkId, ClusterId, ClusterMap, DiskId, DiskState, Epoch, GroupId, NodeEntry, NodeId, Pressure, Relation, ReplicaId,
 };
-use crate::wire::{Context, DiskNews, EndedNews, Hello, MAX_WHY_LEN, NodeNews, Overview, Place, RefusedNode, Stale};
+use crate::wire::{
+    Context, DiskNews, EndedNews, Hello, Lead, MAX_WHY_LEN, NodeNews, Overview, Place, RefusedNode, Stale,
+};
 
 pub struct Inner {
     pub cluster: ClusterId,
@@ -267,9 +269,11 @@ impl Inner {
     }
 
     /// The groups that are led by a replica here.
-    fn led_here(&self, map: &ClusterMap) -> Vec<(GroupId, ReplicaId, DiskId)> {
-        let led = map.groups.iter().filter(|group| self.leads(group.id));
-        led.filter_map(|group| self.replicas.leader(group.id).map(|(id, disk)| (group.id, id, disk))).collect()
+    fn led_here(&self, map: &ClusterMap) -> Vec<Lead> {
+        let lead =
+            |group| self.replicas.elected(group).map(|(term, replica, disk)| Lead { group, term, replica, disk });
+        let leads = map.groups.iter().filter_map(|group| lead(group.id));
+        leads.filter(|lead| self.local.read().contains_key(&lead.disk)).collect()
     }
 
     /// Who leads, of the groups that have a leader, as far as is known here.
@@ -278,8 +282,8 @@ impl Inner {
         let here = self.led_here(&map);
         let peers = self.peers.lock();
         let led = map.groups.iter().filter_map(|group| {
-            let here = here.iter().find(|(led, ..)| *led == group.id).copied();
-            here.or_else(|| peers.leader(group.id).map(|(replica, disk)| (group.id, replica, disk)))
+            let here = here.iter().find(|lead| lead.group == group.id).map(|lead| (lead.replica, lead.disk));
+            here.or_else(|| peers.leader(group.id)).map(|(replica, disk)| (group.id, replica, disk))
         });
         led.collect()
     }

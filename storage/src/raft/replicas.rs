@@ -379,12 +379,17 @@ impl Replicas {
 
     /// Who leads a group, as far as its replicas here know.
     pub fn leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
+        self.elected(group).map(|(_, replica, disk)| (replica, disk))
+    }
+
+    /// The same, after the term in which it was elected.
+    pub fn elected(&self, group: GroupId) -> Option<(u64, ReplicaId, DiskId)> {
         let replicas = self.inner.replicas(group);
         let newest = replicas.iter().filter_map(|replica| replica.known_leader()).max();
-        let (_, replica, disk) = newest?;
+        let (term, replica, disk) = newest?;
         // Of one that should be here we know better: it may have ended, or not been elected again since the start.
         let here = replicas.iter().any(|candidate| candidate.id == replica && candidate.leads().is_some());
-        (here || !self.inner.has_disk(disk)).then_some((replica, disk))
+        (here || !self.inner.has_disk(disk)).then_some((term, replica, disk))
     }
 
     /// Whether a group has a leader, as far as its replicas here know.

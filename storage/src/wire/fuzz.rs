@@ -158,7 +158,6 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     let map = std::sync::Arc::new(samples::changing_map());
     let chunk = ChunkId { group: GroupId(1), hash: [7; 32] };
     let (node, place, disk) = (map.nodes[0].clone(), place(), disk());
-    let leads = vec![(GroupId(1), ReplicaId(2), DISK)];
     let hello = Hello {
         cluster: CLUSTER,
         node: node.clone(),
@@ -170,7 +169,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         old_copies: vec!["/d".to_owned()],
         places: vec![place.clone()],
         settled_per_minute: 1,
-        leads: leads.clone(),
+        leads: vec![super::Lead { group: GroupId(1), term: 3, replica: ReplicaId(2), disk: DISK }],
     };
     let news = NodeNews {
         id: node.id,
@@ -181,7 +180,8 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         disks: vec![disk],
     };
     let refused = RefusedNode { node: node.id, address: node.address.clone(), why: "another cluster's".to_owned() };
-    let overview = Overview { map: map.clone(), nodes: vec![news], leaders: leads, refused: vec![refused] };
+    let leaders = vec![(GroupId(1), ReplicaId(2), DISK)];
+    let overview = Overview { map: map.clone(), nodes: vec![news], leaders, refused: vec![refused] };
     let lookup =
         ObjectQuery { bucket: BUCKET, key: "a/b".to_owned(), which: Which::Null, wanted: Wanted::All, limit: 64 };
     let absent = Answer::Object { settings: Some(300), object: None, marker: None };

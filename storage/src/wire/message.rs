@@ -109,7 +109,17 @@ pub struct Hello {
     /// How many chunks it put where they belong in the last minute.
     pub settled_per_minute: u64,
     /// The groups that are led by a replica of this node.
-    pub leads: Vec<(GroupId, ReplicaId, DiskId)>,
+    pub leads: Vec<Lead>,
+}
+
+/// A replica that takes itself for the leader of its group. It may have been deposed without knowing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lead {
+    pub group: GroupId,
+    /// Raft's term in which it was elected.
+    pub term: u64,
+    pub replica: ReplicaId,
+    pub disk: DiskId,
 }
 
 /// How a disk is.

@@ -17,8 +17,8 @@ pub mod tls;
 pub use auth::{AuthError, Signer, Verifier};
 pub use context::{Context, Stale};
 pub use message::{
-    DiskNews, EndedNews, Hello, Listed, MAX_WHY_LEN, NodeNews, Overview, Place, RefusedNode, Requested, ScrubStatus,
-    Stat, View, WalkStatus, decode, decode_version, encode,
+    DiskNews, EndedNews, Hello, Lead, Listed, MAX_WHY_LEN, NodeNews, Overview, Place, RefusedNode, Requested,
+    ScrubStatus, Stat, View, WalkStatus, decode, decode_version, encode,
 };
 pub use pieces::Pieces;
 pub use protocol::Protocol;
