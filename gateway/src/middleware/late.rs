@@ -3,7 +3,6 @@
 //! "can contain either a success or an error"). What fails fast keeps its status.
 
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use http::{Response, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{Code, S3Error};
 use crate::request::Reply;
@@ -61,11 +61,11 @@ impl Late {
     /// The body, if it was not taken yet. `render` makes S3's error document.
     pub(super) fn into_body(self, render: impl Fn(&S3Error) -> xml::Document + Send + Sync + 'static) -> Option<Body> {
         let work = self.0.lock().take()?;
-        let work: BoxFuture<'static, Reply> = AssertUnwindSafe(work)
-            .catch_unwind()
+        // In a task: the body is not polled while its client takes nothing, and the work would keep what it holds.
+        let work: BoxFuture<'static, Reply> = AbortOnDropHandle::new(tokio::spawn(work))
             .map(|result| {
-                result.unwrap_or_else(|_| {
-                    tracing::error!("a request panicked");
+                result.unwrap_or_else(|error| {
+                    tracing::error!(%error, "a request did not come back");
                     Err(Code::InternalError.into())
                 })
             })
@@ -154,6 +154,21 @@ mod tests {
         let document = rest.trim_start_matches(' ');
         assert_eq!(rest.len() - document.len(), 18, "one blank for each pause");
         assert!(document.starts_with("<CopyObjectResult xmlns=") && document.ends_with("</CopyObjectResult>"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_goes_on_while_its_answer_is_not_read_and_ends_when_that_is_dropped() {
+        for is_dropped in [false, true] {
+            let (say, said) = tokio::sync::oneshot::channel();
+            let work = async move {
+                sleep(2 * DELAY).await;
+                say.send(()).unwrap();
+                done()
+            };
+            let late = patiently(work.boxed()).await.unwrap().extensions_mut().remove::<Late>().unwrap();
+            let _body = late.into_body(|error| xml::error(error, "/b/k", "ID", "HOST")).filter(|_| !is_dropped);
+            assert_eq!(timeout(4 * DELAY, said).await.unwrap().is_err(), is_dropped);
+        }
     }
 
     #[tokio::test(start_paused = true)]
