@@ -17,6 +17,7 @@ pub mod meta;
 pub mod node;
 pub mod placement;
 mod probe;
+pub mod queue;
 pub mod raft;
 pub mod repair;
 pub mod seal;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
+use cairn_storage::queue::{Permits, Size};
 use md5::Digest;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,10 +20,10 @@ use crate::error::{Code, S3Error};
 /// Batches up to this length, in bytes, are hashed where they are: 0.2 ms of MD5, hardly more than a thread's wake-up.
 const IN_PLACE: usize = 128 << 10;
 
-/// A turn at hashing for each processor, first come first served. More threads would hash no faster, and a worker of the
-/// runtime, with the small requests that it has, would wait for a time slice of each.
+/// A turn at hashing for each processor. More threads would hash no faster, and a worker of the runtime,
+/// with the small requests that it has, would wait for a time slice of each.
 #[derive(Clone)]
-pub(super) struct Turns(Arc<Semaphore>);
+pub(super) struct Turns(Arc<Permits>);
 
 /// `None` for a batch that is hashed in place.
 type Turn = Option<OwnedSemaphorePermit>;
@@ -31,16 +32,20 @@ type Job<T> = AbortOnDropHandle<Result<T, JoinError>>;
 
 impl Turns {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))))
+        Self(Permits::new(std::thread::available_parallelism().map_or(1, usize::from)))
     }
 
-    /// Does the work on a thread where it may block, when it has a turn. A task of its own waits for that: a request that
-    /// its client keeps from being polled would be given the turn, and keep it.
-    fn run<T: Send + 'static>(&self, work: impl FnOnce(Turn) -> T + Send + 'static) -> Job<T> {
+    /// Works on `bytes` of a body of `size`, on a thread where it may block, when it has a turn. A task of its own waits for
+    /// that: a request that is not polled would be given the turn, and keep it.
+    fn run<T: Send + 'static>(
+        &self,
+        size: Size,
+        bytes: usize,
+        work: impl FnOnce(Turn) -> T + Send + 'static,
+    ) -> Job<T> {
         let turns = self.0.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
-            // It is never closed.
-            let turn = turns.acquire_owned().await.ok();
+            let turn = turns.acquire(1, size, bytes).await;
             tokio::task::spawn_blocking(move || work(turn)).await
         }))
     }
@@ -181,6 +186,7 @@ impl Hashers {
 pub(super) struct Lane {
     state: State,
     turns: Turns,
+    size: Size,
 }
 
 enum State {
@@ -192,8 +198,8 @@ enum State {
 
 impl Lane {
     /// With a key the chunks are encrypted.
-    pub(super) fn new(body: Digests, key: Option<DataKey>, turns: Turns) -> Self {
-        Self { state: State::Idle(Box::new(Hashers::new(body, key))), turns }
+    pub(super) fn new(body: Digests, key: Option<DataKey>, turns: Turns, size: Size) -> Self {
+        Self { state: State::Idle(Box::new(Hashers::new(body, key))), turns, size }
     }
 
     /// Whether a batch can be taken without waiting for the one before.
@@ -228,7 +234,7 @@ impl Lane {
             hashers.take(blocks, end, None);
             State::Idle(hashers)
         } else {
-            State::Busy(self.turns.run(move |turn| {
+            State::Busy(self.turns.run(self.size, length, move |turn| {
                 hashers.take(blocks, end, turn);
                 hashers
             }))
@@ -255,7 +261,7 @@ mod tests {
     use futures::FutureExt;
     use tokio::time::timeout;
 
-    use super::super::pool::Pool;
+    use super::super::pool::{BLOCK, Pool};
     use super::*;
 
     async fn batch(mut bytes: Bytes) -> Vec<Block> {
@@ -265,20 +271,48 @@ mod tests {
         vec![block]
     }
 
-    #[tokio::test]
+    /// The paused clock stands still while a thread hashes: what has not happened after this waits for something else.
+    const A_WHILE: Duration = Duration::from_secs(1);
+
+    fn lane(turns: &Turns, size: Size) -> Lane {
+        Lane::new(Digests::new(false, None), None, turns.clone(), size)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_body_is_hashed_before_most_of_the_large_ones_that_wait() {
+        let turns = Turns(Permits::new(1));
+        let taken = turns.0.try_acquire(1).unwrap();
+        let mut waiting = Vec::new();
+        for size in [[Size::Large; 12].as_slice(), &[Size::Small]].concat() {
+            let mut lane = lane(&turns, size);
+            let mut hashed = lane.end_chunk(batch(vec![7; BLOCK].into()).await).await.unwrap();
+            assert!(timeout(A_WHILE, &mut hashed).await.is_err());
+            waiting.push((lane, hashed));
+        }
+        // It comes after the small one, and before the large ones that are still at their door.
+        let next = turns.0.acquire(1, Size::Small, 1);
+        let mut next = std::pin::pin!(next);
+        assert!(timeout(A_WHILE, &mut next).await.is_err());
+        drop(taken);
+        let _turn = next.await;
+        let are_hashed: Vec<bool> = waiting.iter_mut().map(|(_, hashed)| hashed.try_recv().is_ok()).collect();
+        assert_eq!(are_hashed, [&[true; 8][..], &[false; 4], &[true]].concat());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_long_batch_waits_for_a_turn_and_gives_it_back_though_nobody_polls_its_lane() {
-        let turns = Turns(Arc::new(Semaphore::new(1)));
-        let mut lane = Lane::new(Digests::new(false, None), None, turns.clone());
+        let turns = Turns(Permits::new(1));
+        let mut lane = lane(&turns, Size::Small);
         let body: Bytes = (0..=2 * IN_PLACE).map(|at| (at % 251) as u8).collect();
         let (short, long) = (batch(body.slice(..IN_PLACE)).await, batch(body.slice(IN_PLACE..)).await);
-        let taken = turns.0.acquire().await.unwrap();
+        let taken = turns.0.try_acquire(1).unwrap();
         lane.feed(short).await.unwrap();
         assert!(lane.is_idle(), "a short one needs none");
         let mut hashed = lane.end_chunk(long).now_or_never().unwrap().unwrap();
-        assert!(timeout(Duration::from_millis(50), &mut hashed).await.is_err());
+        assert!(timeout(A_WHILE, &mut hashed).await.is_err());
         drop(taken);
         assert_eq!(hashed.await.unwrap().hash, *blake3::hash(&body).as_bytes());
-        assert!(timeout(Duration::from_secs(60), turns.0.acquire()).await.is_ok());
+        assert!(timeout(A_WHILE, turns.0.acquire(1, Size::Small, 1)).await.is_ok());
         assert_eq!(lane.finish().await.unwrap().md5[..], md5::Md5::digest(&body)[..]);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use cairn_storage::client::place_in_page;
+use cairn_storage::queue::{Permits, Size};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -23,8 +24,8 @@ const PAGE: usize = 4096;
 const SPARE_BLOCKS: usize = 64;
 
 pub(super) struct Pool {
-    /// A permit for each byte; a fair queue.
-    permits: Arc<Semaphore>,
+    /// A permit for each byte.
+    permits: Arc<Permits>,
     capacity: usize,
     waiting: AtomicUsize,
     spare: Mutex<Vec<Vec<u8>>>,
@@ -35,24 +36,25 @@ impl Pool {
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
         Arc::new(Self {
-            permits: Arc::new(Semaphore::new(capacity)),
+            permits: Permits::new(capacity),
             capacity,
             waiting: AtomicUsize::new(0),
             spare: Mutex::new(Vec::new()),
         })
     }
 
-    /// Reserves `bytes` whole, first come first served; `None` after waiting for `patience`, or for more than there is.
+    /// Reserves `bytes` whole, first come first served among chunks of its [`Size`]; `None` after waiting for `patience`, or
+    /// for more than there is.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize, patience: Duration) -> Option<Reservation> {
         if bytes > self.capacity {
             return None;
         }
         let permits = u32::try_from(bytes).ok()?;
-        let permit = match self.permits.clone().try_acquire_many_owned(permits) {
-            Ok(permit) => permit,
-            Err(_) => {
+        let permit = match self.permits.try_acquire(permits) {
+            Some(permit) => permit,
+            None => {
                 let _waiting = Waiting::new(self);
-                timeout(patience, self.permits.clone().acquire_many_owned(permits)).await.ok()?.ok()?
+                timeout(patience, self.permits.acquire(permits, Size::of(bytes as u64), bytes)).await.ok()??
             }
         };
         Some(Reservation { pool: self.clone(), permit, place: place_in_page(bytes) })
@@ -66,7 +68,7 @@ impl Pool {
     /// How many bytes are handed out.
     #[cfg(test)]
     pub(super) fn in_use(&self) -> usize {
-        self.capacity - self.permits.available_permits()
+        self.capacity - self.permits.available()
     }
 }
 
@@ -219,22 +221,19 @@ mod tests {
         assert!(pool.reserve(10, LONG).await.is_some());
     }
 
-    #[tokio::test]
-    async fn a_small_reservation_does_not_overtake_a_large_one() {
-        let pool = Pool::new(10);
-        let held = pool.reserve(8, LONG).await.unwrap();
-        let large = tokio::spawn({
-            let pool = pool.clone();
-            async move { pool.reserve(10, LONG).await }
-        });
-        while !pool.is_contended() {
-            tokio::task::yield_now().await;
+    #[tokio::test(start_paused = true)]
+    async fn a_small_reservation_waits_for_the_first_large_one_and_not_for_the_others() {
+        const LARGE: usize = 8 * BLOCK;
+        let pool = Pool::new(LARGE + 1);
+        let held = pool.reserve(LARGE, LONG).await.unwrap();
+        let [mut first, mut second, mut small] = [LARGE, LARGE, 1].map(|bytes| Box::pin(pool.reserve(bytes, LONG)));
+        for waiting in [&mut first, &mut second, &mut small] {
+            assert!(timeout(LONG / 10, waiting).await.is_err());
         }
-        let small = pool.reserve(1, LONG);
-        tokio::pin!(small);
-        assert!(futures::poll!(&mut small).is_pending());
         drop(held);
-        drop(large.await.unwrap());
-        assert!(small.await.is_some());
+        let (first, small) = (first.await.unwrap(), small.await.unwrap());
+        assert!(timeout(LONG / 10, &mut second).await.is_err());
+        drop((first, small));
+        assert!(second.await.is_some());
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cairn_storage::meta::command::NewBody;
+use cairn_storage::queue::Size;
 use cairn_storage::types::{ChunkId, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
@@ -189,7 +190,7 @@ impl Cutter {
             appetite: chunk_size,
             open: None,
             unhashed: Vec::new(),
-            lane: Lane::new(digests, terms.key.clone(), shared.turns.clone()),
+            lane: Lane::new(digests, terms.key.clone(), shared.turns.clone(), Size::of(terms.length)),
             shared,
         }
     }

@@ -25,7 +25,7 @@ use super::writer::{Job, Put, PutJob, Writer};
 use crate::client::{DiskError, DiskService};
 use crate::types::{ChunkId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, UnixMillis};
 
-/// How many puts, and how many changes of the index, wait at most; more are answered `Busy`.
+/// How many changes of the index wait at most; more are answered `Busy`. So many puts do, half of them with the writer.
 const QUEUE: usize = 4096;
 /// How many reads wait or run at most; more are answered `Busy`.
 const READS: usize = 4096;
@@ -95,7 +95,7 @@ impl ChunkStore {
         let shared = Arc::new(Shared::new(index, segments, options, committed, home.lock));
         keeper::look(&shared);
 
-        let (jobs, job_queue) = mpsc::channel(QUEUE);
+        let (jobs, job_queue) = mpsc::channel(QUEUE / 2);
         let (ops, op_queue) = mpsc::channel(QUEUE);
         let writer = Writer::new(shared.clone(), ops.clone(), next);
         let (for_commit, for_keeper) = (shared.clone(), shared.clone());

@@ -1,10 +1,12 @@
 //! The thread that appends records to the active segment. One is enough: writes to one file take turns in the kernel
-//! anyway. It does not wait for the disk; the committer's fsync runs while it writes on.
+//! anyway. It does not wait for the disk; the committer's fsync runs while it writes on. Small chunks and large ones take
+//! turns.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::commit::{Op, Stored};
@@ -14,6 +16,7 @@ use super::index::{Entry, Location};
 use super::keeper;
 use super::shared::Shared;
 use crate::client::DiskError;
+use crate::queue::Jobs;
 use crate::types::ChunkId;
 
 /// How far ahead room is allocated in the active segment, in bytes: the file system then finds it in one piece.
@@ -65,9 +68,23 @@ impl Writer {
         Self { shared, commits, active: None, next_segment }
     }
 
-    /// Runs until it is told to stop, or until nobody is left who could ask for anything.
+    /// Runs until it is told to stop, or until nobody is left who could ask for anything; what came before is done. Holds at
+    /// most as many jobs as the channel does.
     pub fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
-        while let Some(Job::Put(job)) = jobs.blocking_recv() {
+        let mut waiting = Jobs::new();
+        loop {
+            let next = match waiting.len() {
+                0 => jobs.blocking_recv().ok_or(TryRecvError::Disconnected),
+                count if count < jobs.max_capacity() => jobs.try_recv(),
+                _ => Err(TryRecvError::Empty),
+            };
+            match next {
+                Ok(Job::Put(job)) => waiting.push(job.data.iter().map(Bytes::len).sum(), job),
+                Ok(Job::Stop) | Err(TryRecvError::Disconnected) => break,
+                Err(TryRecvError::Empty) => waiting.pop().into_iter().for_each(|job| self.put(job)),
+            }
+        }
+        while let Some(job) = waiting.pop() {
             self.put(job);
         }
         self.seal();

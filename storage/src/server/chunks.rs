@@ -16,6 +16,7 @@ use super::CHUNK_UNIT;
 use super::reply::{Refusal, answer, decode};
 use crate::buffer::Gathered;
 use crate::client::{DiskError, RepairService, place_in_page};
+use crate::queue::Size;
 use crate::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
 use crate::wire::{Pieces, message};
 
@@ -163,6 +164,6 @@ fn ids(body: &[u8]) -> Result<Vec<ChunkId>, Refusal> {
 
 async fn room(state: &super::State, len: usize) -> Result<OwnedSemaphorePermit, Refusal> {
     let units = u32::try_from(len.div_ceil(CHUNK_UNIT)).map_err(|_| Refusal::busy())?;
-    let room = tokio::time::timeout(ROOM_TIMEOUT, state.chunk_units.clone().acquire_many_owned(units)).await;
-    room.map_err(|_| Refusal::busy())?.map_err(|_| Refusal::busy())
+    let room = tokio::time::timeout(ROOM_TIMEOUT, state.chunk_units.acquire(units, Size::of(len as u64), len)).await;
+    room.ok().flatten().ok_or_else(Refusal::busy)
 }

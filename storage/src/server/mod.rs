@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use crate::client::{Disks, MetaService, RepairService};
 use crate::cluster::{Ballot, Secret};
+use crate::queue::Permits;
 use crate::types::DiskId;
 use crate::wire::{Context, Hello, Place, Stale, Verifier, path};
 
@@ -83,7 +84,7 @@ struct State {
     small_requests: Lane,
     disk_requests: Lane,
     chunks: Semaphore,
-    chunk_units: Arc<Semaphore>,
+    chunk_units: Arc<Permits>,
 }
 
 /// The routes.
@@ -96,7 +97,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         small_requests: Lane::new(SMALL_REQUESTS.0, SMALL_REQUESTS.1),
         disk_requests: Lane::new(DISK_REQUESTS.0, DISK_REQUESTS.1),
         chunks: Semaphore::new(CHUNKS),
-        chunk_units: Arc::new(Semaphore::new(CHUNK_PERMITS)),
+        chunk_units: Permits::new(CHUNK_PERMITS),
     });
     let challenge = state.verifier.challenge();
     let greetings = Router::new()
