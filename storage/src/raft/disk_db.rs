@@ -93,6 +93,10 @@ pub struct DiskDb {
 /// How many queries read a disk at a time.
 const READERS: usize = 32;
 
+/// From so many bytes in memory on, they are written out when a database is closed. Less is replayed from the write-ahead log
+/// at the next start in a moment; more takes several times as long as to write it out.
+const FLUSH_AT_CLOSE: u64 = 4 << 20;
+
 impl DiskDb {
     /// Opens the database at `path` (`DIR/meta`), or makes a new one. Blocks.
     pub fn open(disk: DiskId, path: &Path, options: DiskDbOptions<'_>) -> Result<Arc<Self>, OpenError> {
@@ -210,24 +214,35 @@ impl DiskDb {
         if self.writer.has_failed() || self.made_room.swap(sequence, Ordering::Relaxed) == sequence {
             return;
         }
-        let size = |family: &Arc<BoundColumnFamily<'_>>, property| {
-            self.db.property_int_value_cf(family, property).ok().flatten().unwrap_or(0)
-        };
-        for name in &self.names {
-            let Ok(family) = self.family(name) else { continue };
-            if let Err(error) = self.db.flush_cf(&family) {
-                tracing::warn!(disk = %self.disk, name, %error, "what is in memory was not written out");
-                return;
-            }
+        if !self.flush() {
+            return;
         }
         for name in &self.names {
             let Ok(family) = self.family(name) else { continue };
             // Of blobs a quarter is moved, at most.
-            let need = size(&family, "rocksdb.total-sst-files-size") + size(&family, "rocksdb.live-blob-file-size") / 4;
+            let need =
+                self.size(name, "rocksdb.total-sst-files-size") + self.size(name, "rocksdb.live-blob-file-size") / 4;
             if need <= spare {
                 self.db.compact_range_cf(&family, None::<&[u8]>, None::<&[u8]>);
             }
         }
+    }
+
+    /// Writes out what is in memory; whether all of it was. Blocks.
+    fn flush(&self) -> bool {
+        self.names.iter().all(|name| {
+            let flushed = self.family(name).and_then(|family| self.db.flush_cf(&family).map_err(io::Error::other));
+            let warn = |error: &io::Error| {
+                tracing::warn!(disk = %self.disk, name, %error, "what is in memory was not written out");
+            };
+            flushed.inspect_err(warn).is_ok()
+        })
+    }
+
+    /// A property of a column family that is a number of bytes; 0 where it is not known.
+    fn size(&self, name: &str, property: &str) -> u64 {
+        let size = |family| self.db.property_int_value_cf(&family, property).ok()?;
+        self.family(name).ok().and_then(size).unwrap_or(0)
     }
 
     /// Where snapshots are kept while they arrive. Nothing in it outlives a start.
@@ -294,9 +309,14 @@ impl DiskDb {
     pub fn close(&self) {
         self.writer.stop();
         self.note_promise();
-        if !self.writer.has_failed() {
-            self.db.cancel_all_background_work(true);
+        if self.writer.has_failed() {
+            return;
         }
+        let in_memory: u64 = self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum();
+        if in_memory >= FLUSH_AT_CLOSE {
+            self.flush();
+        }
+        self.db.cancel_all_background_work(true);
     }
 }
 

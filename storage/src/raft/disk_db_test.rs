@@ -22,6 +22,26 @@ async fn a_synced_write_comes_back() {
     assert_eq!(db.state(&keys::state(GroupId(1), ReplicaId(1), keys::VOTE)).unwrap(), Some(vec![7]));
 }
 
+#[tokio::test]
+async fn much_that_is_in_memory_at_the_close_need_not_be_replayed() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = keys::entry(GroupId(1), ReplicaId(1), 0);
+    let commands = bytes::Bytes::from(vec![7; FLUSH_AT_CLOSE as usize]);
+    {
+        let db = try_open(disk(1), dir.path()).unwrap();
+        let entry = Change::PutEntry { key, head: Vec::new(), commands: commands.clone() };
+        db.writer().write(vec![vote(7), entry], true).await.unwrap();
+        assert!(db.size(LOG, "rocksdb.cur-size-all-mem-tables") >= FLUSH_AT_CLOSE);
+        db.close();
+    }
+    let files = std::fs::read_dir(dir.path().join("db")).unwrap().map(|file| file.unwrap().path());
+    let logs = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
+    assert!(logs.map(|log| log.metadata().unwrap().len()).sum::<u64>() < 1 << 10);
+    let db = try_open(disk(1), dir.path()).unwrap();
+    assert!(db.database().get_cf(&db.log_family().unwrap(), key).unwrap().unwrap() == commands);
+    assert_eq!(db.state(&keys::state(GroupId(1), ReplicaId(1), keys::VOTE)).unwrap(), Some(vec![7]));
+}
+
 #[test]
 fn an_unknown_format_is_refused_and_left_as_it_is() {
     let dir = tempfile::tempdir().unwrap();

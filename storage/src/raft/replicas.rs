@@ -404,10 +404,8 @@ impl Replicas {
         }
         self.inner.stop_replicas(|_| true).await;
         let disks: Vec<DiskTasks> = self.inner.disks.lock().drain().map(|(_, disk)| disk).collect();
-        for DiskTasks { db, watch } in disks {
-            watch.abort();
-            close(db).await;
-        }
+        disks.iter().for_each(|disk| disk.watch.abort());
+        futures::future::join_all(disks.into_iter().map(|disk| close(disk.db))).await;
     }
 
     pub(super) async fn add_learner_here(
