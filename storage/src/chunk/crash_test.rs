@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use proptest::prelude::*;
 
+use super::file::SegmentDir;
 use super::format::PAGE;
 use super::index::{Entry, Location};
 use super::keeper;
@@ -313,6 +314,12 @@ impl World {
     /// When all chunks are dropped, all the room comes back, whatever crashes there were.
     async fn end(mut self) {
         self.check_all().await;
+        // A crash may take the note that a spoiled record was replaced. It is then kept until a start can read it.
+        let is_unread = |segment: &u64| self.store().shared.index.unread(*segment).unwrap().is_some();
+        if self.disk.list().unwrap().iter().any(is_unread) {
+            self.disk.mend();
+            self.run(Step::Reopen).await;
+        }
         for (id, _) in self.store().list(None, 1000).unwrap() {
             self.store().condemn(vec![id]).await.unwrap();
             self.clock.fetch_add(GRACE_MS, Ordering::Relaxed);
@@ -320,7 +327,10 @@ impl World {
         }
         self.store().close().await.unwrap();
         self.open();
-        keeper::reap(&self.store().shared).unwrap();
+        // A segment with a spoiled record is seen to be empty only after that is punched out.
+        for _ in 0..2 {
+            keeper::reap(&self.store().shared).unwrap();
+        }
         assert_eq!(self.disk.occupied(), 0);
         self.store().close().await.unwrap();
     }
