@@ -16,15 +16,15 @@ const KEPT: usize = 256;
 
 static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
-/// A buffer of [`BUFFER`] bytes that begins where a page of memory does. It goes back to the others when the last piece of it
-/// is dropped.
+/// A buffer of [`BUFFER`] bytes and a spare page, which begins where a page of memory does. It goes back to the others when the
+/// last piece of it is dropped.
 pub struct Buffer(Box<[u8]>);
 
 impl Buffer {
     /// One that was used before, with whatever is in it, or a new one.
     pub fn take() -> Self {
         let kept = FREE.lock().pop();
-        Self(kept.unwrap_or_else(|| vec![0; BUFFER + ALIGNMENT].into_boxed_slice()))
+        Self(kept.unwrap_or_else(|| vec![0; BUFFER + 2 * ALIGNMENT].into_boxed_slice()))
     }
 
     pub fn freeze(self) -> Bytes {
@@ -33,7 +33,7 @@ impl Buffer {
 
     fn aligned(&self) -> Range<usize> {
         let start = self.0.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        start..start + BUFFER
+        start..start + BUFFER + ALIGNMENT
     }
 }
 
@@ -89,7 +89,7 @@ impl Gathered {
         }
         let mut bytes = &piece[..];
         while !bytes.is_empty() {
-            let room = &mut self.open.get_or_insert_with(Buffer::take).as_mut()[self.filled.end..];
+            let room = &mut self.open.get_or_insert_with(Buffer::take).as_mut()[self.filled.end..BUFFER];
             let (now, later) = bytes.split_at(bytes.len().min(room.len()));
             room[..now.len()].copy_from_slice(now);
             self.filled.end += now.len();

@@ -25,8 +25,7 @@ pub struct Direct {
 
 impl Direct {
     pub fn open(path: &Path) -> io::Result<Self> {
-        let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
-        match OpenOptions::new().read(true).custom_flags(flags).open(path) {
+        match open_for_reading(path) {
             Ok(file) => Ok(Self { file, is_direct: true.into() }),
             Err(error) if is_refused(&error) => Ok(Self { file: File::open(path)?, is_direct: false.into() }),
             Err(error) => Err(error),
@@ -65,6 +64,12 @@ impl Direct {
         buffer.copy_from_slice(&aligned[skipped..skipped + buffer.len()]);
         Ok(())
     }
+}
+
+/// For reads past the cache; see [`is_refused`].
+pub fn open_for_reading(path: &Path) -> io::Result<File> {
+    let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
+    OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
 /// Whether the file system does not read or write past its cache, or not like this; the disk is all right.

@@ -7,8 +7,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rustix::fs::{FallocateFlags, SeekFrom};
 
+use super::cold::ColdReader;
 use crate::direct::{Direct, DirectWriter, is_refused, write_all_at};
 use crate::durable;
 
@@ -38,6 +40,10 @@ pub trait SegmentFile: Send + Sync + 'static {
     fn end(&self) -> io::Result<u64>;
     /// Fills the buffer from `offset`; `UnexpectedEof` where the file is shorter.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// A long range as [`ColdReader::read`] gives it; `None` where it is to be had by [`SegmentFile::read_at`].
+    fn read_cold(&self, _offset: u64, _len: usize) -> Option<Vec<Bytes>> {
+        None
+    }
     /// Writes all the pieces, one after the other, from `offset`.
     fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;
     /// Fsyncs the data, and what reading it needs. It must not be called again after it failed.
@@ -67,6 +73,8 @@ struct RealFile {
     file: File,
     /// Where reads go past the page cache.
     direct: Option<Direct>,
+    /// For long ranges, where only these do.
+    cold: Option<ColdReader>,
     /// For large records, where the file system can write past its cache.
     writer: Option<DirectWriter>,
 }
@@ -97,17 +105,17 @@ impl SegmentDir for RealDir {
             Err(error) if is_refused(&error) => None,
             writer => Some(writer?),
         };
-        Ok(Arc::new(RealFile { file, direct: None, writer }))
+        Ok(Arc::new(RealFile { file, direct: None, cold: ColdReader::open(&self.path(number)), writer }))
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { file, direct: None, writer: None }))
+        Ok(Arc::new(RealFile { file, direct: None, cold: ColdReader::open(&self.path(number)), writer: None }))
     }
 
     fn open_direct(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { file, direct: Some(Direct::open(&self.path(number))?), writer: None }))
+        Ok(Arc::new(RealFile { file, direct: Some(Direct::open(&self.path(number))?), cold: None, writer: None }))
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
@@ -134,6 +142,10 @@ impl SegmentFile for RealFile {
             Some(direct) => direct.read_exact_at(buffer, offset),
             None => self.file.read_exact_at(buffer, offset),
         }
+    }
+
+    fn read_cold(&self, offset: u64, len: usize) -> Option<Vec<Bytes>> {
+        self.cold.as_ref()?.read(&self.file, offset, len)
     }
 
     fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {

@@ -5,12 +5,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::file::SegmentFile;
 use super::format::{BLOCK, checksum, header_len};
 use super::index::Entry;
 use super::scan::{read_record_header, read_segment_header};
 use super::segments::Segments;
 use crate::buffer::{BUFFER, Buffer};
 use crate::types::ChunkId;
+
+/// The most that is asked of a disk at once, in bytes.
+const STRIDE: usize = 4 * BUFFER;
 
 /// Why a copy's bytes cannot be had.
 #[derive(Debug)]
@@ -56,28 +60,34 @@ fn read_pieces(
     let payload = entry.location.offset + header_len(entry.len) as u64;
     let (start, end) = (range.start as usize, range.end as usize);
     let blocks_end = end.next_multiple_of(BLOCK).min(entry.len as usize);
-    let mut at = start - start % BLOCK;
-    while at < blocks_end {
-        let len = (blocks_end - at).min(BUFFER);
-        let read = |buffer: &mut [u8]| {
-            file.read_at(buffer, payload + at as u64)?;
+    for from in (start - start % BLOCK..blocks_end).step_by(STRIDE) {
+        let to = blocks_end.min(from + STRIDE);
+        let cold = if to - from > BUFFER { file.read_cold(payload + from as u64, to - from) } else { None };
+        let mut cold = cold.into_iter().flatten();
+        for at in (from..to).step_by(BUFFER) {
+            let len = (to - at).min(BUFFER);
+            let bytes = cold.next().map_or_else(|| read_piece(&*file, payload + at as u64, len), Ok)?;
             let sums = entry.checksums.get(at / BLOCK..).unwrap_or_default();
-            let verified = buffer.chunks(BLOCK).zip(sums).filter(|(block, sum)| checksum(block) == **sum).count();
-            if verified == buffer.len().div_ceil(BLOCK) { Ok(()) } else { Err(Fault::Corrupt) }
-        };
-        let bytes = if len <= BLOCK {
-            let mut small = vec![0; len];
-            read(&mut small)?;
-            Bytes::from(small)
-        } else {
-            let mut buffer = Buffer::take();
-            read(&mut buffer.as_mut()[..len])?;
-            buffer.freeze()
-        };
-        take(bytes.slice(start.saturating_sub(at)..len.min(end - at)));
-        at += len;
+            let verified = bytes.chunks(BLOCK).zip(sums).filter(|(block, sum)| checksum(block) == **sum).count();
+            if verified != len.div_ceil(BLOCK) {
+                return Err(Fault::Corrupt);
+            }
+            take(bytes.slice(start.saturating_sub(at)..len.min(end - at)));
+        }
     }
     Ok(())
+}
+
+/// At most [`BUFFER`] bytes, as they are in the file.
+fn read_piece(file: &dyn SegmentFile, offset: u64, len: usize) -> io::Result<Bytes> {
+    if len <= BLOCK {
+        let mut small = vec![0; len];
+        file.read_at(&mut small, offset)?;
+        return Ok(small.into());
+    }
+    let mut buffer = Buffer::take();
+    file.read_at(&mut buffer.as_mut()[..len], offset)?;
+    Ok(buffer.freeze().slice(..len))
 }
 
 /// What a full verification found of a copy whose bytes are right.
