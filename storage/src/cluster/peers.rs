@@ -410,7 +410,8 @@ impl Peers {
         let now = Instant::now();
         let up = self.nodes.values().filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < UP_FOR));
         let claims = up.flat_map(|peer| &peer.leads).filter(|lead| lead.group == group);
-        claims.max_by_key(|lead| lead.term).map(|lead| (lead.replica, lead.disk))
+        // As openraft orders them: a term may have several leaders, one after the other.
+        claims.max_by_key(|lead| (lead.term, lead.replica)).map(|lead| (lead.replica, lead.disk))
     }
 
     /// What the other nodes said last of themselves and their disks, and whether they are up.

@@ -55,9 +55,9 @@ fn a_disk_that_moved_is_found_where_it_started_last() {
 #[test]
 fn of_two_nodes_that_say_they_lead_the_one_that_was_elected_last_is_believed() {
     let (mut peers, group) = (Peers::new(NodeId(1), 1, Vec::new()), GroupId(1));
-    for (node, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2)] {
-        let lead = Lead { group, term, replica: ReplicaId(node), disk: disk(node as u8) };
-        peers.hear(&Hello { leads: vec![lead], ..hello(node, 1, &[]) }, true).unwrap();
+    for (replica, term, believed) in [(2, 5, 2), (3, 6, 3), (2, 5, 3), (2, 7, 2), (3, 6, 2), (3, 7, 3), (2, 7, 3)] {
+        let lead = Lead { group, term, replica: ReplicaId(replica), disk: disk(replica as u8) };
+        peers.hear(&Hello { leads: vec![lead], ..hello(10 - replica, 1, &[]) }, true).unwrap();
         assert_eq!(peers.leader(group), Some((ReplicaId(believed), disk(believed as u8))));
     }
     assert_eq!(peers.leader(GroupId(2)), None);
