@@ -309,14 +309,21 @@ impl DiskDb {
     pub fn close(&self) {
         self.writer.stop();
         self.note_promise();
-        if self.writer.has_failed() {
-            return;
+        if !self.writer.has_failed() {
+            self.db.cancel_all_background_work(true);
         }
+    }
+
+    /// As [`DiskDb::close`], and spares the next start the replay of a long write-ahead log, unless the disk is too full
+    /// even to compact. Blocks.
+    pub(super) fn flush_and_close(&self) {
         let in_memory: u64 = self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum();
-        if in_memory >= FLUSH_AT_CLOSE {
+        if in_memory >= FLUSH_AT_CLOSE && self.is_compacting() && !self.writer.has_failed() {
+            // Otherwise a flush may wait for compactions.
+            self.set_compacting(false);
             self.flush();
         }
-        self.db.cancel_all_background_work(true);
+        self.close();
     }
 }
 

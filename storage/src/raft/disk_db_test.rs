@@ -32,7 +32,8 @@ async fn much_that_is_in_memory_at_the_close_need_not_be_replayed() {
         let entry = Change::PutEntry { key, head: Vec::new(), commands: commands.clone() };
         db.writer().write(vec![vote(7), entry], true).await.unwrap();
         assert!(db.size(LOG, "rocksdb.cur-size-all-mem-tables") >= FLUSH_AT_CLOSE);
-        db.close();
+        db.set_compacting(true);
+        db.flush_and_close();
     }
     let files = std::fs::read_dir(dir.path().join("db")).unwrap().map(|file| file.unwrap().path());
     let logs = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));

@@ -275,7 +275,7 @@ impl Replicas {
         self.inner.stop_replicas(|replica| replica.disk.disk() == disk).await;
         if let Some(DiskTasks { db, watch }) = tasks {
             watch.abort();
-            close(db).await;
+            close(db, DiskDb::close).await;
         }
     }
 
@@ -405,7 +405,7 @@ impl Replicas {
         self.inner.stop_replicas(|_| true).await;
         let disks: Vec<DiskTasks> = self.inner.disks.lock().drain().map(|(_, disk)| disk).collect();
         disks.iter().for_each(|disk| disk.watch.abort());
-        futures::future::join_all(disks.into_iter().map(|disk| close(disk.db))).await;
+        futures::future::join_all(disks.into_iter().map(|disk| close(disk.db, DiskDb::flush_and_close))).await;
     }
 
     pub(super) async fn add_learner_here(
@@ -483,9 +483,9 @@ const CATCH_UP_GLANCE: Duration = Duration::from_millis(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Closes a disk's metadata away from the runtime's workers.
-async fn close(db: Arc<DiskDb>) {
+async fn close(db: Arc<DiskDb>, close: fn(&DiskDb)) {
     let disk = db.disk();
-    match tokio::time::timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || db.close())).await {
+    match tokio::time::timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || close(&db))).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%disk, %error, "a disk's metadata did not close well"),
         Err(_) => tracing::error!(%disk, "a disk hangs, and its metadata is left behind"),
