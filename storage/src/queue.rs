@@ -1,6 +1,6 @@
 //! Small work and large work wait in queues of their own, which share alike what there is: while both have somebody
-//! waiting, neither is more than [`SHARE`] bytes ahead of the other. So a small upload waits for one large chunk and not for
-//! all of them, and no flood of small ones starves the large.
+//! waiting, they take turns of about [`SHARE`] bytes. So a small upload waits for a large chunk or two and not for all of
+//! them, and no flood of small ones starves the large.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Permits {
     }
 
     /// Waits in the queue of `size` for `count` permits, with which `bytes` are to be worked on. Dropped, it leaves the
-    /// queue. `None` where the runtime shuts down.
+    /// queue. Permits that are free are taken at once, even while others are still passing their door. `None` where the runtime shuts down.
     pub async fn acquire(self: &Arc<Self>, count: u32, size: Size, bytes: usize) -> Option<OwnedSemaphorePermit> {
         if let Some(permit) = self.try_acquire(count) {
             return Some(permit);

@@ -43,8 +43,7 @@ impl Pool {
         })
     }
 
-    /// Reserves `bytes` whole, first come first served among chunks of its [`Size`]; `None` after waiting for `patience`, or
-    /// for more than there is.
+    /// Reserves `bytes` whole, in the queue of their [`Size`]; `None` after waiting for `patience`, or for more than there is.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: usize, patience: Duration) -> Option<Reservation> {
         if bytes > self.capacity {
             return None;

@@ -1,6 +1,6 @@
-//! The first read of a long range goes past the page cache: filling that and copying out of it costs more than all else of
-//! a GET, and what is read once pushes out what is read often. The read leaves one page of the range in the cache, and who
-//! finds that page there reads through the cache. So the cache itself remembers what was read lately.
+//! The first read of a long range goes past the page cache: filling that and copying out of it is the largest part of a GET,
+//! and of no use where it is read once. The read leaves one page of the range in the cache, and who finds that page there
+//! reads through the cache. So the cache itself remembers what was read lately.
 
 use std::fs::File;
 use std::io::IoSliceMut;
@@ -65,51 +65,5 @@ impl ColdReader {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::os::unix::fs::FileExt;
-
-    use super::*;
-
-    const LEN: usize = 5 * BUFFER + 100;
-
-    /// A file of which nothing is cached, and its bytes.
-    fn written(path: &Path) -> (File, Vec<u8>) {
-        let bytes: Vec<u8> = (0..LEN).map(|at| (at % 251 + at / ALIGNMENT) as u8).collect();
-        std::fs::write(path, &bytes).unwrap();
-        let file = File::open(path).unwrap();
-        file.sync_all().unwrap();
-        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
-        (file, bytes)
-    }
-
-    #[test]
-    fn any_range_comes_in_whole_pieces_and_none_that_ends_behind_the_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file");
-        let (_, bytes) = written(&path);
-        let Some(reader) = ColdReader::open(&path) else { return eprintln!("skipped: no direct reads here") };
-        for offset in [0, 1, 640, ALIGNMENT - 1, ALIGNMENT, BUFFER + 100] {
-            for len in [1, BUFFER - 1, BUFFER, BUFFER + 1, 2 * BUFFER - 640, 4 * BUFFER - 1, 4 * BUFFER] {
-                let pieces = reader.read_pieces(offset as u64, len).unwrap();
-                assert!(pieces.iter().eq(bytes[offset..offset + len].chunks(BUFFER)), "{len} bytes at {offset}");
-            }
-        }
-        assert!(reader.read_pieces(BUFFER as u64 + 101, 4 * BUFFER).is_none());
-        assert!(reader.read_pieces(2 * LEN as u64, BUFFER).is_none());
-    }
-
-    #[test]
-    fn what_is_cached_or_was_read_before_is_left_to_the_cache() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file");
-        let (file, bytes) = written(&path);
-        let Some(reader) = ColdReader::open(&path) else { return eprintln!("skipped: no direct reads here") };
-        let read = || reader.read(&file, 640, 4 * BUFFER);
-        // Some file systems keep all in memory, or do not tell; and a disk may answer before the probe has returned.
-        let Some(first) = read() else { return eprintln!("skipped: the file was found cached") };
-        assert!(first.concat() == bytes[640..640 + 4 * BUFFER]);
-        assert!((0..1_000).any(|_| read().is_none()), "its mark never comes into the cache");
-        file.read_exact_at(&mut vec![0; LEN], 0).unwrap();
-        assert!(reader.read(&file, 0, 2 * BUFFER).is_none());
-    }
-}
+#[path = "cold_test.rs"]
+mod tests;

@@ -73,7 +73,7 @@ struct RealFile {
     file: File,
     /// Where reads go past the page cache.
     direct: Option<Direct>,
-    /// For long ranges, where only these do.
+    /// For long ranges. Not of the segment that is written to: such reads and its writes would wait for each other.
     cold: Option<ColdReader>,
     /// For large records, where the file system can write past its cache.
     writer: Option<DirectWriter>,
@@ -105,7 +105,7 @@ impl SegmentDir for RealDir {
             Err(error) if is_refused(&error) => None,
             writer => Some(writer?),
         };
-        Ok(Arc::new(RealFile { file, direct: None, cold: ColdReader::open(&self.path(number)), writer }))
+        Ok(Arc::new(RealFile { file, direct: None, cold: None, writer }))
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {

@@ -41,8 +41,8 @@
 //! # Reads
 //! The index entry has the checksum of each 64 KiB block; a read needs one look at the index, and then only the blocks
 //! that it touches. A copy that does not verify is dropped from the index, so that the chunk can be stored anew; one
-//! that the file system does not give is kept, and replaced by the next put of the chunk. A long range that was not read
-//! lately is read past the page cache, see [`cold`].
+//! that the file system does not give is kept, and replaced by the next put of the chunk. A long range of a sealed segment
+//! that was not read lately is read past the page cache, see [`cold`].
 
 mod batch;
 mod cold;
