@@ -74,7 +74,9 @@ async fn a_sealed_chunk_is_verified_and_not_cached_at_its_first_read_and_cached_
     let read = async || store.get(id, 5..8 * BUFFER as u32 - 5).await.map(|pieces| pieces.concat());
     // Whether a read, after an eviction or not, ever leaves a page so. Each probe brings its own page into the cache.
     let ever_leaves = async |evicts: bool, missing: bool| {
-        for page in 0..TRIES {
+        evict(&file);
+        let first = if evicts { 0 } else { TRIES };
+        for page in first..first + TRIES {
             if evicts {
                 evict(&file);
             }
