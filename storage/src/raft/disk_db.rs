@@ -317,6 +317,9 @@ impl DiskDb {
     /// As [`DiskDb::close`], and spares the next start the replay of a long write-ahead log, unless the disk is too full
     /// even to compact. Blocks.
     pub(super) fn flush_and_close(&self) {
+        // These first: a flush that takes too long is given up, with all that would follow it.
+        self.writer.stop();
+        self.note_promise();
         let in_memory: u64 = self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum();
         if in_memory >= FLUSH_AT_CLOSE && self.is_compacting() && !self.writer.has_failed() {
             // Otherwise a flush may wait for compactions.
