@@ -14,6 +14,8 @@ use crate::types::MAX_CHUNK_LEN;
 const LARGE: u64 = 2 << 20;
 /// How much of one queue goes before the other has its turn, in bytes.
 const SHARE: usize = MAX_CHUNK_LEN;
+/// What the shortest work counts as, in bytes: it takes system calls and a record all the same.
+const LEAST: usize = 64 << 10;
 
 /// Which queue something waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +67,7 @@ impl Permits {
         // In a task, because a caller that is not polled would keep its door shut.
         let waiting = tokio::spawn(async move {
             let door = if size == Size::Small { &this.small_door } else { &this.large_door };
-            let _passed = door.acquire_many(u32::try_from(bytes.clamp(1, SHARE)).ok()?).await.ok()?;
+            let _passed = door.acquire_many(u32::try_from(bytes.clamp(LEAST, SHARE)).ok()?).await.ok()?;
             this.permits.clone().acquire_many_owned(count).await.ok()
         });
         AbortOnDropHandle::new(waiting).await.ok()?
@@ -91,7 +93,7 @@ impl<T> Jobs<T> {
 
     pub(crate) fn push(&mut self, bytes: usize, job: T) {
         let queue = if Size::of(bytes as u64) == Size::Small { &mut self.small } else { &mut self.large };
-        queue.push_back((bytes.clamp(1, SHARE), job));
+        queue.push_back((bytes.clamp(LEAST, SHARE), job));
     }
 
     /// The first job of the queue that is behind, or else of the other.
@@ -164,6 +166,17 @@ mod tests {
         assert_eq!(permits.available(), 2);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_large_one_waits_for_no_more_than_128_tiny_ones() {
+        let lengths = [vec![1; 300], vec![SHARE; 2]].concat();
+        let mut jobs = Jobs::new();
+        lengths.iter().for_each(|len| jobs.push(*len, *len));
+        for order in [served(&lengths).await, std::iter::from_fn(|| jobs.pop()).collect()] {
+            let mut runs = order.split(|len| *len == SHARE).take(2);
+            assert!(runs.all(|tiny| tiny.len() <= 128), "{order:?}");
+        }
+    }
+
     proptest! {
         #[test]
         fn jobs_of_a_size_keep_their_order_and_neither_size_gets_far_ahead(
@@ -179,7 +192,7 @@ mod tests {
                 let both_wait = model.iter().all(|queue| !queue.is_empty());
                 prop_assert_eq!(model[queue_of(len)].pop_front(), Some(number));
                 prop_assert_eq!(jobs.len(), model[0].len() + model[1].len());
-                done[queue_of(len)] += len;
+                done[queue_of(len)] += len.max(LEAST);
                 prop_assert!(!both_wait || done[0].abs_diff(done[1]) <= SHARE, "{:?}", done);
             }
             prop_assert!(model.iter().all(VecDeque::is_empty));
