@@ -49,12 +49,31 @@ fn any_range_comes_in_whole_pieces_and_none_that_ends_behind_the_file() {
     let reader = ColdReader::open(&path).unwrap();
     for offset in [0, 1, 640, ALIGNMENT - 1, ALIGNMENT, 5 * BUFFER + 100] {
         for len in [1, BUFFER - 1, BUFFER, BUFFER + 1, 2 * BUFFER - 640, 4 * BUFFER - 1, 4 * BUFFER] {
-            let pieces = reader.read_pieces(offset as u64, len).unwrap();
+            let pieces = reader.read_pieces(offset as u64, len).unwrap().unwrap();
             assert!(pieces.iter().eq(bytes[offset..offset + len].chunks(BUFFER)), "{len} bytes at {offset}");
         }
     }
-    assert!(reader.read_pieces(5 * BUFFER as u64 + 101, 4 * BUFFER).is_none());
-    assert!(reader.read_pieces(2 * LEN as u64, BUFFER).is_none());
+    assert!(reader.read_pieces(5 * BUFFER as u64 + 101, 4 * BUFFER).unwrap().is_none());
+    assert!(reader.read_pieces(2 * LEN as u64, BUFFER).unwrap().is_none());
+}
+
+#[test]
+fn after_one_failure_no_more_reads_go_past_the_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    std::fs::write(&path, bytes()).unwrap();
+    if !is_supported(&path) {
+        return;
+    }
+    let (reader, file) = (ColdReader::open(&path).unwrap(), File::open(&path).unwrap());
+    let read = |_| {
+        evict(&file);
+        reader.read(&file, 0, 2 * BUFFER).is_some()
+    };
+    assert!((0..TRIES).any(read));
+    // No file system takes this offset.
+    assert!(reader.read(&file, 1 << 63, 2 * BUFFER).is_none());
+    assert!(!(0..TRIES).any(read));
 }
 
 #[tokio::test]
@@ -68,7 +87,7 @@ async fn a_sealed_chunk_is_verified_and_not_cached_at_its_first_read_and_cached_
     let store = open();
     let path = std::fs::read_dir(dir.path().join("chunks/segments")).unwrap().next().unwrap().unwrap().path();
     if !is_supported(&path) {
-        return;
+        return store.close().await.unwrap();
     }
     let file = File::options().read(true).write(true).open(&path).unwrap();
     let read = async || store.get(id, 5..8 * BUFFER as u32 - 5).await.map(|pieces| pieces.concat());
@@ -93,4 +112,5 @@ async fn a_sealed_chunk_is_verified_and_not_cached_at_its_first_read_and_cached_
     file.write_all_at(b"rot", 6 * BUFFER as u64).unwrap();
     evict(&file);
     assert!(matches!(read().await, Err(DiskError::Corrupt)));
+    store.close().await.unwrap();
 }
