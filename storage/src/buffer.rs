@@ -1,9 +1,13 @@
 //! Buffers for the bytes of large chunks, used again and again: fresh memory costs a page fault for every 4 KiB, which is
 //! about what it costs to copy them. Holds on to at most [`KEPT`] buffers in the whole process.
 
+use std::collections::VecDeque;
+use std::io;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
+use memmap2::{Advice, MmapMut};
 use parking_lot::Mutex;
 
 use crate::direct::ALIGNMENT;
@@ -13,51 +17,84 @@ use crate::direct::ALIGNMENT;
 pub const BUFFER: usize = 256 << 10;
 /// How many buffers wait for their next use at most (64 MiB).
 const KEPT: usize = 256;
+const HUGE_PAGE: usize = 2 << 20;
 
-static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
+/// Those in huge pages at the back, to be taken first; the others at the front, to be let go first.
+static FREE: LazyLock<Mutex<VecDeque<Memory>>> = LazyLock::new(|| Mutex::new(in_huge_pages().unwrap_or_default()));
+
+enum Memory {
+    /// Part of a mapping that stays for as long as the process does.
+    Huge(&'static mut [u8]),
+    /// A page longer than needed, for it may begin anywhere.
+    Heap(Box<[u8]>),
+}
+
+/// [`KEPT`] buffers, which take no memory before they are used. For a direct read or write the kernel pins each page and
+/// tells the disk of it: that goes faster where they are few and long.
+fn in_huge_pages() -> io::Result<VecDeque<Memory>> {
+    let mapping = MmapMut::map_anon((KEPT * (BUFFER + ALIGNMENT)).next_multiple_of(HUGE_PAGE))?;
+    // A kernel without huge pages gives small ones.
+    let _ = mapping.advise(Advice::HugePage);
+    Ok(Box::leak(Box::new(mapping)).chunks_exact_mut(BUFFER + ALIGNMENT).take(KEPT).map(Memory::Huge).rev().collect())
+}
 
 /// A buffer of [`BUFFER`] bytes and a spare page, which begins where a page of memory does. It goes back to the others when the
 /// last piece of it is dropped.
-pub struct Buffer(Box<[u8]>);
+pub struct Buffer(Memory);
 
 impl Buffer {
     /// One that was used before, with whatever is in it, or a new one.
     pub fn take() -> Self {
-        let kept = FREE.lock().pop();
-        Self(kept.unwrap_or_else(|| vec![0; BUFFER + 2 * ALIGNMENT].into_boxed_slice()))
+        let kept = FREE.lock().pop_back();
+        Self(kept.unwrap_or_else(|| Memory::Heap(vec![0; BUFFER + 2 * ALIGNMENT].into_boxed_slice())))
     }
 
     pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }
+}
 
-    fn aligned(&self) -> Range<usize> {
-        let start = self.0.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        start..start + BUFFER + ALIGNMENT
-    }
+fn aligned(memory: &[u8]) -> Range<usize> {
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    start..start + BUFFER + ALIGNMENT
 }
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        &self.0[self.aligned()]
+        match &self.0 {
+            Memory::Huge(memory) => memory,
+            Memory::Heap(memory) => &memory[aligned(memory)],
+        }
     }
 }
 
 impl AsMut<[u8]> for Buffer {
     fn as_mut(&mut self) -> &mut [u8] {
-        let aligned = self.aligned();
-        &mut self.0[aligned]
+        match &mut self.0 {
+            Memory::Huge(memory) => memory,
+            Memory::Heap(memory) => {
+                let aligned = aligned(memory);
+                &mut memory[aligned]
+            }
+        }
     }
 }
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        let buffer = std::mem::take(&mut self.0);
-        let mut free = FREE.lock();
-        if free.len() < KEPT {
-            free.push(buffer);
-        }
+        let memory = std::mem::replace(&mut self.0, Memory::Huge(&mut []));
+        // Freed after the lock is let go.
+        let _surplus = keep(&mut FREE.lock(), memory);
     }
+}
+
+/// Adds to what is free; returns what is too much then, which is never in huge pages.
+fn keep(free: &mut VecDeque<Memory>, memory: Memory) -> Option<Memory> {
+    match memory {
+        Memory::Huge(_) => free.push_back(memory),
+        Memory::Heap(_) => free.push_front(memory),
+    }
+    if free.len() > KEPT { free.pop_front() } else { None }
 }
 
 /// Gathers a chunk that arrives in pieces of any length, so that it lies in memory as it will on the disk. Each piece is
@@ -117,6 +154,31 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn those_in_huge_pages_are_taken_first_and_never_let_go() {
+        let (mut free, mut surplus) = (VecDeque::new(), Vec::new());
+        for huge in in_huge_pages().unwrap() {
+            surplus.extend(keep(&mut free, huge));
+            surplus.extend(keep(&mut free, Memory::Heap(Box::default())));
+            assert!(matches!(free.back(), Some(Memory::Huge(_))));
+        }
+        assert_eq!((free.len(), surplus.len()), (KEPT, KEPT));
+        assert!(free.iter().all(|memory| matches!(memory, Memory::Huge(_))));
+    }
+
+    #[test]
+    fn more_buffers_than_are_kept_are_aligned_and_share_no_byte() {
+        let mut buffers: Vec<_> = (0..KEPT + 8).map(|_| Buffer::take()).collect();
+        buffers.sort_by_key(|buffer| buffer.as_ref().as_ptr());
+        let mut end = 0;
+        for buffer in &mut buffers {
+            let start = buffer.as_mut().as_ptr().addr();
+            assert!(start >= end && start.is_multiple_of(ALIGNMENT) && start == buffer.as_ref().as_ptr().addr());
+            end = start + BUFFER + ALIGNMENT;
+            assert_eq!((buffer.as_ref().len(), buffer.as_mut().len()), (end - start, end - start));
+        }
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
