@@ -236,10 +236,20 @@ pub(super) fn encode_entry_parts(entry: &Entry) -> Result<(Vec<u8>, Bytes), Form
     })
 }
 
+/// The head of an entry, and its payload as it is.
+fn split_entry(bytes: &[u8]) -> Result<((LogIdV1, PayloadKindV1), &[u8]), FormatError> {
+    const WHAT: &str = "a log entry";
+    postcard::take_from_bytes(body(WHAT, bytes)?).map_err(|error| FormatError::new(WHAT, error))
+}
+
+/// The id of an entry, whose payload is not looked at.
+pub(super) fn decode_entry_id(bytes: &[u8]) -> Result<LogId, FormatError> {
+    split_entry(bytes).map(|((id, _), _)| id.into())
+}
+
 pub(super) fn decode_entry(bytes: &Bytes) -> Result<Entry, FormatError> {
     const WHAT: &str = "a log entry";
-    let ((id, kind), tail): ((LogIdV1, PayloadKindV1), _) =
-        postcard::take_from_bytes(body(WHAT, bytes)?).map_err(|error| FormatError::new(WHAT, error))?;
+    let ((id, kind), tail) = split_entry(bytes)?;
     let payload = match kind {
         PayloadKindV1::Blank if tail.is_empty() => Payload::Blank,
         PayloadKindV1::Blank => return Err(FormatError::new(WHAT, "bytes are left over")),

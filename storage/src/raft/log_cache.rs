@@ -73,7 +73,8 @@ impl LogCache {
             self.pop_front();
         }
         if self.entries.is_empty() {
-            self.first = index + 1;
+            // Never back: the entries before `first` are not here.
+            self.first = self.first.max(index + 1);
         }
     }
 

@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
-use rocksdb::{Direction, IteratorMode, ReadOptions};
+use rocksdb::ReadOptions;
 
 use super::codec::{self, FormatError};
 use super::consensus::{Consensus, Entry, LogId, Payload, Vote};
@@ -55,6 +55,9 @@ struct State {
     membership: Option<u64>,
     cache: LogCache,
     size: LogSize,
+    /// How often entries were taken away, at either end.
+    cuts: u64,
+    is_damaged: bool,
 }
 
 /// What a linearizable read needs of a log, taken at one moment.
@@ -101,6 +104,8 @@ impl Log {
             membership: None,
             cache: LogCache::new(settings.log_cache_bytes),
             size: LogSize::default(),
+            cuts: 0,
+            is_damaged: false,
         };
         let promised = log_id(keys::PROMISED)?;
         let first = state.first;
@@ -109,15 +114,13 @@ impl Log {
             if index != expected {
                 return Err(FormatError::new("the log", format_args!("{expected} expected, {index} found")).into());
             }
-            let len = bytes.len() as u64;
-            let entry = codec::decode_entry(&bytes)?;
-            state.last = Some(entry.log_id);
+            state.last = Some(codec::decode_entry_id(bytes)?);
             state.flushed = Some(index);
-            state.size.add(index, len);
-            state.cache.push(entry, len);
-            state.cache.shrink(Some(index));
+            state.size.add(index, bytes.len() as u64);
             Ok(true)
         })?;
+        // Most of the entries are never read again: the cache begins behind them.
+        state.cache.truncate(next_index(state.last.as_ref()));
         if state.last != promised {
             let (last, promised) = (next_index(state.last.as_ref()), next_index(promised.as_ref()));
             let why = format_args!("{promised} entries were promised, {last} are there");
@@ -143,6 +146,11 @@ impl Log {
     pub(super) fn is_empty(&self) -> bool {
         let state = self.shared.state.lock();
         state.vote.is_none() && state.last.is_none()
+    }
+
+    /// Whether an entry that was asked for is missing or cannot be decoded.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.shared.state.lock().is_damaged
     }
 
     pub(super) fn standing(&self) -> Standing {
@@ -201,13 +209,13 @@ impl Log {
 
     /// Reads `start..end` up to `limit` bytes, one entry at least if there is any; fewer where the log ends.
     ///
-    /// What is no longer in memory is fsynced, and nobody changes it meanwhile: only uncommitted entries are ever
-    /// replaced, and openraft does not cut what it is about to read.
+    /// What is no longer in memory is fsynced. It may be cut while it is read, for openraft does not wait for what a
+    /// deposed leader was sending: then the read begins anew.
     async fn read(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut taken = 0;
         loop {
-            let (next, end, cached) = {
+            let (next, end, cuts) = {
                 let state = self.shared.state.lock();
                 let next = match entries.last() {
                     Some(entry) => entry.log_id.index() + 1,
@@ -221,13 +229,19 @@ impl Log {
                     state.cache.copy(next, end, taken, limit, &mut entries);
                     return Ok(entries);
                 }
-                (next, end, state.cache.first())
+                (next, end.min(state.cache.first()), state.cuts)
             };
             let log = self.clone();
-            (entries, taken) =
-                tokio::task::spawn_blocking(move || log.scan_into(entries, taken, next..end.min(cached), limit))
-                    .await
-                    .map_err(io::Error::other)??;
+            let scanned = tokio::task::spawn_blocking(move || log.scan_into(entries, taken, next..end, limit)).await;
+            let mut state = self.shared.state.lock();
+            (entries, taken) = match scanned.map_err(io::Error::other)? {
+                Ok(so_far) => so_far,
+                Err(_) if state.cuts != cuts => (Vec::new(), 0),
+                Err(error) => {
+                    state.is_damaged |= error.kind() == io::ErrorKind::InvalidData;
+                    return Err(error);
+                }
+            };
         }
     }
 
@@ -247,7 +261,7 @@ impl Log {
             }
             expected += 1;
             taken += bytes.len() as u64;
-            entries.push(codec::decode_entry(&bytes)?);
+            entries.push(codec::decode_entry(&Bytes::copy_from_slice(bytes))?);
             Ok(taken < limit)
         })?;
         if expected < range.end && taken < limit {
@@ -263,21 +277,22 @@ fn scan(
     group: GroupId,
     replica: ReplicaId,
     range: Range<u64>,
-    mut each: impl FnMut(u64, Bytes) -> io::Result<bool>,
+    mut each: impl FnMut(u64, &[u8]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(keys::entry(group, replica, range.end));
     let from = keys::entry(group, replica, range.start);
     let family = disk.log_family()?;
-    let iterator = disk.database().iterator_cf_opt(&family, options, IteratorMode::From(&from, Direction::Forward));
-    for item in iterator {
-        let (key, value) = item.map_err(io::Error::other)?;
-        let index = keys::index(&key).ok_or_else(|| FormatError::new("the log", "a key is damaged"))?;
-        if !each(index, Bytes::from(Vec::from(value)))? {
+    let mut iterator = disk.database().raw_iterator_cf_opt(&family, options);
+    iterator.seek(from);
+    while let Some((key, value)) = iterator.item() {
+        let index = keys::index(key).ok_or_else(|| FormatError::new("the log", "a key is damaged"))?;
+        if !each(index, value)? {
             break;
         }
+        iterator.next();
     }
-    Ok(())
+    iterator.status().map_err(io::Error::other)
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
@@ -442,6 +457,7 @@ impl RaftLogStorage<Consensus> for Log {
             state.last = last_log_id;
             state.flushed = state.flushed.and_then(|flushed| flushed.min(from).checked_sub(u64::from(flushed >= from)));
             state.membership = state.membership.filter(|index| *index < from);
+            state.cuts += 1;
             state.cache.truncate(from);
             state.size.truncate(from);
             self.add_committed(&mut state, &mut changes)?;
@@ -463,6 +479,7 @@ impl RaftLogStorage<Consensus> for Log {
             }
             state.purged = Some(log_id);
             state.first = index + 1;
+            state.cuts += 1;
             state.cache.purge(index);
             if next_index(state.last.as_ref()) <= index + 1 {
                 // A snapshot that is ahead of the log.

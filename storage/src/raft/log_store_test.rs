@@ -130,6 +130,63 @@ async fn a_snapshot_ahead_of_the_log_leaves_an_empty_log_behind_it() {
 }
 
 #[tokio::test]
+async fn what_a_purge_leaves_is_read_though_none_of_it_is_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    {
+        let (_db, log) = reopen(dir.path(), 1 << 20);
+        log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
+    }
+    let (_db, log) = reopen(dir.path(), 1 << 20);
+    let mut log = log.unwrap();
+    log.purge(id(1, 4)).await.unwrap();
+    assert_eq!(indexes(&mut log, 0..20).await, [5, 6, 7, 8, 9]);
+    log.truncate_after(Some(id(1, 7))).await.unwrap();
+    assert_eq!(indexes(&mut log, 0..20).await, [5, 6, 7]);
+    log.blocking_append([entry(2, 8, 0)]).await.unwrap();
+    assert_eq!(indexes(&mut log, 0..20).await, [5, 6, 7, 8]);
+}
+
+#[test]
+fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    runtime.block_on(async {
+        {
+            let (_db, log) = reopen(dir.path(), 1 << 20);
+            log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
+        }
+        let (_db, log) = reopen(dir.path(), 1 << 20);
+        let mut log = log.unwrap();
+        // The read queues behind this.
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        drop(tokio::task::spawn_blocking(move || released.recv()));
+        let mut reader = log.clone();
+        let mut read = std::pin::pin!(indexes(&mut reader, 0..10));
+        assert!(futures::poll!(&mut read).is_pending());
+        log.truncate_after(Some(id(1, 2))).await.unwrap();
+        drop(release);
+        assert_eq!(read.await, [0, 1, 2]);
+        assert!(!log.is_damaged());
+    });
+}
+
+#[tokio::test]
+async fn an_entry_that_cannot_be_decoded_damages_the_log_when_it_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    {
+        let (db, log) = reopen(dir.path(), 1 << 20);
+        log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
+        let (head, _) = codec::encode_entry_parts(&entry(1, 4, 0)).unwrap();
+        db.database().put_cf(&db.log_family().unwrap(), keys::entry(GroupId(1), ReplicaId(1), 4), head).unwrap();
+    }
+    let (_db, log) = reopen(dir.path(), 1 << 20);
+    let mut log = log.unwrap();
+    assert_eq!(indexes(&mut log, 5..20).await, [5, 6, 7, 8, 9]);
+    assert!(!log.is_damaged());
+    assert!(log.try_get_log_entries(..).await.is_err() && log.is_damaged());
+}
+
+#[tokio::test]
 async fn a_log_shorter_than_promised_or_with_a_hole_is_refused() {
     for lost in [9, 4] {
         let dir = tempfile::tempdir().unwrap();

@@ -19,6 +19,7 @@ mod consensus;
 mod disk_db;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
+mod heartbeat;
 mod keys;
 mod lease;
 mod log_cache;

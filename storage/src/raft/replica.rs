@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::consensus::{Consensus, LogId, Raft, Snapshot, SnapshotMeta, StoredMembership, Vote};
 use super::disk_db::DiskDb;
+use super::heartbeat::Pulse;
 use super::log_store::Log;
 use super::proposer::{Missed, Proposer};
 use super::read::ReadRounds;
@@ -59,8 +60,7 @@ pub(super) struct Replica {
     pub(super) installing: Mutex<Option<Installing>>,
     pub(super) sending: Arc<Sending>,
     pub(super) stopped: AtomicBool,
-    /// It has taken an append of its leader since `upkeep::pause_ticks` last looked.
-    pub(super) heard: AtomicBool,
+    pub(super) pulse: Pulse,
     pub(super) rooms: Arc<Rooms>,
 }
 
@@ -88,7 +88,7 @@ impl Replica {
         self.check_room(&request.entries)?;
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
-            self.heard.store(true, Ordering::Relaxed);
+            self.pulse.hear();
         }
         Ok(reply)
     }
@@ -156,6 +156,7 @@ impl Replica {
         if !self.has_room_for(&envelope.command) {
             return Err(Missed::Full);
         }
+        self.wake().await;
         self.proposer.propose(envelope, encoded).await
     }
 
@@ -288,6 +289,8 @@ impl Replica {
         let Some((successor, term)) = successor.zip(self.leads()).filter(|_| !self.disk.writer().has_failed()) else {
             return;
         };
+        // If it hangs instead, its followers must miss it.
+        self.pulse.stir();
         if self.raft.trigger().transfer_leader(successor).await.is_ok() {
             let mut others: Vec<_> = self.membership().voter_ids().filter(|voter| *voter != self.id).collect();
             others.sort_by_key(|voter| *voter != successor);

@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 use super::codec::{self, ReplicaRecord};
 use super::consensus::{self, Raft};
 use super::disk_db::DiskDb;
+use super::heartbeat::Pulse;
 use super::keys;
 use super::log_store::Log;
 use super::network::{Connections, RemoteTransport};
@@ -219,6 +220,7 @@ impl Replicas {
         // What was committed is applied again before it runs.
         let raft = raft.map_err(|error| match broken.get() {
             Some(why) => StartError::Broken { group, replica, why: why.clone() },
+            None if log.is_damaged() => StartError::Lost { group, replica, why: error.to_string() },
             None => failed(error.to_string()),
         })?;
         let settings = &self.inner.settings;
@@ -228,6 +230,7 @@ impl Replicas {
             disk: db.clone(),
             proposer: Proposer::start(group, raft.clone(), log.clone(), settings),
             rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings),
+            pulse: Pulse::start(raft.clone()),
             raft,
             log,
             store,
@@ -238,10 +241,8 @@ impl Replicas {
             installing: Mutex::default(),
             sending: Arc::default(),
             stopped: AtomicBool::new(false),
-            heard: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
         });
-        tokio::spawn(upkeep::send_heartbeats(Arc::downgrade(&started), Duration::from_millis(settings.heartbeat_ms)));
         self.watch_disk(db);
         let mut groups = self.inner.groups.write();
         let entry = groups.entry(group).or_default();

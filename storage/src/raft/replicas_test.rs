@@ -35,27 +35,6 @@ async fn a_command_is_applied_on_all_three_disks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_leader_keeps_sending_heartbeats() {
-    let process = Process::formed(&[1, 2, 3], settings()).await;
-    let replicas = process.replicas.inner.all();
-    for replica in &replicas {
-        // Else ticks, which run for a moment after each election, could pass for them.
-        replica.raft.runtime_config().heartbeat(false);
-    }
-    let seen = Mutex::new(std::collections::BTreeSet::new());
-    let is_confirmed_often = |_: &Process| {
-        let mut seen = seen.lock();
-        for replica in &replicas {
-            seen.extend(replica.metrics(|now| now.last_quorum_acked.as_ref().map(|at| (now.current_term, **at))));
-        }
-        seen.last().is_some_and(|last| seen.iter().filter(|one| one.0 == last.0).count() >= 10)
-    };
-    process.until("ten acknowledgements in one term", is_confirmed_often).await;
-    drop(replicas);
-    process.replicas.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_that_come_together_share_entries_and_fsyncs() {
     let process = Process::formed(&[1, 2, 3], settings()).await;
     let counts = || {

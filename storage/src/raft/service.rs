@@ -22,6 +22,7 @@ use super::replicas::{ChangeError, Inner, Replicas};
 use super::transfer::Sent;
 use crate::client::{MetaService, ServiceError};
 use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use crate::timer;
 use crate::types::{DiskId, GroupId, MAX_COMMAND_LEN, ReplicaId};
 
 /// What an envelope may have beyond its command's bound, in bytes.
@@ -37,7 +38,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// How often somebody who waits for a leader looks whether there is another.
 const GLANCE: Duration = Duration::from_millis(500);
 
-/// How long `Query::UserEpoch` is held: well within [`REMOTE_TIMEOUT`], and what a node that stops waits for it.
+/// How long `Query::UserEpoch` is held at most: well within [`REMOTE_TIMEOUT`], and what a node that stops waits for it.
 const HOLD: Duration = Duration::from_secs(1);
 
 /// The replica that leads: of several that say so the one of the latest term.
@@ -290,6 +291,7 @@ impl Replicas {
         let leader = leader_of(&self.inner.replicas(group)).expect("a leader here");
         let joined = codec::join_batch(stamped_ms, &[]).expect("a batch");
         let batch = crate::meta::Batch { stamped_ms, envelopes: Vec::new() };
+        leader.wake().await;
         leader.raft.client_write(super::consensus::Proposal::new(batch, joined)).await.expect("a commit");
     }
 }
@@ -364,9 +366,11 @@ async fn query_here(leader: &Replica, replicas: &[Arc<Replica>], query: Query) -
     leader.query(query).await
 }
 
-/// The users' epoch, as soon as it is another than `known`, or after [`HOLD`]. It holds no lock and no reader meanwhile.
+/// The users' epoch, as soon as it is another than `known`, or within [`HOLD`]. It holds no lock and no reader meanwhile.
 async fn watch_users(leader: &Replica, known: u64) -> Result<Answer, Missed> {
-    let (until, mut applied) = (Instant::now() + HOLD, leader.next.clone());
+    // It ends when other timers do, and so the next one begins then.
+    let until = Instant::now() + HOLD / 2 + timer::until_next(HOLD / 2);
+    let mut applied = leader.next.clone();
     loop {
         applied.mark_unchanged();
         let answer = leader.query(Query::UserEpoch { known }).await?;
@@ -388,6 +392,7 @@ enum Change {
 
 impl Change {
     async fn make(self, leader: &Replica, timeout: Duration) -> Result<(), Missed> {
+        tokio::time::timeout(timeout, leader.wake()).await.map_err(|_| Missed::Unavailable)?;
         match self {
             Self::AddLearner(replica, disk) => Replicas::add_learner_here(leader, replica, disk, timeout).await,
             Self::SetVoters(voters) => Replicas::set_voters_here(leader, voters, timeout).await,

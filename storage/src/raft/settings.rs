@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Times, sizes and bounds of the replicas of a process. The defaults are meant for production.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How often a leader is heard of, in milliseconds.
+    /// How often a leader is heard of, in milliseconds, unless its group is quiescent (`heartbeat`).
     pub heartbeat_ms: u64,
     /// Lower bound of openraft's election timeout, in milliseconds; see `consensus::config` for what it means.
     pub election_min_ms: u64,
@@ -38,7 +38,7 @@ pub struct Settings {
     pub log_held_bytes: u64,
     /// The most bytes of entries in one append message, unless a single entry has more.
     pub append_bytes: u64,
-    /// How often log sizes are looked at and figures are published.
+    /// How often log sizes are looked at.
     pub upkeep_every: Duration,
 }
 

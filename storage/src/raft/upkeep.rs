@@ -1,13 +1,9 @@
 //! What is looked at from time to time: logs that have grown too long, replicas that have ended, figures, promises.
-//! Heartbeats are timed here, too.
 
 use std::collections::HashMap;
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use openraft::ServerState;
-
+use super::heartbeat;
 use super::replica::Replica;
 use super::replicas::Inner;
 use super::room::Room;
@@ -17,49 +13,11 @@ use crate::types::{GroupId, ReplicaId};
 
 /// Every so many rounds the disks' promises are noted.
 const ROUNDS_PER_PROMISE: u32 = 6;
+/// Every so many the figures are published.
+const ROUNDS_PER_FIGURES: u32 = 2;
 
 pub(super) async fn run(inner: Weak<Inner>) {
-    tokio::join!(pause_ticks(&inner), look_after(&inner));
-}
-
-/// openraft wakes each replica five times for every heartbeat, which is most of what an idle process does. A follower needs
-/// that only to notice a silent leader, so its ticks are off while it hears one. They are back within `election_min_ms` of
-/// the last append, before an election is due. This loop waits for no replica, so one that hangs delays no other's election.
-/// A leader needs ticks only for heartbeats, which [`send_heartbeats`] sends. Its ticks are back within half of
-/// `election_min_ms` after it has lost the lead, unless it hears its successor.
-async fn pause_ticks(inner: &Weak<Inner>) {
-    while let Some(inner) = inner.upgrade() {
-        for replica in inner.all() {
-            let follows = replica.heard.swap(false, Ordering::Relaxed)
-                && replica.metrics(|metrics| metrics.current_leader.is_some_and(|leader| leader != replica.id));
-            replica.raft.runtime_config().tick(!follows && !is_leader(&replica));
-        }
-        let pause = Duration::from_millis(inner.settings.election_min_ms / 2);
-        drop(inner);
-        tokio::time::sleep(timer::until_next(pause)).await;
-    }
-}
-
-/// Sends a replica's heartbeats whenever it leads, at the same instants as those of the other groups, until it is dropped.
-/// Each replica has a task of its own, so one that hangs silences no other.
-pub(super) async fn send_heartbeats(replica: Weak<Replica>, every: Duration) {
-    loop {
-        tokio::time::sleep(timer::until_next(every)).await;
-        // The replica is not held while waiting: it would keep its disk open.
-        let raft = match replica.upgrade() {
-            Some(replica) if is_leader(&replica) => replica.raft.clone(),
-            Some(_) => continue,
-            None => return,
-        };
-        if raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Unlike [`Replica::leads`], also true of a leader that is still committing its own removal.
-fn is_leader(replica: &Replica) -> bool {
-    replica.metrics(|metrics| metrics.state == ServerState::Leader)
+    tokio::join!(heartbeat::run(&inner), look_after(&inner));
 }
 
 async fn look_after(inner: &Weak<Inner>) {
@@ -75,7 +33,9 @@ async fn look_after(inner: &Weak<Inner>) {
         let tight = tight(&inner.settings);
         round = round.wrapping_add(1);
         for replica in inner.all() {
-            publish(&replica);
+            if round.is_multiple_of(ROUNDS_PER_FIGURES) {
+                publish(&replica);
+            }
             if let Some(ended) = replica.has_ended() {
                 let why = &ended.why;
                 tracing::error!(group = %replica.group, replica = %replica.id, why, "a replica has ended by itself");
