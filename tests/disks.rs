@@ -71,6 +71,9 @@ async fn a_disk_that_goes_away_at_run_time_is_passed_over_and_catches_up_when_it
     let disk = server.disks()[0].clone();
     let aside = server.path().join("aside");
     rename(&disk, &aside);
+    // Until then it would get its copies through the files that are open.
+    eventually("it is missed", Duration::from_secs(15), || async { server.metric("cairn_disk_up", "").await == 2.0 })
+        .await;
     eventually("writes go on", Duration::from_secs(15), || async {
         s3.try_put("away", "during", body(2, 100_000)).await.is_ok_and(|status| status.is_success())
     })

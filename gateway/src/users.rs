@@ -398,8 +398,9 @@ async fn keep_up(client: &Client, shared: &Shared) {
                 }
             }
         }
-        sleep(PAUSE).await;
+        let earliest = Instant::now() + PAUSE;
         let _ = timeout_at(begun + EVERY, shared.wanted.notified()).await;
+        sleep_until(earliest).await;
     }
 }
 

@@ -13,8 +13,8 @@ use crate::direct::Direct;
 use crate::durable;
 
 const FILE: &str = "probe";
-/// A probe is not made more often. Just under a second, so that a call a second later makes one despite jitter.
-const EVERY: Duration = Duration::from_millis(900);
+/// A probe is not made more often. Well under a second, so that a call a second later makes one even if the last was late.
+const EVERY: Duration = Duration::from_millis(500);
 const LEN: usize = 4096;
 
 /// The probe of one disk.

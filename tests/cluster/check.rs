@@ -113,7 +113,10 @@ async fn leaders_are_spread_over_the_nodes() {
         led.len() == 3 && led.values().all(|count| *count == 2)
     })
     .await;
-    let figures = http().get(format!("http://{metrics}/metrics")).send().await.expect("an answer");
-    let figures = figures.text().await.expect("text");
-    assert!(figures.lines().any(|line| line.starts_with("cairn_raft_leads{") && line.ends_with(" 1")), "{figures}");
+    eventually("the figures say that a node leads", Duration::from_secs(10), || async {
+        let figures = http().get(format!("http://{metrics}/metrics")).send().await.expect("an answer");
+        let figures = figures.text().await.expect("text");
+        figures.lines().any(|line| line.starts_with("cairn_raft_leads{") && line.ends_with(" 1"))
+    })
+    .await;
 }

@@ -11,8 +11,9 @@ use super::index::{Changes, Freed, Location};
 use super::scan::{read_segment_header, scan};
 use super::shared::Shared;
 
-/// How old the room that is known of may be.
+/// How old the room that is known of may be, and how old where there is plenty.
 const LOOK: Duration = Duration::from_millis(200);
+const LOOK_FAR_FROM_FULL: Duration = Duration::from_secs(1);
 /// How often a checkpoint is noted while there are writes: a start reads and verifies what was written since.
 const CHECKPOINT: Duration = Duration::from_secs(2);
 /// How many records are given back before it is noted.
@@ -26,7 +27,8 @@ pub fn run(shared: &Shared) {
     let mut reap_now = true;
     loop {
         let first = std::mem::take(&mut reap_now);
-        let rung = shared.bell.wait(if first { Duration::ZERO } else { LOOK });
+        let every = if shared.room.is_far_from_full() { LOOK_FAR_FROM_FULL } else { LOOK };
+        let rung = shared.bell.wait(if first { Duration::ZERO } else { every });
         if rung.stop {
             return;
         }

@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use parking_lot::{Condvar, Mutex};
+use tokio_util::sync::CancellationToken;
 
 use super::Options;
 use super::file::Space;
 use super::index::{Index, Location};
 use super::segments::Segments;
 use crate::client::DiskError;
+
+/// More bytes than a disk is given in two seconds.
+const FAR: u64 = 16 << 30;
 
 pub struct Shared {
     pub index: Index,
@@ -24,6 +28,8 @@ pub struct Shared {
     pub committed: Mutex<Location>,
     pub bell: Bell,
     failure: OnceLock<String>,
+    /// Cancelled once `failure` is set.
+    pub failed: CancellationToken,
     /// Holds the lock on the directory for as long as anybody uses the store.
     _lock: File,
 }
@@ -39,6 +45,7 @@ impl Shared {
             committed: Mutex::new(committed),
             bell: Bell::default(),
             failure: OnceLock::new(),
+            failed: CancellationToken::new(),
             _lock: lock,
         }
     }
@@ -49,6 +56,7 @@ impl Shared {
         if self.failure.set(format!("{what}: {error}")).is_ok() {
             tracing::error!(disk = %self.options.label, what, %error, "the disk failed; it takes no more writes");
             self.metrics.failed.set(1.0);
+            self.failed.cancel();
         }
     }
 
@@ -96,6 +104,11 @@ impl Room {
     /// The file system says that it is full, whatever was counted.
     pub fn exhausted(&self) {
         self.free.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether the reserve is more than two seconds of writing away.
+    pub fn is_far_from_full(&self) -> bool {
+        self.free.load(Ordering::Relaxed).saturating_sub(self.reserve) >= FAR
     }
 
     pub fn now(&self) -> Space {

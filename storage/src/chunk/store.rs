@@ -50,7 +50,7 @@ pub struct ChunkInfo {
 pub struct Usage {
     /// The size of its file system.
     pub capacity: u64,
-    /// What may still be written on it, the reserve included and the ballast not; less than a second old.
+    /// What may still be written on it, the reserve included and the ballast not; about a second old at most.
     pub free: u64,
     /// How many chunks it holds.
     pub chunks: u64,
@@ -219,6 +219,16 @@ impl ChunkStore {
     /// Why it has.
     pub fn failure(&self) -> Option<&str> {
         self.shared.failure()
+    }
+
+    /// Returns when it has failed.
+    pub async fn until_failed(&self) {
+        self.shared.failed.cancelled().await;
+    }
+
+    /// Whether it will do to look at its room once a second, however fast the disk is written to.
+    pub fn is_far_from_full(&self) -> bool {
+        self.shared.room.is_far_from_full()
     }
 
     /// Finishes what was begun, makes the index durable, and ends the store's threads. Every later change is answered

@@ -19,7 +19,7 @@ use crate::timer;
 use crate::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
 
 /// The time between two looks, where the map does not change in between.
-const LOOK: Duration = Duration::from_millis(500);
+const LOOK: Duration = Duration::from_secs(1);
 /// The rest after this node has had another lead a group: by then all nodes have heard of it.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
 /// How long one that could not keep the lead is not given it again.

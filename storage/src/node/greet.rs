@@ -12,6 +12,7 @@ use super::{control, form};
 use crate::client::Disks;
 use crate::client::remote::{CallError, resolve};
 use crate::cluster::peers::Kept;
+use crate::timer;
 use crate::types::Relation;
 use crate::wire::Stale;
 use crate::wire::context::OLDER;
@@ -84,8 +85,9 @@ pub async fn greet(inner: Arc<Inner>) {
         let up = inner.peers.lock().up();
         inner.set_up(up);
         round = round.wrapping_add(1);
-        tokio::time::sleep(GREET_PAUSE).await;
-        let _ = tokio::time::timeout(GREET_EVERY, inner.greet.notified()).await;
+        let earliest = tokio::time::Instant::now() + GREET_PAUSE;
+        let _ = tokio::time::timeout(timer::until_next(GREET_EVERY), inner.greet.notified()).await;
+        tokio::time::sleep_until(earliest).await;
     }
 }
 
@@ -151,7 +153,8 @@ pub async fn keep(inner: Arc<Inner>) {
             written_at = Instant::now();
         }
         let mut epoch = inner.epoch.subscribe();
-        let _ = tokio::time::timeout(GREET_EVERY, epoch.changed()).await;
-        tokio::time::sleep(KEEP_PAUSE).await;
+        if tokio::time::timeout(timer::until_next(GREET_EVERY), epoch.changed()).await.is_ok() {
+            tokio::time::sleep(KEEP_PAUSE).await;
+        }
     }
 }

@@ -14,32 +14,34 @@ use crate::raft::Room;
 use crate::timer;
 use crate::types::DiskId;
 
+/// How often it is looked while a disk here is near its reserve.
 const LOOK: Duration = Duration::from_millis(100);
-/// What others say of their disks comes once a second.
-const LOOKS_PER_HEARSAY: u32 = 10;
+/// How often otherwise: as often as others tell of their disks.
+const HEARSAY: Duration = Duration::from_secs(1);
 /// How often a disk that stays short is made to give room back.
 const MAKE_EVERY: Duration = Duration::from_secs(10);
 
 /// Looks after room for as long as it is polled.
 pub async fn watch(inner: Arc<Inner>) {
-    let mut looks = 0u32;
+    let mut hearsay_due = Instant::now();
     let mut others = HashMap::new();
     let mut keepers: HashMap<DiskId, Keeper> = HashMap::new();
     loop {
         let reserve = inner.options.reserve_bytes;
-        if looks.is_multiple_of(LOOKS_PER_HEARSAY) {
+        if Instant::now() >= hearsay_due {
+            hearsay_due = Instant::now() + timer::until_next(HEARSAY);
             let news = inner.peers.lock().news();
             let up = news.into_iter().filter(|node| node.up).flat_map(|node| node.disks);
             // Their settings are taken to be ours.
             others = up.map(|disk| (disk.id, Room::of(disk.free, reserve))).collect();
         }
-        looks = looks.wrapping_add(1);
         let mut rooms = others.clone();
-        let mut starves = false;
+        let (mut starves, mut is_far) = (false, true);
         for disk in inner.local_disks() {
             let free = disk.store.usage().free;
             let room = Room::of(free, reserve);
             rooms.insert(disk.id(), room);
+            is_far &= disk.store.is_far_from_full();
             starves |= room == Room::Starved;
             keepers.entry(disk.id()).or_default().keep(&disk, room, free);
         }
@@ -47,7 +49,7 @@ pub async fn watch(inner: Arc<Inner>) {
         if starves {
             inner.replicas.leave_starved().await;
         }
-        tokio::time::sleep(timer::until_next(LOOK)).await;
+        tokio::time::sleep(timer::until_next(if is_far { HEARSAY } else { LOOK })).await;
     }
 }
 

@@ -16,9 +16,9 @@ use crate::repair::{self, World};
 use crate::timer;
 use crate::types::{DiskId, GroupId, ReplicaId};
 
-/// How often a disk is looked at. More often than its stores look at their directories: that a disk went away must be
-/// seen here before they fail because of it, or it cannot come back.
-const LOOK: Duration = Duration::from_millis(250);
+/// How often a disk is looked at. It is also looked at as soon as one of its stores fails: if that is because it went away,
+/// it must be seen to be away, or it cannot come back.
+const LOOK: Duration = Duration::from_secs(1);
 /// A disk that does not answer a look within this is passed over until it does, and groups are led from others.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// One that does not answer within so much more is given up: it is opened anew when it answers again.
@@ -60,6 +60,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> Trouble {
     loop {
         tokio::select! {
             () = tokio::time::sleep(timer::until_next(LOOK)) => {}
+            () = disk.store.until_failed() => {}
             failed = failure.wait_for(Option::is_some) => if failed.is_err() {
                 return Trouble::Failed("the metadata is closed".to_owned());
             }

@@ -35,7 +35,7 @@ const FRESH_MS: u64 = 10_000;
 /// After a change so long all gateways write by the new map: they ask for it once in a second.
 const MAP_SPREADS: Duration = Duration::from_secs(2);
 /// How often a walk that rests looks whether the cluster has changed.
-const GLANCE: Duration = Duration::from_millis(250);
+const GLANCE: Duration = Duration::from_millis(500);
 /// How often a walk tries again what failed, and the rest before what a group did not answer is asked again.
 const RETRIES: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
@@ -155,7 +155,7 @@ struct Walk {
 async fn rest(pause: Duration, due: &impl Fn() -> bool) -> bool {
     let begun = tokio::time::Instant::now();
     while begun.elapsed() < pause {
-        tokio::time::sleep(pause.saturating_sub(begun.elapsed()).min(GLANCE)).await;
+        tokio::time::sleep(pause.saturating_sub(begun.elapsed()).min(timer::until_next(GLANCE))).await;
         if due() {
             return false;
         }
