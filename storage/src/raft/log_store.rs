@@ -213,10 +213,13 @@ impl Log {
     /// deposed leader was sending: then the read begins anew.
     async fn read(&self, start: u64, end: u64, limit: u64) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
-        let mut taken = 0;
+        let (mut taken, mut cuts) = (0, 0);
         loop {
-            let (next, end, cuts) = {
+            let (next, end) = {
                 let state = self.shared.state.lock();
+                if state.cuts != cuts {
+                    (entries, taken, cuts) = (Vec::new(), 0, state.cuts);
+                }
                 let next = match entries.last() {
                     Some(entry) => entry.log_id.index() + 1,
                     None => start.max(state.first),
@@ -229,7 +232,7 @@ impl Log {
                     state.cache.copy(next, end, taken, limit, &mut entries);
                     return Ok(entries);
                 }
-                (next, end.min(state.cache.first()), state.cuts)
+                (next, end.min(state.cache.first()))
             };
             let log = self.clone();
             let scanned = tokio::task::spawn_blocking(move || log.scan_into(entries, taken, next..end, limit)).await;

@@ -170,6 +170,32 @@ fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
     });
 }
 
+#[test]
+fn a_read_that_a_purge_overtakes_between_two_scans_gives_what_is_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    runtime.block_on(async {
+        {
+            let (_db, log) = reopen(dir.path(), 1 << 20);
+            log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
+        }
+        let (_db, log) = reopen(dir.path(), 1 << 20);
+        let mut log = log.unwrap();
+        log.blocking_append((10..20).map(|index| entry(1, index, 0))).await.unwrap();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        drop(tokio::task::spawn_blocking(move || released.recv()));
+        let mut reader = log.clone();
+        let mut read = std::pin::pin!(indexes(&mut reader, 0..20));
+        assert!(futures::poll!(&mut read).is_pending());
+        drop(release);
+        // Its first scan is done before this is.
+        tokio::task::spawn_blocking(|| ()).await.unwrap();
+        log.purge(id(1, 14)).await.unwrap();
+        assert_eq!(read.await, [15, 16, 17, 18, 19]);
+        assert!(!log.is_damaged());
+    });
+}
+
 #[tokio::test]
 async fn an_entry_that_cannot_be_decoded_damages_the_log_when_it_is_read() {
     let dir = tempfile::tempdir().unwrap();
