@@ -68,3 +68,16 @@ async fn one_of_three_disks_that_comes_from_an_image_neither_votes_nor_takes_dat
         node.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_waits_for_the_last_user_of_a_database() {
+    let dir = TempDir::new().unwrap();
+    let node = start(dir.path(), 1).await;
+    let held = node.view.inner.local_disks()[0].db.database().clone();
+    let database = Arc::downgrade(&held);
+    let mut shutdown = Box::pin(node.shutdown());
+    assert!(tokio::time::timeout(CLOSED_GRACE / 3, &mut shutdown).await.is_err());
+    drop(held);
+    shutdown.await;
+    assert_eq!(database.strong_count(), 0);
+}

@@ -57,8 +57,8 @@ const SERVER_GRACE: Duration = Duration::from_secs(5);
 
 /// How long the loops may take to end: each does at its next step.
 const LOOPS_GRACE: Duration = Duration::from_secs(10);
-/// What is under way on a database holds it open for a moment.
-const CLOSED_GRACE: Duration = Duration::from_secs(1);
+/// What is under way on a database holds it open: a change of its options alone is some twenty fsyncs.
+const CLOSED_GRACE: Duration = Duration::from_secs(5);
 const CLOSED_LOOK: Duration = Duration::from_millis(2);
 
 /// A running node. Dropped without [`Node::shutdown`], it ends like one that was killed.
@@ -256,7 +256,7 @@ impl Node {
         let databases: Vec<_> = disks.iter().map(|disk| disk.db.clone()).collect();
         drop(disks);
         let unused = async {
-            while databases.iter().any(|db| Arc::strong_count(db) > 1) {
+            while databases.iter().any(|db| Arc::strong_count(db) > 1 || Arc::strong_count(db.database()) > 1) {
                 tokio::time::sleep(CLOSED_LOOK).await;
             }
         };
