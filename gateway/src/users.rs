@@ -27,6 +27,7 @@ use cairn_storage::meta::query::UserTable;
 use cairn_storage::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
 use cairn_storage::meta::{Answer, Query};
 use cairn_storage::seal::Keyring;
+use cairn_storage::timer;
 use cairn_storage::types::{ROOT_GROUP, Stamp, UserId, now_ms};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -388,7 +389,7 @@ async fn listen(client: &Client, shared: &Shared) {
 async fn keep_up(client: &Client, shared: &Shared) {
     let mut is_told = false;
     loop {
-        let begun = Instant::now();
+        let due = Instant::now() + timer::until_next(EVERY);
         match shared.ask(client).await {
             Ok(()) => is_told = false,
             Err(error) => {
@@ -399,7 +400,7 @@ async fn keep_up(client: &Client, shared: &Shared) {
             }
         }
         let earliest = Instant::now() + PAUSE;
-        let _ = timeout_at(begun + EVERY, shared.wanted.notified()).await;
+        let _ = timeout_at(due, shared.wanted.notified()).await;
         sleep_until(earliest).await;
     }
 }

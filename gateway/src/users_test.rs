@@ -5,8 +5,12 @@ use super::*;
 use crate::gateway::Gateway;
 use crate::testing::Fake;
 
-/// A gateway that knows one user, `anna`.
+/// A gateway that knows one user, `anna`, at the beginning of a period of its polls.
 async fn setup() -> (Fake, Gateway) {
+    // Twice: at first the paused clock may be behind the timer's origin.
+    for _ in 0..2 {
+        sleep(timer::until_next(EVERY)).await;
+    }
     let fake = Fake::default();
     let gateway = fake.gateway();
     fake.add_user("anna", false);

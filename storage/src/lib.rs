@@ -22,6 +22,6 @@ pub mod raft;
 pub mod repair;
 pub mod seal;
 pub mod server;
-mod timer;
+pub mod timer;
 pub mod types;
 pub mod wire;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// Of the real clock: that of a test may be paused, and hours ahead.
+static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
 
 /// The time until the next multiple of `period`, counted from one instant for the whole process. At most `period`, and
 /// possibly almost nothing: not for a back-off, nor for any wait that needs a minimum.

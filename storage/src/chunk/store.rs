@@ -226,7 +226,7 @@ impl ChunkStore {
         self.shared.failed.cancelled().await;
     }
 
-    /// Whether it will do to look at its room once a second, however fast the disk is written to.
+    /// Whether it will do to look at its room once a second, on a disk that takes up to 8 GiB in one.
     pub fn is_far_from_full(&self) -> bool {
         self.shared.room.is_far_from_full()
     }

@@ -56,6 +56,25 @@ pub(super) fn answer(view: &View<'_>, group: GroupId, query: &Query) -> Result<A
     }
 }
 
+/// The same where a few keys tell, so that it needs no thread of its own; else `None`. That holds for the polls of an idle
+/// process too, as long as there is nothing new.
+pub(super) fn short_answer<'a>(
+    view: impl Fn() -> View<'a>,
+    group: GroupId,
+    query: &Query,
+) -> Result<Option<Answer>, MetaError> {
+    let ask = |query: &Query| answer(&view(), group, query);
+    Ok(match *query {
+        Query::UserTable { known } => Some(ask(&Query::UserEpoch { known })?)
+            .filter(|answer| matches!(answer, Answer::UserTable { epoch, .. } if *epoch == known)),
+        Query::Repairs { .. } if group != ROOT_GROUP => {
+            let is_empty = matches!(ask(&Query::Statistics)?, Answer::Statistics(all) if all.queued_repairs == 0);
+            is_empty.then_some(Answer::Repairs(Vec::new()))
+        }
+        _ => query.is_point().then(|| ask(query)).transpose()?,
+    })
+}
+
 fn of_root(view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
     Ok(match query {
         Query::Map => Answer::Map(view.load(&view.keys.map())?.map(Box::new)),

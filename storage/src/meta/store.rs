@@ -113,14 +113,9 @@ impl GroupStore {
 
     /// The same without a look at the disk: `None` where that does not do, and where the query may read many keys.
     pub fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, MetaError> {
-        if !query.is_point() {
-            return Ok(None);
-        }
-        let view = self.view().in_memory();
-        match answer::answer(&view, self.group, query) {
-            Ok(answer) => Ok(Some(answer)),
+        match answer::short_answer(|| self.view().in_memory(), self.group, query) {
             Err(error) if error.needs_disk() => Ok(None),
-            Err(error) => Err(error),
+            answer => answer,
         }
     }
 

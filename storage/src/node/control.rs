@@ -27,13 +27,20 @@ const HAND_OVER_AGAIN: Duration = Duration::from_secs(5 * 60);
 
 /// Looks after the replicas of this node, for as long as it is polled.
 pub async fn follow(view: Arc<View>) {
-    let mut epoch = view.inner.epoch.subscribe();
+    let inner = &view.inner;
+    let mut epoch = inner.epoch.subscribe();
+    let mut placed_for = None;
     loop {
-        let map = view.inner.map();
-        if map.epoch.0 > 0 {
-            for disk in view.inner.local_disks() {
-                if let Err(why) = place_replicas(&view.inner, &disk, &map).await {
+        let (map, disks) = (inner.map(), inner.local_disks());
+        // All that the placing depends on: a disk's records change only with its life, or when a replica starts or retires.
+        let lives: HashMap<_, _> = disks.iter().map(|disk| (disk.id(), disk.identity().life())).collect();
+        let now = Some((map.clone(), lives, running(inner)));
+        if map.epoch.0 > 0 && now != placed_for {
+            placed_for = now;
+            for disk in disks {
+                if let Err(why) = place_replicas(inner, &disk, &map).await {
                     tracing::warn!(disk = %disk.id(), %why, "the replicas of a disk are not as they should be");
+                    placed_for = None;
                 }
             }
         }
@@ -41,13 +48,16 @@ pub async fn follow(view: Arc<View>) {
     }
 }
 
+fn running(inner: &Inner) -> HashSet<(GroupId, ReplicaId)> {
+    inner.replicas.local_replicas().iter().map(|status| (status.group, status.replica)).collect()
+}
+
 /// Retires what the map does not know any more, and starts what it allots.
 async fn place_replicas(inner: &Inner, disk: &Arc<LocalDisk>, map: &ClusterMap) -> Result<(), String> {
     let db = disk.db.clone();
     let records = tokio::task::spawn_blocking(move || db.replicas()).await;
     let records = records.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    let running: HashSet<(GroupId, ReplicaId)> =
-        inner.replicas.local_replicas().iter().map(|status| (status.group, status.replica)).collect();
+    let running = running(inner);
     for record in records.iter().filter(|record| !record.retired) {
         let Some(group) = map.group(record.group) else { continue };
         let is_member = group.all().any(|member| member == (record.replica, disk.id()));

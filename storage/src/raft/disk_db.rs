@@ -290,14 +290,18 @@ impl DiskDb {
         }
     }
 
+    pub(super) fn has_promise_to_note(&self) -> bool {
+        self.synced() > self.noted.load(Ordering::Relaxed) && !self.writer.has_failed()
+    }
+
     /// Notes durably how far the database is fsynced, if that has grown. Called every few seconds. Blocks.
     pub(super) fn note_promise(&self) {
         // One that hangs is not waited for.
         let Some(_noting) = self.noting.try_lock() else { return };
-        let synced = self.writer.synced_sequence();
-        if synced <= self.noted.load(Ordering::Relaxed) || self.writer.has_failed() {
+        if !self.has_promise_to_note() {
             return;
         }
+        let synced = self.synced();
         match durable::write_atomic(&promise_path(&self.path), &promise_bytes(synced), durable::PRIVATE) {
             Ok(()) => self.noted.store(synced, Ordering::Relaxed),
             Err(error) => self.writer.fail(&format!("its promise cannot be noted: {error}")),

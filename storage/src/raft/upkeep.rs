@@ -104,7 +104,7 @@ fn publish(replica: &Replica) {
 }
 
 fn note_promises(inner: &Inner) {
-    for db in inner.disks() {
+    for db in inner.disks().into_iter().filter(|db| db.has_promise_to_note()) {
         // It reports its failure itself, and one that hangs must not keep the others waiting.
         drop(tokio::task::spawn_blocking(move || db.note_promise()));
     }

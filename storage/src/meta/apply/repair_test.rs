@@ -2,7 +2,7 @@ use super::super::super::check::check;
 use super::super::super::command::{Command, NewBody};
 use super::super::super::query::{Answer, Query};
 use super::super::super::record::{ChunkEntry, RepairEntry};
-use super::super::super::testing::Rig;
+use super::super::super::testing::{Rig, open_db};
 use super::*;
 
 fn queue(rig: &Rig) -> Vec<RepairEntry> {
@@ -55,6 +55,19 @@ fn a_finished_repair_takes_nothing_that_was_queued_after_it_was_seen() {
     rig.run(Command::FinishRepair { done }).unwrap();
     assert_eq!(rig.statistics().queued_repairs, 0);
     check(&rig.store);
+}
+
+#[test]
+fn only_an_empty_queue_is_told_without_a_scan() {
+    // Of its own, so that no other test has it flushed.
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = Rig::over(crate::meta::GroupStore::open(open_db(dir.path()), crate::types::GroupId(1)).unwrap());
+    let at_once = |rig: &Rig| rig.store.query_in_memory(&Query::Repairs { limit: 100 }).unwrap();
+    rig.run(Command::QueueRepair { hashes: vec![[1; 32]], known: Vec::new() }).unwrap();
+    assert_eq!(at_once(&rig), None);
+    let done = queue(&rig).iter().map(|entry| (entry.hash, entry.queued_ms)).collect();
+    rig.run(Command::FinishRepair { done }).unwrap();
+    assert_eq!(at_once(&rig), Some(Answer::Repairs(Vec::new())));
 }
 
 #[test]

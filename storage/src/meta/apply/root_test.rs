@@ -213,6 +213,17 @@ fn what_a_recovery_lost_is_not_taken_for_what_came_after() {
     recovered.changed(known, &["ann", "joe"]);
 }
 
+#[test]
+fn only_an_unchanged_user_table_is_confirmed_without_a_scan() {
+    let mut root = Root::new();
+    root.add_user("ann");
+    let (epoch, _) = root.user_table(0);
+    let at_once = |root: &Root| root.rig.store.query_in_memory(&Query::UserTable { known: epoch }).unwrap();
+    assert_eq!(at_once(&root), Some(Answer::UserTable { epoch, table: None }));
+    root.add_user("bob");
+    assert_eq!(at_once(&root), None);
+}
+
 /// A voter may have applied the first changes under a release that kept no epoch.
 #[test]
 fn voters_agree_on_the_epoch_whoever_saw_all_changes() {
