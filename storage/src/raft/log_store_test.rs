@@ -146,8 +146,8 @@ async fn what_a_purge_leaves_is_read_though_none_of_it_is_in_memory() {
     assert_eq!(indexes(&mut log, 0..20).await, [5, 6, 7, 8]);
 }
 
-#[test]
-fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
+/// Runs `test` on a log whose entries are not in memory. There is one blocking thread, so scans wait behind what occupies it.
+fn with_ten_entries_on_disk(test: impl AsyncFnOnce(Log)) {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
@@ -156,7 +156,13 @@ fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
             log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
         }
         let (_db, log) = reopen(dir.path(), 1 << 20);
-        let mut log = log.unwrap();
+        test(log.unwrap()).await;
+    });
+}
+
+#[test]
+fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
+    with_ten_entries_on_disk(async |mut log| {
         // The read queues behind this.
         let (release, released) = std::sync::mpsc::channel::<()>();
         drop(tokio::task::spawn_blocking(move || released.recv()));
@@ -172,15 +178,7 @@ fn a_read_that_a_truncation_overtakes_gives_what_is_left() {
 
 #[test]
 fn a_read_that_a_purge_overtakes_between_two_scans_gives_what_is_left() {
-    let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
-    runtime.block_on(async {
-        {
-            let (_db, log) = reopen(dir.path(), 1 << 20);
-            log.unwrap().blocking_append((0..10).map(|index| entry(1, index, 0))).await.unwrap();
-        }
-        let (_db, log) = reopen(dir.path(), 1 << 20);
-        let mut log = log.unwrap();
+    with_ten_entries_on_disk(async |mut log| {
         log.blocking_append((10..20).map(|index| entry(1, index, 0))).await.unwrap();
         let (release, released) = std::sync::mpsc::channel::<()>();
         drop(tokio::task::spawn_blocking(move || released.recv()));
