@@ -73,7 +73,7 @@ async fn one_of_three_disks_that_comes_from_an_image_neither_votes_nor_takes_dat
 async fn a_shutdown_waits_for_the_last_user_of_a_database() {
     let dir = TempDir::new().unwrap();
     let node = start(dir.path(), 1).await;
-    let held = node.view.inner.local_disks()[0].db.database().clone();
+    let held = node.view.inner.local_disks()[0].db.clone();
     let database = Arc::downgrade(&held);
     let mut shutdown = Box::pin(node.shutdown());
     assert!(tokio::time::timeout(CLOSED_GRACE / 3, &mut shutdown).await.is_err());

@@ -256,7 +256,7 @@ impl Node {
         let databases: Vec<_> = disks.iter().map(|disk| disk.db.clone()).collect();
         drop(disks);
         let unused = async {
-            while databases.iter().any(|db| Arc::strong_count(db) > 1 || Arc::strong_count(db.database()) > 1) {
+            while databases.iter().any(|db| Arc::strong_count(db) > 1) {
                 tokio::time::sleep(CLOSED_LOOK).await;
             }
         };
