@@ -1,0 +1,1 @@
+//! Unifies dependency features across the workspace. It has no code; see `Cargo.toml`.
