@@ -18,11 +18,24 @@ CMD ["server", "/data", "--listen", "0.0.0.0:9000"]
 FROM runtime AS prebuilt
 COPY cairn /usr/local/bin/cairn
 
+# The workspace reduced to what `cargo metadata` needs: the manifests, the lock file and empty crate roots.
+# Source edits do not change the result, so the RocksDB layer below stays cached.
+FROM debian:bookworm-slim AS manifests
+WORKDIR /src
+COPY . .
+RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name main.rs -delete \
+    && find . -type f -name '*.rs' -exec truncate --size 0 {} + \
+    && find . -type d -empty -delete
+
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev mold && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
+COPY --from=manifests /src .
+COPY scripts/build-rocksdb scripts/
+RUN scripts/build-rocksdb
 COPY . .
-RUN cargo build --release --locked && strip -o /cairn target/release/cairn
+# The symbol table stays, so backtraces have function names.
+RUN scripts/cargo build --release --locked && strip --strip-debug -o /cairn target/release/cairn
 
 FROM runtime
 COPY --from=build /cairn /usr/local/bin/cairn
