@@ -113,11 +113,11 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct Server {
-    /// A directory for each disk. One: one copy. Three: three copies of everything, one on each.
+    /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
     #[arg(required = true, value_name = "DIR")]
     pub directories: Vec<PathBuf>,
 
-    /// A TOML file with any of the settings below, by the same names (with `_` for `-`).
+    /// TOML file of settings; each key is a flag's name with `_` for `-`
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
@@ -127,7 +127,7 @@ pub struct Server {
 
 #[derive(Debug, Args)]
 pub struct Gateway {
-    /// A TOML file with any of the settings below, by the same names (with `_` for `-`).
+    /// TOML file of settings; each key is a flag's name with `_` for `-`
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
@@ -269,7 +269,7 @@ pub enum Scrub {
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Checks the flags, variables and file of a server, and the keys and certificates that they name. Starts nothing.
+    /// Validate a server's settings and the keys and certificates they refer to, without starting it.
     Check(Box<Gateway>),
     /// Shows what decides about data, the same for all nodes; with `server`, the settings of a server.
     #[command(args_conflicts_with_subcommands = true)]

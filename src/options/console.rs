@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Deserialize;
 
 use super::read::text;
+use super::section;
 
 /// Where the console is served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,22 +36,32 @@ impl FromStr for ConsolePort {
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct GivenConsole {
-    /// The console for browsers, at /_cairn/console: on S3's port, nowhere, or at its own address [default: on]
-    #[arg(long, env = "CAIRN_CONSOLE", value_name = "on|off|ADDR")]
+    /// Serve the web console at `/_cairn/console` [default: on]
+    ///
+    /// `on` serves it on the S3 port. With an address, it is served only there.
+    ///
+    /// Among the gateways behind one host name, set `off` on all or on none.
+    #[arg(long, env = "CAIRN_CONSOLE", value_name = "on|off|ADDR", help_heading = section::CONSOLE)]
     #[serde(deserialize_with = "text")]
     pub console: Option<ConsolePort>,
 
-    /// Where the links that the console shares lead [default: the console's host, at S3's port]
-    #[arg(long, env = "CAIRN_CONSOLE_S3_URL", value_name = "URL")]
+    /// S3 endpoint for shared links, as `https://HOST[:PORT]` [default: the console's host and the S3 port]
+    #[arg(long, env = "CAIRN_CONSOLE_S3_URL", value_name = "URL", help_heading = section::CONSOLE)]
     pub console_s3_url: Option<String>,
 
-    /// How long a login at the console lasts [default: 12h]
-    #[arg(long, env = "CAIRN_CONSOLE_SESSION", value_name = "TIME")]
+    /// Lifetime of a console login, 1s to 12h [default: 12h]
+    #[arg(long, env = "CAIRN_CONSOLE_SESSION", value_name = "TIME", help_heading = section::CONSOLE)]
     #[serde(deserialize_with = "text")]
     pub console_session: Option<humantime::Duration>,
 
-    /// What the console asks the OpenID Connect provider for, besides openid [default: profile,email]
-    #[arg(long, env = "CAIRN_OIDC_SCOPE", value_name = "SCOPE,...", value_delimiter = ',')]
+    /// Scopes that the console requests from the provider besides `openid` [default: profile,email]
+    #[arg(
+        long,
+        env = "CAIRN_OIDC_SCOPE",
+        value_name = "SCOPE,...",
+        value_delimiter = ',',
+        help_heading = section::OIDC
+    )]
     pub oidc_scope: Option<Vec<String>>,
 }
 

@@ -10,7 +10,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 use super::read::domains;
-use super::{Switch, TlsCertificates};
+use super::{Switch, TlsCertificates, section};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -18,36 +18,42 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct Https {
-    /// Offer HTTP/2 to clients of S3 over TLS [default: off].
-    #[arg(long, env = "CAIRN_HTTP2", value_name = "on|off")]
+    /// Offer HTTP/2 to S3 clients over TLS [default: off]
+    #[arg(long, env = "CAIRN_HTTP2", value_name = "on|off", help_heading = section::TLS)]
     pub http2: Option<Switch>,
 
-    /// Authorities (PEM) whose client certificates identify the user of their common name.
-    #[arg(long, env = "CAIRN_TLS_CLIENT_CA", value_name = "FILE")]
+    /// CA certificates (PEM) for authenticating S3 clients by certificate
+    ///
+    /// The common name of a client's certificate is its user name. Requires TLS.
+    #[arg(long, env = "CAIRN_TLS_CLIENT_CA", value_name = "FILE", help_heading = section::TLS)]
     pub tls_client_ca: Option<PathBuf>,
 
-    /// Serve S3 over TLS with a certificate for these names by ACME; this accepts the authority's terms of service.
-    #[arg(long, env = "CAIRN_ACME_DOMAIN", value_name = "NAME,...", value_delimiter = ',')]
+    /// Serve S3 over TLS with a certificate for these names, obtained by ACME
+    ///
+    /// Setting it accepts the CA's terms of service. Wildcards and IP addresses are not supported.
+    ///
+    /// Requires `--acme-state`. Cannot be combined with `--tls-certificate` or `--tls-self-signed`.
+    #[arg(long, env = "CAIRN_ACME_DOMAIN", value_name = "NAME,...", value_delimiter = ',', help_heading = section::TLS)]
     pub acme_domain: Option<Vec<String>>,
 
-    /// Where the ACME account and the certificate are kept.
-    #[arg(long, env = "CAIRN_ACME_STATE", value_name = "DIR")]
+    /// Directory that stores the ACME account and certificate
+    #[arg(long, env = "CAIRN_ACME_STATE", value_name = "DIR", help_heading = section::TLS)]
     pub acme_state: Option<PathBuf>,
 
-    /// The directory URL of the ACME server [default: Let's Encrypt's].
-    #[arg(long, env = "CAIRN_ACME_SERVER", value_name = "URL")]
+    /// Directory URL (HTTPS) of the ACME server [default: Let's Encrypt]
+    #[arg(long, env = "CAIRN_ACME_SERVER", value_name = "URL", help_heading = section::TLS)]
     pub acme_server: Option<String>,
 
-    /// The certificates (PEM) that are trusted with https of the ACME server [default: the system's].
-    #[arg(long, env = "CAIRN_ACME_CA", value_name = "FILE")]
+    /// CA certificates (PEM) for verifying the ACME server [default: system trust store]
+    #[arg(long, env = "CAIRN_ACME_CA", value_name = "FILE", help_heading = section::TLS)]
     pub acme_ca: Option<PathBuf>,
 
-    /// The contact of a new ACME account.
-    #[arg(long, env = "CAIRN_ACME_EMAIL", value_name = "ADDRESS")]
+    /// Contact address for a new ACME account
+    #[arg(long, env = "CAIRN_ACME_EMAIL", value_name = "ADDRESS", help_heading = section::TLS)]
     pub acme_email: Option<String>,
 
-    /// Answer http-01 challenges there [default: tls-alpn-01 on the S3 port].
-    #[arg(long, env = "CAIRN_ACME_HTTP", value_name = "ADDR")]
+    /// Serve http-01 challenges on this address [default: tls-alpn-01 on the S3 port]
+    #[arg(long, env = "CAIRN_ACME_HTTP", value_name = "ADDR", help_heading = section::TLS)]
     pub acme_http: Option<SocketAddr>,
 }
 

@@ -5,19 +5,23 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
 
-use super::Switch;
 use super::read::{bytes, text};
+use super::{Switch, section};
 
 /// Each setting as it was given, if it was.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct GivenLeases {
-    /// Leaders on this node read under leases; off trusts no clock, and costs each read a round [default: on]
-    #[arg(long, env = "CAIRN_LEASES", value_name = "SWITCH")]
+    /// Let leaders on this node serve reads under a lease [default: on]
+    ///
+    /// Leases rely on the rates of clocks. With `off`, each read costs a round trip to a majority.
+    #[arg(long, env = "CAIRN_LEASES", value_name = "SWITCH", help_heading = section::STORAGE)]
     leases: Option<Switch>,
 
-    /// Memory for hot small objects and metadata; a write to one waits up to 200ms [default: 0]
-    #[arg(long, env = "CAIRN_READ_CACHE", value_name = "SIZE")]
+    /// Memory for caching hot small objects and metadata; 0 disables the cache [default: 0]
+    ///
+    /// A write to a cached object waits up to 200 ms.
+    #[arg(long, env = "CAIRN_READ_CACHE", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     read_cache: Option<ByteSize>,
 }

@@ -10,49 +10,68 @@ use clap::Args;
 use serde::Deserialize;
 
 use super::read::{bytes, text};
+use super::section;
 
 /// Each limit as it was given, if it was.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct GivenLimits {
-    /// Open multipart uploads of a user; 0 is any [default: 100000]
-    #[arg(long, env = "CAIRN_OPEN_UPLOADS_PER_USER", value_name = "N")]
+    /// Maximum open multipart uploads per user or role; 0 is unlimited [default: 100000]
+    ///
+    /// Further uploads get `InvalidRequest`. Uploads started within seconds in different buckets may exceed it.
+    #[arg(long, env = "CAIRN_OPEN_UPLOADS_PER_USER", value_name = "N", help_heading = section::LIMITS)]
     open_uploads_per_user: Option<u32>,
 
-    /// The highest number of a part, 1 to 10000 [default: 10000]
-    #[arg(long, env = "CAIRN_MAX_PARTS", value_name = "N")]
+    /// Highest part number, 1 to 10000 [default: 10000]
+    ///
+    /// A higher number gets `InvalidArgument`, and an append beyond the limit gets `TooManyParts`.
+    #[arg(long, env = "CAIRN_MAX_PARTS", value_name = "N", help_heading = section::LIMITS)]
     max_parts: Option<usize>,
 
-    /// Headers of a request, 16 to 10000 [default: 1000]
-    #[arg(long, env = "CAIRN_MAX_HEADERS", value_name = "N")]
+    /// Maximum number of request headers, 16 to 10000 [default: 1000]
+    ///
+    /// Requests with more get `RequestHeaderSectionTooLarge`.
+    #[arg(long, env = "CAIRN_MAX_HEADERS", value_name = "N", help_heading = section::LIMITS)]
     max_headers: Option<usize>,
 
-    /// The head of a request, its URL with it, 4KiB to 1MiB [default: 64KiB]
-    #[arg(long, env = "CAIRN_MAX_HEADER_SIZE", value_name = "SIZE")]
+    /// Maximum size of a request's URL and headers together, 4KiB to 1MiB [default: 64KiB]
+    ///
+    /// Larger requests get `RequestHeaderSectionTooLarge`.
+    #[arg(long, env = "CAIRN_MAX_HEADER_SIZE", value_name = "SIZE", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     max_header_size: Option<ByteSize>,
 
-    /// Path and query of a request, 1KiB to 64KiB [default: 64KiB]
-    #[arg(long, env = "CAIRN_MAX_URL_LENGTH", value_name = "SIZE")]
+    /// Maximum length of a request's path and query, 1KiB to 64KiB [default: 64KiB]
+    ///
+    /// Longer URLs get `InvalidURI`.
+    #[arg(long, env = "CAIRN_MAX_URL_LENGTH", value_name = "SIZE", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     max_url_length: Option<ByteSize>,
 
-    /// A document of S3 (XML, a bucket policy) whose operation allows more, 1KiB to 8MiB [default: 8MiB]
-    #[arg(long, env = "CAIRN_MAX_XML_SIZE", value_name = "SIZE")]
+    /// Maximum size of an S3 request's XML or policy document, 1KiB to 8MiB [default: 8MiB]
+    ///
+    /// An operation's own limit applies if it is lower. Larger documents get `MaxMessageLengthExceeded`.
+    #[arg(long, env = "CAIRN_MAX_XML_SIZE", value_name = "SIZE", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     max_xml_size: Option<ByteSize>,
 
-    /// How deep elements of XML are nested, 4 to 16 [default: 16]
-    #[arg(long, env = "CAIRN_MAX_XML_DEPTH", value_name = "N")]
+    /// Maximum nesting depth of XML elements, 4 to 16 [default: 16]
+    ///
+    /// Deeper documents get `MalformedXML`.
+    #[arg(long, env = "CAIRN_MAX_XML_DEPTH", value_name = "N", help_heading = section::LIMITS)]
     max_xml_depth: Option<usize>,
 
-    /// How long a connection may be idle or take to send a head, 1s to 1h [default: 1m]
-    #[arg(long, env = "CAIRN_HEADER_TIMEOUT", value_name = "TIME")]
+    /// How long a connection may stay idle or take to send request headers, 1s to 1h [default: 1m]
+    ///
+    /// The connection is then closed.
+    #[arg(long, env = "CAIRN_HEADER_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     header_timeout: Option<humantime::Duration>,
 
-    /// How long a body may stand still, and a document take in all, 1s to 1h [default: 1m]
-    #[arg(long, env = "CAIRN_BODY_TIMEOUT", value_name = "TIME")]
+    /// How long a request body may stall, 1s to 1h [default: 1m]
+    ///
+    /// Also the total time allowed for an XML or policy document. Slower requests get `RequestTimeout`.
+    #[arg(long, env = "CAIRN_BODY_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     body_timeout: Option<humantime::Duration>,
 }

@@ -5,35 +5,44 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Deserialize;
 
+use super::section;
+
 // Each as it was given, if it was. No docstring: clap would make it the command's description.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
 pub struct Services {
-    /// Brokers and databases for events of buckets: amqp, kafka, mqtt, nats, postgresql or redis, as the URL's scheme says.
+    /// KES server that holds more SSE-KMS keys: `https://HOST:7373`
+    ///
+    /// Requires `--kes-identity`. Cannot be combined with `--vault-url`.
+    #[arg(long, env = "CAIRN_KES_URL", value_name = "URL", help_heading = section::ENCRYPTION)]
+    pub kes_url: Option<String>,
+
+    /// Client certificate and private key for KES, in one PEM file (mode 0600)
+    #[arg(long, env = "CAIRN_KES_IDENTITY", value_name = "FILE", help_heading = section::ENCRYPTION)]
+    pub kes_identity: Option<PathBuf>,
+
+    /// CA certificates (PEM) for verifying KES [default: system trust store]
+    #[arg(long, env = "CAIRN_KES_CA", value_name = "FILE", help_heading = section::ENCRYPTION)]
+    pub kes_ca: Option<PathBuf>,
+
+    /// Message brokers and databases that receive bucket events
+    ///
+    /// The URL's scheme selects `amqp`, `kafka`, `mqtt`, `nats`, `postgresql` or `redis`.
+    ///
+    /// Use the same value on all gateways. If a URL contains a password, use the variable, not the flag.
     #[arg(
         long,
         env = "CAIRN_EVENT_BROKER",
         value_name = "NAME=URL,...",
         value_delimiter = ',',
-        hide_env_values = true
+        hide_env_values = true,
+        help_heading = section::EVENTS
     )]
     pub event_broker: Option<Vec<String>>,
 
-    /// A client certificate and its key (PEM), for brokers that ask for one.
-    #[arg(long, env = "CAIRN_EVENT_IDENTITY", value_name = "FILE")]
+    /// Client certificate and private key for brokers, in one PEM file (mode 0600)
+    #[arg(long, env = "CAIRN_EVENT_IDENTITY", value_name = "FILE", help_heading = section::EVENTS)]
     pub event_identity: Option<PathBuf>,
-
-    /// A KES server, for more keys of SSE-KMS: https://HOST:7373
-    #[arg(long, env = "CAIRN_KES_URL", value_name = "URL")]
-    pub kes_url: Option<String>,
-
-    /// The client certificate and its key (PEM) by which KES knows Cairn.
-    #[arg(long, env = "CAIRN_KES_IDENTITY", value_name = "FILE")]
-    pub kes_identity: Option<PathBuf>,
-
-    /// The certificates (PEM) by which KES is trusted, in the place of the system's.
-    #[arg(long, env = "CAIRN_KES_CA", value_name = "FILE")]
-    pub kes_ca: Option<PathBuf>,
 }
 
 impl Services {

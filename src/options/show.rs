@@ -14,7 +14,7 @@ use crate::arguments::{Arguments, Gateway};
 const HIDDEN: &str = "(hidden)";
 
 /// Variables that have no flag, since they are secrets.
-const SECRETS: [&str; 8] = [
+pub(super) const SECRETS: [&str; 8] = [
     "CAIRN_ROOT_ACCESS_KEY",
     "CAIRN_ROOT_SECRET_KEY",
     "CAIRN_CLUSTER_SECRET",
@@ -27,9 +27,9 @@ const SECRETS: [&str; 8] = [
 
 #[derive(Debug, Subcommand)]
 pub enum Of {
-    /// Shows each setting that a server would have with these flags, variables and file, and its source. Hides secrets.
+    /// Show the value and source of each setting for these flags, variables and file. Secrets are hidden.
     Server {
-        /// Answer in JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -99,13 +99,18 @@ fn value(setting: &Arg, matches: &ArgMatches, file: &toml::Table) -> (&'static s
     } else if let Some(value) = file.get(name) {
         ("file", as_flag(value))
     } else {
-        let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
-        let default = help.rsplit_once("[default: ").and_then(|(_, rest)| rest.rsplit_once(']'));
-        return ("default", default.map(|(default, _)| default.to_owned()));
+        return ("default", documented_default(setting));
     };
     let url_with_secret = value.contains("://") && value.contains(['@', '?']);
     let secret = setting.is_hide_env_values_set() || name.ends_with("_command") || url_with_secret;
     (source, Some(if secret { HIDDEN.to_owned() } else { value }))
+}
+
+/// The `VALUE` of `[default: VALUE]` in a setting's short help.
+pub(super) fn documented_default(setting: &Arg) -> Option<String> {
+    let help = setting.get_help()?.to_string();
+    let (default, _) = help.rsplit_once("[default: ")?.1.rsplit_once(']')?;
+    Some(default.to_owned())
 }
 
 fn as_flag(value: &toml::Value) -> String {

@@ -1,0 +1,188 @@
+//! Generates the reference in `docs/configuration.md` from the clap definitions, and checks the page against the code.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_storage::types::ClusterSettings;
+use clap::{Arg, Args, Command, FromArgMatches};
+
+use super::show::{SECRETS, documented_default};
+use super::{Given, Settings, section};
+use crate::arguments::Gateway;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+const REGENERATE: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=configuration_reference";
+
+/// Separates the hand-written head of the page from the generated rest.
+const MARKER: &str = "<!-- The rest of this page is generated from the help texts in src/options.rs. -->\n";
+
+/// The section of settings that have no help heading.
+const GENERAL: &str = "General (server, storage, gateway)";
+
+/// The pages that explain a section's settings.
+const SEE_ALSO: &[(&str, &str)] = &[
+    (GENERAL, "[Monitoring](operations/monitoring.md)"),
+    (section::S3, "[Websites](websites.md), [Bucket access](bucket-access.md) and [Proxies](tls.md#behind-a-proxy)"),
+    (section::TLS, "[TLS on the S3 port](tls.md)"),
+    (section::NETWORK, "[The internal network](internal-network.md)"),
+    (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](three-nodes.md)"),
+    (section::STORAGE, "[Reclaiming space](operations/space.md) and [Leases](leases.md)"),
+    (section::DATA_PATH, "[The read cache](leases.md#the-read-cache)"),
+    (section::LIMITS, "[Limits](limits.md) for those that are fixed"),
+    (section::MASTER_KEY, "[The master key](encryption.md#the-master-key)"),
+    (section::ENCRYPTION, "[Encryption](encryption.md), [Vault](vault.md) and [KES](kes.md)"),
+    (section::EVENTS, "[Events](events.md) and [Brokers and databases](brokers.md)"),
+    (section::AUDIT, "[Audit log](operations/audit-log.md) and [Access logs](access-logs.md)"),
+    (section::CONSOLE, "[Administration in the console](console-administration.md)"),
+    (
+        section::OIDC,
+        "[Temporary credentials](access.md#temporary-credentials) and [IAM providers](access.md#providers-made-by-iam)",
+    ),
+    (section::LDAP, "[Temporary credentials](access.md#temporary-credentials)"),
+];
+
+/// The settings, and `--config`.
+fn definitions() -> Command {
+    Gateway::augment_args(Command::new("cairn"))
+}
+
+/// Returns the setting's TOML key, if the file parser knows one by its name.
+fn toml_key(setting: &Arg) -> Option<&str> {
+    let key = setting.get_id().as_str();
+    // No setting takes a table, so a known key fails with a type error.
+    let error = toml::from_str::<Given>(&format!("{key} = {{}}")).unwrap_err();
+    (!error.message().contains("unknown field")).then_some(key)
+}
+
+fn flag(setting: &Arg) -> String {
+    let (name, value) = (setting.get_long().unwrap(), &setting.get_value_names().unwrap()[0]);
+    if setting.get_num_args().is_some_and(|count| count.min_values() == 0) {
+        format!("--{name}[={value}]")
+    } else {
+        format!("--{name} {value}")
+    }
+}
+
+/// Tells a default that can be typed, such as `8MiB`, from one that is described, such as `system trust store`.
+fn is_literal(default: &str) -> bool {
+    default != "none" && !default.contains(' ')
+}
+
+/// The long help as one paragraph, without the default and with the possible values.
+fn description(setting: &Arg) -> String {
+    let help = setting.get_long_help().or(setting.get_help());
+    let mut help = help.unwrap_or_else(|| panic!("{} needs a doc comment", setting.get_id())).to_string();
+    if let Some(default) = documented_default(setting) {
+        help = help.replace(&format!(" [default: {default}]"), "");
+    }
+    let mut sentences: Vec<_> = help.split("\n\n").map(|text| format!("{}.", text.trim_end_matches('.'))).collect();
+    let values: Vec<_> = setting.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
+    if !values.is_empty() && !flag(setting).contains(['|', '[']) {
+        sentences.insert(1, format!("Values: {}.", values.join(", ")));
+    }
+    sentences.join(" ")
+}
+
+fn row(setting: &Arg) -> String {
+    let flag = flag(setting);
+    let names = [Some(flag.as_str()), setting.get_env().and_then(|name| name.to_str()), toml_key(setting)];
+    let names: Vec<_> = names.into_iter().flatten().map(|name| format!("`{name}`")).collect();
+    let default = documented_default(setting).unwrap_or_else(|| "none".to_owned());
+    let default = if is_literal(&default) { format!("`{default}`") } else { default };
+    let cells = [names.join("<br>"), default, description(setting)];
+    format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))
+}
+
+fn section_head(heading: &str) -> String {
+    let (title, roles) = heading.trim_end_matches(')').split_once(" (").expect("a heading names its roles");
+    let roles: Vec<_> = roles.split(", ").map(|role| format!("`{role}`")).collect();
+    let pages = SEE_ALSO.iter().find(|(section, _)| *section == heading);
+    let see = pages.map(|(_, pages)| format!(" See {pages}.")).unwrap_or_default();
+    let columns = "| Flag, variable, key | Default | Description |\n| --- | --- | --- |";
+    format!("\n### {title}\n\nUsed by: {}.{see}\n\n{columns}\n", roles.join(", "))
+}
+
+/// One table per heading, in the order of `--help`.
+fn reference() -> String {
+    let definitions = definitions();
+    let mut sections: Vec<(&str, String)> = Vec::new();
+    for setting in definitions.get_arguments() {
+        let heading = setting.get_help_heading().unwrap_or(GENERAL);
+        match sections.iter_mut().find(|(known, _)| *known == heading) {
+            Some((_, table)) => table.push_str(&row(setting)),
+            None => sections.push((heading, section_head(heading) + &row(setting))),
+        }
+    }
+    sections.into_iter().map(|(_, table)| table).collect()
+}
+
+/// Resolves these flags alone, ignoring the settings' environment variables.
+fn resolve(flags: &[&str]) -> Settings {
+    let command = Given::augment_args(Command::new("cairn")).no_binary_name(true);
+    let matches = command.mut_args(|setting| setting.env(None::<&str>)).try_get_matches_from(flags).unwrap();
+    Given::from_arg_matches(&matches).unwrap().resolve(None).unwrap()
+}
+
+/// Checks that the head lists every secret, names no unknown variable, and has a valid example file.
+fn check_head(head: &str) {
+    let words = head.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let mut variables: BTreeSet<_> = words.filter(|word| word.starts_with("CAIRN_")).collect();
+    for variable in definitions().get_arguments().filter_map(Arg::get_env) {
+        variables.remove(variable.to_str().unwrap());
+    }
+    variables.remove("CAIRN_WRITE_DOCS");
+    assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/configuration.md");
+
+    let (example, _) = head.split_once("```toml\n").unwrap().1.split_once("```").unwrap();
+    toml::from_str::<Given>(example).unwrap().resolve(None).unwrap();
+}
+
+#[test]
+fn the_configuration_reference_is_current() {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (head, written) = page.split_once(MARKER).expect("docs/configuration.md has the marker line");
+    if std::env::var_os("CAIRN_WRITE_DOCS").is_some() {
+        std::fs::write(PAGE, format!("{head}{MARKER}{}", reference())).unwrap();
+    } else {
+        assert!(written == reference(), "docs/configuration.md is out of date; run `{REGENERATE}`");
+    }
+    check_head(head);
+}
+
+#[test]
+fn every_setting_in_the_configuration_reference_has_a_matching_flag_variable_and_key() {
+    for setting in definitions().get_arguments() {
+        let name = setting.get_id().as_str();
+        assert_eq!(setting.get_long(), Some(name.replace('_', "-").as_str()));
+        assert_eq!(setting.get_env(), Some(format!("CAIRN_{}", name.to_uppercase()).as_ref()));
+        assert_eq!(toml_key(setting), (name != "config").then_some(name));
+    }
+}
+
+#[test]
+fn passing_a_default_from_the_configuration_reference_changes_nothing() {
+    // ACME, OpenID Connect and LDAP apply their defaults only when they are enabled.
+    let enabled = [
+        "--acme-domain=s3.example.com",
+        "--acme-state=acme",
+        "--oidc-issuer=https://id.example.com",
+        "--oidc-client-id=s3",
+        "--ldap-url=ldaps://ldap.example.com",
+        "--ldap-user-base=dc=example",
+    ];
+    let effective = |flag: &[&str]| {
+        let mut settings = resolve(&[&enabled[..], flag].concat());
+        // The cluster supplies these two defaults.
+        let cluster = ClusterSettings::default();
+        settings.gc_grace.get_or_insert(Duration::from_millis(cluster.gc_grace_ms()));
+        settings.out_after.get_or_insert(Duration::from_millis(cluster.out_after_ms()));
+        // `Settings` has no `PartialEq`, and the `Debug` output of the last two omits fields.
+        (format!("{settings:?}"), settings.directory, settings.console_options)
+    };
+    for setting in definitions().get_arguments() {
+        if let Some(default) = documented_default(setting).filter(|default| is_literal(default)) {
+            let flag = format!("--{}={default}", setting.get_long().unwrap());
+            assert!(effective(&[flag.as_str()]) == effective(&[]), "{flag} is documented as the default, but is not");
+        }
+    }
+}
