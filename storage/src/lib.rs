@@ -10,6 +10,8 @@ pub mod client;
 pub mod cluster;
 mod direct;
 pub mod durable;
+#[cfg(test)]
+mod exit_test;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
