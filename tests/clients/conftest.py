@@ -1,14 +1,11 @@
-"""Starts the real binary, once behind its own S3 port and once behind a separate gateway, for the tests of clients."""
+"""Starts the real binary as a server with a separate gateway. `selection.py` decides which of the two a test uses."""
 
-import contextlib
 import dataclasses
-import itertools
 import json
 import os
 import pathlib
 import secrets
 import signal
-import socket
 import subprocess
 import time
 import uuid
@@ -17,23 +14,14 @@ import boto3
 import botocore.config
 import pytest
 import requests
+from ports import free_port
+
+pytest_plugins = ["selection"]
 
 BINARY = os.environ.get("CAIRN_BINARY", "cairn")
 REGION = "us-east-1"
 # Below it are the websites of buckets.
 WEBSITES = "web.example.org"
-# Below the ports that Linux gives to outgoing connections, and above those that Chromium refuses.
-PORTS = range(11_000, 31_000)
-PORT_INDEXES = itertools.count(os.getpid() * 977)
-
-
-def free_port() -> int:
-    """A port that is unused, and that the kernel gives to nobody while its server starts or restarts."""
-    for index in itertools.islice(PORT_INDEXES, len(PORTS)):
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("", PORTS[index % len(PORTS)]))
-            return probe.getsockname()[1]
-    raise RuntimeError("no port is free")
 
 
 @dataclasses.dataclass

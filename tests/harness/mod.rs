@@ -1,13 +1,12 @@
 //! Starts, kills and restarts real `cairn` processes in a temporary directory, and talks S3 to them.
 
+mod ports;
 pub mod s3;
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use cairn_storage::client::remote::plain;
@@ -16,6 +15,7 @@ use rand::rngs::StdRng;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+pub use ports::free_port;
 pub use s3::S3;
 
 pub const ROOT_ACCESS_KEY: &str = "ROOTROOTROOTROOTROOT";
@@ -32,21 +32,6 @@ pub struct Server {
     s3_port: u16,
     rpc_port: u16,
     child: Option<Child>,
-}
-
-/// A port that nobody listens on. Each is given once, and none that the system might give to a connection meanwhile.
-pub fn free_port() -> u16 {
-    const FIRST: u16 = 10_000;
-    const COUNT: u32 = 20_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let own = std::process::id().wrapping_mul(977);
-    loop {
-        let number = own.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        let port = FIRST + u16::try_from(number).expect("a port");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// A client for servers of this machine.
@@ -217,8 +202,10 @@ impl Drop for Server {
 }
 
 /// The binary under test, with the credentials of the tests and nothing else of this environment's settings.
+/// `CAIRN_BINARY` selects another build than the one that Cargo built with these tests.
 pub fn cairn() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    let binary = std::env::var_os("CAIRN_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_cairn").into());
+    let mut command = Command::new(binary);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CAIRN_")) {
         command.env_remove(name);
     }
