@@ -1,14 +1,15 @@
-# Two commands: `make run` and `make test`. Both build in the one release profile, and with the RocksDB that `scripts/cargo`
-# compiles once.
+# Start with `make run`, `make dev` and `make test`. docs/testing.md describes the edit loop and the test commands.
 
-# Outside the clone, so that another clone need not compile RocksDB again.
+# Outside the clone, so that another clone need not compile RocksDB and the dependencies again.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/cairn/target
-VENV ?= $(HOME)/.cache/cairn/venv
+export VENV ?= $(HOME)/.cache/cairn/venv
 CAIRN := $(CARGO_TARGET_DIR)/release/cairn
 CARGO := scripts/cargo
+CARGO_DEV := scripts/cargo-dev
 DISKS ?= ./data/disk1 ./data/disk2 ./data/disk3
 
-.PHONY: run build test test-rust test-clients fuzz deb dist book lint deps-build deps-faults deps-test
+.PHONY: run build dev profiling test test-full test-rust test-clients fuzz deb dist book lint
+.PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full
 
 run: build
 	$(CAIRN) server $(DISKS)
@@ -16,17 +17,36 @@ run: build
 build: deps-build
 	$(CARGO) build --release --workspace --locked
 
-test: test-rust test-clients
+dev: deps-build
+	$(CARGO_DEV) build --workspace
+	@echo "Built $(BINARY_dev) (unoptimized)"
+
+# With line tables, for perf and debuggers: $(CARGO_TARGET_DIR)/profiling/cairn.
+profiling: deps-build
+	$(CARGO) build --profile profiling --workspace --locked
 
 # Generated inputs are the same in every run, so that a failure is due to the change. `make fuzz` tries new ones.
 SEED ?= 1
-test-rust: deps-build deps-faults
-	CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) $(CARGO) test --release --workspace --locked
+# TEST selects tests by name. TEST_FLAGS takes options of scripts/test.
+RUN_TESTS = CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) scripts/test --name "$(TEST)" $(TEST_FLAGS)
 
-# With the binary of the Rust tests: these ask for more features of tokio than `build`, which would compile all again.
-test-clients: deps-build deps-test
-	$(CARGO) test --release --workspace --locked --no-run --test end_to_end
-	CAIRN_BINARY=$(CAIRN) PATH="$(VENV)/bin:$$PATH" $(VENV)/bin/python -m pytest -q tests/clients
+# Tests that start servers need the optimized binary: under load, the unoptimized one misses their deadlines.
+test: build deps-faults deps-nextest deps-test
+	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS)
+
+test-full: build deps-faults deps-nextest deps-full
+	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --full
+
+# Tests selected by name run against the unoptimized binary, which is quick to rebuild, unless BUILD=build is given.
+BUILD ?= $(if $(TEST),dev,build)
+BINARY_build := $(CAIRN)
+BINARY_dev := $(CARGO_TARGET_DIR)/dev/release/cairn
+
+test-rust: $(BUILD) deps-faults deps-nextest
+	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only rust
+
+test-clients: $(BUILD) deps-test
+	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
 
 # See docs/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
 .PHONY: bench bench-compare bench-limits bench-micro
@@ -58,19 +78,29 @@ dist: build
 
 # The documentation as HTML, in ./book.
 book:
-	@VENV=$(VENV) scripts/install-docs-dependencies book
+	@scripts/install-docs-dependencies book
 	PATH="$(VENV)-docs/bin:$$PATH" scripts/make-book book
 
-lint: deps-build
+lint: deps-build deps-lint
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --release --workspace --all-targets --locked -- -D warnings
-	$(CARGO) check --release --workspace --locked
+	scripts/lint
+	scripts/check-features
+	$(CARGO_DEV) clippy --workspace --all-targets -- -D warnings
 
 deps-build:
 	@scripts/install-build-dependencies
 
+deps-lint:
+	@scripts/install-lint-dependencies
+
 deps-faults:
 	@scripts/install-fault-dependencies
 
+deps-nextest:
+	@scripts/install-nextest
+
 deps-test:
-	@VENV=$(VENV) scripts/install-test-dependencies
+	@scripts/install-test-dependencies
+
+deps-full: deps-test deps-lint
+	@scripts/install-full-test-dependencies

@@ -169,6 +169,6 @@ fn the_page_of_operations_says_what_the_table_says() {
     }
     assert!(
         page[start..] == generated_tables(),
-        "docs/s3-compatibility.md is out of date: CAIRN_WRITE_DOCS=1 scripts/cargo test -p cairn-gateway --lib table::"
+        "docs/s3-compatibility.md is out of date: CAIRN_WRITE_DOCS=1 make test-rust TEST=the_page_of_operations"
     );
 }

@@ -14,6 +14,8 @@ from expect import error
 from test_hostile import lines_of, signed
 from tools import run
 
+pytestmark = pytest.mark.both_paths
+
 SIZES = [0, 10, 16 << 10, 300_000]
 
 

@@ -40,11 +40,13 @@ def book(tmp_path_factory):
     return book
 
 
+@pytest.mark.full
 def test_every_page_is_in_the_summary(book):
     pages = [path.relative_to(TOP) for path in DOCS.rglob("*.md") if path.name != "SUMMARY.md"]
     assert [str(page) for page in pages if not (book / page).with_suffix(".html").exists()] == []
 
 
+@pytest.mark.full
 def test_every_link_leads_to_its_page_and_heading(book):
     assert list(broken_links(book)) == []
 

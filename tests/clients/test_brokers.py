@@ -49,7 +49,7 @@ class Sender(Store):
         return next((queue["waiting"] for queue in queues if queue["target"].startswith(f"{name}:")), None)
 
 
-@pytest.fixture(scope="module", params=[Nats, JetStream, Mosquitto, Redis, PostgreSql, RabbitMq, Kafka])
+@pytest.fixture(scope="module", params=[Nats, JetStream, Mosquitto, Redis, PostgreSql, RabbitMq, pytest.param(Kafka, marks=pytest.mark.full)])
 def broker(request):
     with request.param.running() as broker:
         yield broker
@@ -118,6 +118,7 @@ def test_what_is_not_acknowledged_goes_on_waiting(broker, sender):
 
 
 @pytest.mark.parametrize("broker", [Kafka], indirect=True)
+@pytest.mark.full
 def test_silent_bootstrap_brokers_hold_nothing_up(broker, sender):
     with socket.create_server(("127.0.0.1", 0), backlog=1024) as silent:
         others = f"&broker=127.0.0.1:{silent.getsockname()[1]}" * 100

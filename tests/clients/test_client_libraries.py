@@ -4,12 +4,15 @@ import json
 import pathlib
 import string
 
+import pytest
 import yaml
 
 from pages import TOP, blocks, follow, program
 from test_client_pages import home, page, variables
 from test_secrets import store
 from tools import run
+
+pytestmark = pytest.mark.full
 
 LIBRARIES = TOP / "tests/clients/libraries"
 

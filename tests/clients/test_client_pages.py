@@ -73,6 +73,7 @@ def test_the_first_steps_work(variables, home):
 
 
 @pytest.mark.parametrize("name", PLAIN)
+@pytest.mark.full
 def test_the_page_of_a_program_works(name, variables, home):
     for needed in PLAIN[name]:
         program(needed)
@@ -82,14 +83,17 @@ def test_the_page_of_a_program_works(name, variables, home):
 
 
 @pytest.mark.parametrize("name", LIBRARIES)
+@pytest.mark.full
 def test_the_page_of_a_library_works(name, variables, home):
     follow(page(name), home, variables, python=program("python", "python/bin"))
 
 
+@pytest.mark.full
 def test_the_page_of_the_aws_cli_works_with_version_2(variables, home):
     follow(page("aws-cli"), home, variables | {"PATH": f"{program('aws', 'aws/bin').parent}:{PATH}"})
 
 
+@pytest.mark.full
 def test_the_page_of_spark_works(variables, home):
     spark, jars = program("spark-submit", "spark/bin").parent, program("packages", "s3a").parent
     # They were downloaded beforehand.
@@ -98,6 +102,7 @@ def test_the_page_of_spark_works(variables, home):
     follow(text, home, variables | {"PATH": f"{spark}:{PATH}", "SPARK_LOCAL_IP": "127.0.0.1", "SPARK_SUBMIT_OPTS": options})
 
 
+@pytest.mark.full
 def test_the_page_of_s3fs_works(variables, home):
     program("s3fs")
     if not os.access("/dev/fuse", os.W_OK):
@@ -105,6 +110,7 @@ def test_the_page_of_s3fs_works(variables, home):
     follow(page("s3fs"), home, variables, cleanup="fusermount3 -uz mount")
 
 
+@pytest.mark.full
 def test_the_page_of_pgbackrest_works(store, home):
     program("pgbackrest")
     program("initdb")

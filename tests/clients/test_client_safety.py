@@ -224,6 +224,7 @@ def test_an_interrupted_stream_leaves_no_object_and_no_parts(cairn, b, proxy):
     assert b.keys() == b.uploads() == []
 
 
+@pytest.mark.isolated
 def test_a_long_stream_takes_little_memory(cairn, b):
     # Each thread has a heap of its own; the bound must not depend on the cores of the machine.
     cairn.env["TOKIO_WORKER_THREADS"] = "2"

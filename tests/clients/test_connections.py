@@ -5,6 +5,8 @@ import urllib.parse
 
 import pytest
 
+pytestmark = pytest.mark.both_paths
+
 
 @pytest.mark.parametrize("size", [8_000_000, 64_000_000])
 def test_a_conditional_write_that_is_refused_reads_its_answer_whatever_its_size(s3, service, bucket, size):

@@ -15,6 +15,8 @@ from test_annotations import Object
 from test_secrets import NEW, OLD, Store
 from tools import run
 
+pytestmark = pytest.mark.both_paths
+
 KMS = "first: a key that was named first\nsecond: a key that was named second\n"
 TEXT = b"the text that nobody may find on a disk "
 PART = 5 << 20

@@ -13,6 +13,8 @@ from conftest import BINARY, Keys, Service, free_port
 from pages import TOP, answers, program, running
 from tools import eventually, run
 
+pytestmark = pytest.mark.full
+
 CHART = TOP / "docker/helm/cairn"
 REQUIRED = "image.repository=example.org/cairn,existingSecret=keys"
 NAMES = ["CAIRN_CLUSTER_SECRET", "CAIRN_MASTER_KEY", "CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY"]

@@ -319,6 +319,7 @@ def test_no_header_is_written_through_metadata_or_overrides(service, s3, bucket,
         s3.head_object(Bucket=bucket, Key="new")
 
 
+@pytest.mark.isolated
 def test_policies_that_are_made_to_be_slow_leave_others_their_server(service, s3, bucket, old):
     """Patterns that make a naive matcher try everything, on the longest keys and headers that there are."""
     slow = "*a" * 400 + "b"
@@ -354,6 +355,7 @@ def test_policies_that_are_made_to_be_slow_leave_others_their_server(service, s3
     s3.delete_bucket_policy(Bucket=bucket)
 
 
+@pytest.mark.isolated
 def test_a_body_that_comes_byte_by_byte_holds_nobody_up(service, s3, bucket, old):
     headers = lines_of(signed(service, "PUT", old, body=b"x" * 100))
 

@@ -73,6 +73,8 @@ PEOPLE = """
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory):
+    if not UNPACKED.exists():
+        pytest.skip("slapd is not installed")
     path = tmp_path_factory.mktemp("slapd")
     (path / "data").mkdir()
     (path / "slapd.conf").write_text(textwrap.dedent(CONFIGURATION.format(root=UNPACKED, directory=path)))

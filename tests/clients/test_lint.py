@@ -7,6 +7,8 @@ import subprocess
 
 import pytest
 
+pytestmark = pytest.mark.full
+
 SCRIPTS = pathlib.Path(__file__).resolve().parents[2] / "scripts"
 PYTHON = "#!/usr/bin/env python3\n"
 UNUSED_IMPORT = "import os\n"

@@ -10,7 +10,7 @@ import pytest
 from conftest import Keys
 from tools import make_file, run, sha256, tree
 
-pytestmark = pytest.mark.skipif(shutil.which("mc") is None, reason="mc is not installed")
+pytestmark = [pytest.mark.full, pytest.mark.skipif(shutil.which("mc") is None, reason="mc is not installed")]
 
 SECRET = "a chosen secret"
 

@@ -17,6 +17,8 @@ from pages import answers, follow, program, running, section
 from test_secrets import store
 from tools import eventually, run
 
+pytestmark = pytest.mark.full
+
 # Of the form that Garage demands.
 OLD = Keys(f"GK{secrets.token_hex(12)}", secrets.token_hex(32))
 KEYS = ["a b+c%25", "ä/日本", "dir/file", "dir.txt", "dir-2/file", "q?&=#<>"]

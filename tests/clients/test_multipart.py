@@ -7,6 +7,8 @@ import pytest
 
 from expect import error
 
+pytestmark = pytest.mark.both_paths
+
 PART = 5 << 20
 
 

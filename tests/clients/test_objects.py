@@ -9,6 +9,8 @@ import pytest
 
 from expect import error
 
+pytestmark = pytest.mark.both_paths
+
 SIZES = [0, 1, 4096, 16384, 16385, 100_000, (8 << 20) - 1, 8 << 20, (8 << 20) + 1, 20_000_001]
 
 

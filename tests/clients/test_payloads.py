@@ -16,6 +16,8 @@ import requests
 from conftest import free_port
 from tools import run
 
+pytestmark = pytest.mark.both_paths
+
 EMPTY = hashlib.sha256(b"").hexdigest()
 
 
@@ -95,14 +97,13 @@ def test_a_chunked_body_is_decoded_and_checked(service, s3, bucket, mode):
         assert got["ChecksumCRC32"] == CRC32[1]
 
 
-@pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize("harm", ["byte", "cut", "trailer"])
+@pytest.mark.parametrize(
+    "harm, mode", [(harm, mode) for harm in ["byte", "cut", "trailer"] for mode in MODES if harm != "trailer" or MODES[mode][1]]
+)
 def test_a_chunked_body_that_was_harmed_changes_nothing(service, s3, bucket, mode, harm):
     s3.put_object(Bucket=bucket, Key="key", Body=b"old")
     trailer = MODES[mode][1]
     if harm == "trailer":
-        if not trailer:
-            pytest.skip("this mode has no trailer")
         trailer = (trailer[0], base64.b64encode(b"\0\0\0\1").decode())
     request = Chunked(service, f"/{bucket}/key", BODY, MODES[mode][0], trailer=trailer)
     body = bytearray(request.body)

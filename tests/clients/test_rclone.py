@@ -1,7 +1,6 @@
 """rclone: copies, syncs, checks, and a mount that people work on."""
 
 import os
-import pathlib
 import shutil
 import subprocess
 import time
@@ -68,8 +67,8 @@ def test_a_server_side_copy_and_move(rclone, bucket, tmp_path):
 
 @pytest.fixture
 def mount(environment, bucket, tmp_path):
-    if not pathlib.Path("/dev/fuse").exists():
-        pytest.skip("no /dev/fuse on this machine")
+    if not (os.access("/dev/fuse", os.W_OK) and shutil.which("fusermount3")):
+        pytest.skip("FUSE is not available")
     at = tmp_path / "mount"
     at.mkdir()
     log = (tmp_path / "mount.log").open("w")

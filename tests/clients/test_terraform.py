@@ -1,4 +1,4 @@
-"""Terraform's AWS provider against IAM, by OpenTofu. `scripts/install-test-dependencies` fetches both from conda-forge;
+"""Terraform's AWS provider against IAM, by OpenTofu. `scripts/install-full-test-dependencies` fetches both from conda-forge;
 `CAIRN_TERRAFORM` names another conda prefix that has them."""
 
 import json
@@ -16,7 +16,7 @@ from tools import run
 
 PREFIX = os.environ.get("CAIRN_TERRAFORM", f"{sys.prefix}-tofu")
 
-pytestmark = pytest.mark.skipif(not os.path.exists(f"{PREFIX}/bin/tofu"), reason="OpenTofu is not installed")
+pytestmark = [pytest.mark.full, pytest.mark.skipif(not os.path.exists(f"{PREFIX}/bin/tofu"), reason="OpenTofu is not installed")]
 
 
 def test_identities_are_applied_changed_and_destroyed(cluster, tmp_path):

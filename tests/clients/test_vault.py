@@ -13,7 +13,7 @@ from conftest import free_port
 from expect import error
 from test_secrets import Store
 
-pytestmark = pytest.mark.skipif(not shutil.which("vault"), reason="Vault is not installed")
+pytestmark = [pytest.mark.full, pytest.mark.skipif(not shutil.which("vault"), reason="Vault is not installed")]
 
 POLICY = """
 path "transit/datakey/plaintext/*" { capabilities = ["update"] }

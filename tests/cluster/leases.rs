@@ -222,6 +222,9 @@ async fn pass(number: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_under_leases_are_linearizable_through_faults() {
+    if clock::at_rate(1.0).is_empty() {
+        eprintln!("skipped: the clock faults, which need libfaketime");
+    }
     for number in 0..std::env::var("CAIRN_LEASE_PASSES").map_or(1, |passes| passes.parse().expect("a number")) {
         pass(number).await;
     }
@@ -231,7 +234,7 @@ async fn reads_under_leases_are_linearizable_through_faults() {
 async fn the_checker_catches_a_lease_that_is_broken_by_a_slow_clock() {
     let slow = clock::at_rate(0.1);
     if slow.is_empty() {
-        return eprintln!("left out: it needs libfaketime");
+        return eprintln!("skipped: it needs libfaketime");
     }
     let cluster = Cluster::first(&[]).await;
     cluster.s3().create_bucket("hot").await;

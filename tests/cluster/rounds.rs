@@ -131,7 +131,7 @@ impl Ground {
             _ => true,
         });
         for fault in unable {
-            eprintln!("left out: {fault:?} (it needs libfaketime, or file systems that can be mounted)");
+            eprintln!("skipped: the fault {fault:?}, which needs libfaketime or the right to mount file systems");
         }
         able
     }
