@@ -9,7 +9,18 @@ import shutil
 import pytest
 
 # Installed with apt, which needs root.
-SYSTEM_PROGRAMS = {"age", "age-keygen", "curl", "nginx", "openssl", "pebble", "rclone", "s3cmd", "ssh-keygen"}
+SYSTEM_PROGRAMS = {
+    "age",
+    "age-keygen",
+    "curl",
+    "nginx",
+    "openssl",
+    "pebble",
+    "pebble-challtestsrv",
+    "rclone",
+    "s3cmd",
+    "ssh-keygen",
+}
 
 
 def pytest_addoption(parser):
@@ -25,6 +36,9 @@ def is_full_only(item):
 
 
 def pytest_collection_modifyitems(config, items):
+    for item in items:
+        for program in [program for marker in item.iter_markers("needs") for program in marker.args]:
+            item.add_marker(pytest.mark.skipif(not shutil.which(program), reason=f"{program} is not installed"))
     if not config.getoption("full"):
         config.hook.pytest_deselected(items=[item for item in items if is_full_only(item)])
         items[:] = [item for item in items if not is_full_only(item)]

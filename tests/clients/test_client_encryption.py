@@ -5,7 +5,6 @@ import os
 import pty
 import secrets
 import select
-import shutil
 import socket
 import subprocess
 from pathlib import Path
@@ -46,7 +45,7 @@ def test_age_opens_what_cairn_wrote_and_cairn_what_age_wrote(cairn, b, kind, siz
     assert Path("theirs").read_bytes() == BIG[:size] and os.stat("theirs").st_mode & 0o777 == 0o600
 
 
-@pytest.mark.skipif(not shutil.which("age"), reason="age is not installed")
+@pytest.mark.needs("age")
 def test_a_passphrase_opens_it_here_and_in_age(cairn, b):
     assert "CAIRN_PASSPHRASE" in cairn.fails("put", f"{b}/a", "--passphrase")
     cairn.env["CAIRN_PASSPHRASE"] = "open sesame"

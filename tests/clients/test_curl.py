@@ -31,6 +31,7 @@ def test_put_get_head_list_and_delete(curl, service, bucket, tmp_path):
     assert "<Code>NoSuchKey</Code>" in curl(url).stdout
 
 
+@pytest.mark.needs("curl")
 def test_an_upload_from_a_pipe_without_a_length_is_stored(curl, service, bucket):
     url = f"{service.url}/{bucket}/piped"
     answer = run(

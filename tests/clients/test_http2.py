@@ -83,7 +83,7 @@ def test_rclone_moves_many_files_at_once(server, tmp_path):
     assert tree(tmp_path / "down") == tree(tmp_path / "up")
 
 
-@pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is not installed")
+@pytest.mark.needs("chromium")
 def test_a_browser_with_other_cookies_logs_in_at_the_console(server):
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
