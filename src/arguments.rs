@@ -13,7 +13,7 @@ use cairn_cli_tools::bench::Bench;
 use cairn_cli_tools::import::Import;
 use clap::{Args, Parser, Subcommand};
 
-use crate::options::Given;
+use crate::options::SettingArgs;
 
 /// An S3-compatible object store in one binary. Keeps three copies and makes each write durable before acknowledging
 /// it.
@@ -154,7 +154,7 @@ pub struct Server {
     pub config: Option<PathBuf>,
 
     #[command(flatten)]
-    pub given: Given,
+    pub settings: SettingArgs,
 }
 
 #[derive(Debug, Args)]
@@ -164,7 +164,7 @@ pub struct Gateway {
     pub config: Option<PathBuf>,
 
     #[command(flatten)]
-    pub given: Given,
+    pub settings: SettingArgs,
 }
 
 #[derive(Debug, Args)]

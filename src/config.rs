@@ -1,5 +1,5 @@
 //! `cairn config`: checks and shows a server's settings, and shows and changes the cluster-wide settings. `show server`
-//! takes the settings from clap's description of [`Given`], so new ones are shown automatically. A setting that may
+//! takes the settings from clap's description of [`SettingArgs`], so new ones are shown automatically. A setting that may
 //! hold a secret must have `hide_env_values`, which hides its value here too.
 
 use std::io::{ErrorKind, Write};
@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches, Args, CommandFactory};
 use serde_json::json;
 
 use crate::arguments::{Arguments, Config, ConfigRole, Gateway};
-use crate::options::{Given, Settings};
+use crate::options::{SettingArgs, Settings};
 
 const HIDDEN: &str = "(hidden)";
 
@@ -63,7 +63,7 @@ fn show(ConfigRole::Server { json, server }: &ConfigRole) -> Result<()> {
     // Only clap's matches record where a value came from.
     let all = Arguments::command().try_get_matches()?;
     let matches = std::iter::successors(Some(&all), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(&all);
-    let described = Given::augment_args(clap::Command::new("server"));
+    let described = SettingArgs::augment_args(clap::Command::new("server"));
     let settings = described.get_arguments().map(|setting| (setting.get_id().as_str(), value(setting, matches, &file)));
     let secrets = SECRETS.into_iter().filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     let rows = settings.chain(secrets.map(|name| (name, ("environment", Some(HIDDEN.to_owned())))));
@@ -89,7 +89,7 @@ fn text_of_file(server: &Gateway) -> Result<String> {
 
 /// Resolves the settings and redacts TOML errors, which quote the invalid line and may therefore reveal a secret.
 fn resolve(server: &Gateway) -> Result<Settings> {
-    server.given.clone().resolve(server.config.as_ref()).map_err(|error| {
+    server.settings.clone().resolve(server.config.as_ref()).map_err(|error| {
         let Some(wrong) = error.downcast_ref::<toml::de::Error>() else { return error };
         let text = text_of_file(server).unwrap_or_default();
         let before = wrong.span().filter(|span| span.end > 0).and_then(|span| text.get(..span.start));

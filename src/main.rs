@@ -79,17 +79,17 @@ fn run(arguments: Arguments) -> Result<u8> {
 fn command(runtime: &Runtime, command: Command) -> Result<u8> {
     match command {
         Command::Server(server) => {
-            let settings = server.given.resolve(server.config.as_ref())?;
+            let settings = server.settings.resolve(server.config.as_ref())?;
             logging::start(settings.log_format);
             runtime.block_on(serve::server(server.directories, settings))
         }
         Command::Storage(server) => {
-            let settings = server.given.resolve(server.config.as_ref())?;
+            let settings = server.settings.resolve(server.config.as_ref())?;
             logging::start(settings.log_format);
             runtime.block_on(serve::storage(server.directories, settings))
         }
         Command::Gateway(gateway) => {
-            let settings = gateway.given.resolve(gateway.config.as_ref())?;
+            let settings = gateway.settings.resolve(gateway.config.as_ref())?;
             logging::start(settings.log_format);
             runtime.block_on(serve::gateway(settings))
         }

@@ -209,7 +209,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
 /// # Errors
 /// The first error that startup would fail with.
 pub async fn check(settings: &Settings) -> Result<()> {
-    if matches!(settings.tls, TlsCertificates::Given(_)) {
+    if matches!(settings.tls, TlsCertificates::Files(_)) {
         configured_certificates(settings).await?;
     }
     settings.events.load()?;
@@ -294,7 +294,7 @@ fn build_gateway(
 /// Loads the configured certificates or sets up ACME. An invalid file fails startup before any other work begins.
 async fn configured_certificates(settings: &Settings) -> Result<Option<Arc<Tls>>> {
     match &settings.tls {
-        TlsCertificates::Given(files) => Ok(Some(Tls::load(files.clone(), &settings.tls_options).context("TLS")?)),
+        TlsCertificates::Files(files) => Ok(Some(Tls::load(files.clone(), &settings.tls_options).context("TLS")?)),
         TlsCertificates::Acme { order, ca } => {
             let client = cairn_cli_common::endpoint::client(
                 &order.directory,

@@ -439,3 +439,12 @@ fn generic_methods_exist() {
         let _ = access.change(any(), |_| any()).await;
     };
 }
+
+#[test]
+fn a_routed_row_has_a_handler_field() {
+    let _ = || cairn_gateway::router::route(unreachable(), unreachable(), unreachable()).map(|row| &row.handler);
+
+    fn unreachable<T>() -> T {
+        unreachable!()
+    }
+}

@@ -49,8 +49,8 @@ fn every_example_parses_and_is_in_the_help_of_its_command() {
         let words = line.split(' ').map(|word| word.trim_matches('\''));
         let matches = command().try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
         let settings = match Arguments::from_arg_matches(&matches).unwrap().command {
-            Command::Server(server) | Command::Storage(server) => Some(server.given),
-            Command::Gateway(gateway) => Some(gateway.given),
+            Command::Server(server) | Command::Storage(server) => Some(server.settings),
+            Command::Gateway(gateway) => Some(gateway.settings),
             _ => None,
         };
         if let Some(settings) = settings {

@@ -120,10 +120,10 @@ impl Https {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::{Given, Settings};
+    use crate::options::{SettingArgs, Settings};
 
     fn resolved(file: &str) -> Result<Settings> {
-        Given::default().or(toml::from_str(file)?).resolve(None)
+        SettingArgs::default().or(toml::from_str(file)?).resolve(None)
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub use self::settings::{LogFormat, Settings, Switch, TlsCertificates};
 /// Settings from one source (flags and environment, or the file). `None` defers to the next source.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Given {
+pub struct SettingArgs {
     /// Format of the log on standard error [default: human]
     #[arg(long, env = "CAIRN_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,

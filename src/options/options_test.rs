@@ -8,8 +8,8 @@ use super::*;
 
 #[test]
 fn flags_override_the_file_and_the_file_overrides_defaults() {
-    let file: Given = toml::from_str("listen = '0.0.0.0:80'\nchunk_size = '1MiB'\ngc_grace = '5m'").unwrap();
-    let flags = Given { listen: Some(SocketAddr::from(([127, 0, 0, 1], 1))), ..Given::default() };
+    let file: SettingArgs = toml::from_str("listen = '0.0.0.0:80'\nchunk_size = '1MiB'\ngc_grace = '5m'").unwrap();
+    let flags = SettingArgs { listen: Some(SocketAddr::from(([127, 0, 0, 1], 1))), ..SettingArgs::default() };
     let settings = flags.or(file).resolve(None).unwrap();
     assert_eq!(settings.listen.port(), 1);
     assert_eq!(settings.chunk_size, 1 << 20);
@@ -19,17 +19,17 @@ fn flags_override_the_file_and_the_file_overrides_defaults() {
 
 #[test]
 fn a_configured_region_is_enforced_and_sigv2_can_be_disabled() {
-    let none = Given::default().resolve(None).unwrap();
+    let none = SettingArgs::default().resolve(None).unwrap();
     assert_eq!((none.region.as_str(), none.any_region, none.sigv2), ("us-east-1", true, true));
-    let given: Given = toml::from_str("region = 'us-east-1'\nsigv2 = 'off'").unwrap();
+    let given: SettingArgs = toml::from_str("region = 'us-east-1'\nsigv2 = 'off'").unwrap();
     let given = given.resolve(None).unwrap();
     assert_eq!((given.any_region, given.sigv2), (false, false));
-    assert!(toml::from_str::<Given>("sigv2 = 'perhaps'").is_err());
+    assert!(toml::from_str::<SettingArgs>("sigv2 = 'perhaps'").is_err());
 }
 
 #[test]
 fn the_object_ownership_of_new_buckets_is_one_of_three() {
-    let of = |text: &str| toml::from_str::<Given>(text).unwrap().resolve(None).map(|all| all.object_ownership);
+    let of = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None).map(|all| all.object_ownership);
     assert_eq!(of("").unwrap(), Ownership::BucketOwnerEnforced);
     assert_eq!(of("object_ownership = 'ObjectWriter'").unwrap(), Ownership::ObjectWriter);
     assert!(of("object_ownership = 'Mine'").is_err());
@@ -37,7 +37,7 @@ fn the_object_ownership_of_new_buckets_is_one_of_three() {
 
 #[test]
 fn an_unknown_key_is_rejected_by_name() {
-    let error = toml::from_str::<Given>("chunksize = '1MiB'").unwrap_err();
+    let error = toml::from_str::<SettingArgs>("chunksize = '1MiB'").unwrap_err();
     assert!(error.to_string().contains("chunksize"), "{error}");
 }
 
@@ -46,13 +46,13 @@ fn trusted_proxies_are_addresses_and_networks_with_commas_or_one_by_one() {
     #[derive(clap::Parser)]
     struct Line {
         #[command(flatten)]
-        given: Given,
+        given: SettingArgs,
     }
     let given = |words: &[&str]| {
         let line = <Line as clap::Parser>::try_parse_from(std::iter::once(&"cairn").chain(words));
         line.unwrap().given
     };
-    let file: Given = toml::from_str("trusted_proxy = ['10.0.0.0/8', '2001:db8::1']").unwrap();
+    let file: SettingArgs = toml::from_str("trusted_proxy = ['10.0.0.0/8', '2001:db8::1']").unwrap();
     for given in [
         file,
         given(&["--trusted-proxy", "10.0.0.0/8,2001:db8::1"]),
@@ -71,13 +71,13 @@ fn trusted_proxies_are_addresses_and_networks_with_commas_or_one_by_one() {
 
 #[test]
 fn certificates_and_keys_go_in_pairs_and_not_with_a_self_signed_one() {
-    let resolved = |text: &str| toml::from_str::<Given>(text).unwrap().resolve(None);
+    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None);
     let files = |name: &str| Files { certificate: format!("{name}.crt").into(), key: format!("{name}.key").into() };
     assert_eq!(resolved("").unwrap().tls, TlsCertificates::None);
     assert_eq!(resolved("tls_self_signed = false").unwrap().tls, TlsCertificates::None);
     assert_eq!(resolved("tls_self_signed = true").unwrap().tls, TlsCertificates::SelfSigned);
     let both = "tls_certificate = ['a.crt', 'b.crt']\ntls_key = ['a.key', 'b.key']\n";
-    assert_eq!(resolved(both).unwrap().tls, TlsCertificates::Given(vec![files("a"), files("b")]));
+    assert_eq!(resolved(both).unwrap().tls, TlsCertificates::Files(vec![files("a"), files("b")]));
     for wrong in [
         "tls_certificate = ['a.crt']",
         "tls_key = ['a.key']",
@@ -91,7 +91,8 @@ fn certificates_and_keys_go_in_pairs_and_not_with_a_self_signed_one() {
 
 #[test]
 fn limits_come_from_the_file_too_and_have_ranges() {
-    let resolved = |text: &str| Given::default().or(toml::from_str(text).unwrap()).resolve(None).map(|all| all.limits);
+    let resolved =
+        |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).resolve(None).map(|all| all.limits);
     let given =
         resolved("max_parts = 7\nmax_header_size = '8KiB'\nmax_xml_size = '8MiB'\nbody_timeout = '5m'").unwrap();
     assert_eq!((given.bounds.parts, given.server.head_bytes, given.server.read_window.as_secs()), (7, 8 << 10, 300));
@@ -111,13 +112,13 @@ fn limits_come_from_the_file_too_and_have_ranges() {
 
 #[test]
 fn a_chunk_size_out_of_bounds_is_refused() {
-    let given = Given { chunk_size: Some(ByteSize::mib(9)), ..Given::default() };
+    let given = SettingArgs { chunk_size: Some(ByteSize::mib(9)), ..SettingArgs::default() };
     assert!(given.resolve(None).unwrap_err().to_string().contains("chunk_size"));
 }
 
 #[test]
 fn an_oidc_issuer_requires_client_ids() {
-    let resolved = |text: &str| toml::from_str::<Given>(text).unwrap().resolve(None).map(|all| all.oidc);
+    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None).map(|all| all.oidc);
     assert_eq!(resolved("").unwrap(), None);
     let given = resolved("oidc_issuer = 'https://id.example.com/a/'\noidc_client_id = ['s3', 'cli']").unwrap().unwrap();
     assert_eq!((given.name(), given.claim.as_str(), given.client_ids.len()), ("id.example.com/a", "policy", 2));
@@ -136,7 +137,7 @@ fn an_oidc_issuer_requires_client_ids() {
 
 #[test]
 fn a_domain_is_the_same_with_a_dot_at_its_end() {
-    let given: Given = toml::from_str("domain = ['s3.example.com.', 'localhost']").unwrap();
+    let given: SettingArgs = toml::from_str("domain = ['s3.example.com.', 'localhost']").unwrap();
     assert_eq!(given.resolve(None).unwrap().domains, ["s3.example.com", "localhost"]);
 }
 
@@ -145,6 +146,6 @@ fn the_packaged_file_names_only_existing_settings() {
     let file = include_str!("../../scripts/deb/cairn.toml").lines().filter_map(|line| line.strip_prefix("# "));
     let is_setting = |line: &&str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));
     let settings: Vec<_> = file.filter(is_setting).collect();
-    let given: Given = toml::from_str(&settings.join("\n")).unwrap();
+    let given: SettingArgs = toml::from_str(&settings.join("\n")).unwrap();
     assert!(settings.len() > 5 && given.resolve(None).is_ok());
 }

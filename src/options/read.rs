@@ -80,7 +80,7 @@ pub(super) fn certificates(
         (false, true) => bail!("tls_certificate and tls_self_signed are mutually exclusive: set only one"),
         (false, false) => {
             let pairs = certificates.into_iter().zip(keys);
-            Ok(TlsCertificates::Given(pairs.map(|(certificate, key)| Files { certificate, key }).collect()))
+            Ok(TlsCertificates::Files(pairs.map(|(certificate, key)| Files { certificate, key }).collect()))
         }
     }
 }
@@ -101,13 +101,13 @@ pub(super) fn object_ownership(given: Option<&str>) -> Result<Ownership> {
     given.map_or(Ok(Ownership::default()), named)
 }
 
-type Given = Option<String>;
+type OptionalText = Option<String>;
 
 /// Builds the LDAP configuration from the connection, user search and group search settings.
 pub(super) fn directory(
-    (url, starttls, bind_dn): (Given, bool, Given),
-    (user_base, user_filter): (Given, Given),
-    (group_base, group_filter): (Given, Given),
+    (url, starttls, bind_dn): (OptionalText, bool, OptionalText),
+    (user_base, user_filter): (OptionalText, OptionalText),
+    (group_base, group_filter): (OptionalText, OptionalText),
 ) -> Result<Option<Directory>> {
     let Some(url) = url else {
         let others = [bind_dn, user_base, user_filter, group_base, group_filter];

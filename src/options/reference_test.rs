@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_storage::types::ClusterSettings;
 use clap::{Arg, Args, Command, FromArgMatches};
 
-use super::{Given, Settings, section};
+use super::{SettingArgs, Settings, section};
 use crate::arguments::Gateway;
 use crate::config::{SECRETS, documented_default};
 
@@ -50,7 +50,7 @@ fn definitions() -> Command {
 fn toml_key(setting: &Arg) -> Option<&str> {
     let key = setting.get_id().as_str();
     // No setting takes a table, so a known key fails with a type error.
-    let error = toml::from_str::<Given>(&format!("{key} = {{}}")).unwrap_err();
+    let error = toml::from_str::<SettingArgs>(&format!("{key} = {{}}")).unwrap_err();
     (!error.message().contains("unknown field")).then_some(key)
 }
 
@@ -118,9 +118,9 @@ fn reference() -> String {
 
 /// Resolves these flags alone, ignoring the settings' environment variables.
 fn resolve(flags: &[&str]) -> Settings {
-    let command = Given::augment_args(Command::new("cairn")).no_binary_name(true);
+    let command = SettingArgs::augment_args(Command::new("cairn")).no_binary_name(true);
     let matches = command.mut_args(|setting| setting.env(None::<&str>)).try_get_matches_from(flags).unwrap();
-    Given::from_arg_matches(&matches).unwrap().resolve(None).unwrap()
+    SettingArgs::from_arg_matches(&matches).unwrap().resolve(None).unwrap()
 }
 
 /// Checks that the head lists every secret, names no unknown variable, and has a valid example file.
@@ -134,7 +134,7 @@ fn check_head(head: &str) {
     assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/configuration.md");
 
     let (example, _) = head.split_once("```toml\n").unwrap().1.split_once("```").unwrap();
-    toml::from_str::<Given>(example).unwrap().resolve(None).unwrap();
+    toml::from_str::<SettingArgs>(example).unwrap().resolve(None).unwrap();
 }
 
 #[test]

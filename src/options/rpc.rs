@@ -5,7 +5,7 @@ use cairn_storage::cluster::CertificateFiles;
 use cairn_storage::wire::Protocol;
 use serde::Deserialize;
 
-use super::{Given, Switch};
+use super::{SettingArgs, Switch};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 pub enum HttpVersion {
@@ -27,7 +27,7 @@ pub struct Calls {
     pub certificates: Option<CertificateFiles>,
 }
 
-impl Given {
+impl SettingArgs {
     pub(super) fn calls(&self) -> Result<Calls> {
         let protocol = match (self.rpc_tls, self.rpc_http) {
             (Some(Switch::Off), None | Some(HttpVersion::One)) => Protocol::Plain,
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn settings_of_the_internal_network_that_contradict_each_other_are_refused() {
-        let of = |text: &str| Given::default().or(toml::from_str(text).unwrap()).calls();
+        let of = |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).calls();
         assert_eq!(of("").unwrap().protocol, Protocol::Http2);
         assert_eq!(of("rpc_http = '1.1'").unwrap().protocol, Protocol::Http1);
         assert_eq!(of("rpc_http = '3'").unwrap().protocol, Protocol::Http3);

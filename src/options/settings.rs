@@ -13,7 +13,7 @@ use cairn_gateway::sts::{Directory, Oidc};
 use cairn_storage::text_file;
 use serde::Deserialize;
 
-use super::Given;
+use super::SettingArgs;
 use super::read::{bytes, certificates, directory, domains, networks, object_ownership, oidc};
 use crate::events;
 use crate::master_key::Source;
@@ -41,7 +41,7 @@ pub enum Switch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TlsCertificates {
     None,
-    Given(Vec<Files>),
+    Files(Vec<Files>),
     SelfSigned,
     /// A certificate obtained by ACME. `ca` holds the CA certificates for verifying the ACME server.
     Acme {
@@ -118,7 +118,7 @@ pub struct Settings {
     pub log_format: LogFormat,
 }
 
-impl Given {
+impl SettingArgs {
     /// Reads settings from a TOML configuration file.
     ///
     /// # Errors

@@ -75,23 +75,23 @@ pub fn open(keyring: &Keyring, found: &Bucket) -> Result<Keyring, S3Error> {
 /// # Errors
 /// Fails if the keyring cannot seal.
 pub fn reseal(keyring: &Keyring, bucket: BucketId, kept: &Bytes, replaces_lost: bool) -> Result<Resealed, SealError> {
-    let mut anew = Vec::new();
+    let mut resealed = Vec::new();
     let mut is_locked = false;
     for (place, sealed) in decode(kept).into_iter().enumerate() {
         match keyring.open(&purpose(bucket), &sealed) {
-            Ok(key) => anew.push(seal(keyring, bucket, &key)?),
+            Ok(key) => resealed.push(seal(keyring, bucket, &key)?),
             Err(_) if place == 0 && replaces_lost => {
-                anew.push(seal(keyring, bucket, &new_key())?);
-                anew.push(sealed);
+                resealed.push(seal(keyring, bucket, &new_key())?);
+                resealed.push(sealed);
             }
             Err(_) => {
                 is_locked |= place == 0;
-                anew.push(sealed);
+                resealed.push(sealed);
             }
         }
     }
-    anew.truncate(MAX_KEYS);
-    let value = encode(&anew);
+    resealed.truncate(MAX_KEYS);
+    let value = encode(&resealed);
     Ok(Resealed { value: (value != *kept).then_some(value), is_locked })
 }
 
@@ -144,10 +144,10 @@ mod tests {
         let first = encode(&[seal(&ring(&[old]), BUCKET, &new_key()).unwrap()]);
         let text = opened(&ring(&[old]), &first).unwrap().seal("", b"x").unwrap();
 
-        let anew = reseal(&ring(&both), BUCKET, &first, false).unwrap().value.unwrap();
-        assert!(reseal(&ring(&both), BUCKET, &anew, false).unwrap().value.is_none(), "resealing is idempotent");
-        assert_eq!(*opened(&ring(&[new]), &anew).unwrap().open("", &text).unwrap(), b"x");
-        assert!(opened(&ring(&[old]), &anew).is_none());
+        let resealed = reseal(&ring(&both), BUCKET, &first, false).unwrap().value.unwrap();
+        assert!(reseal(&ring(&both), BUCKET, &resealed, false).unwrap().value.is_none(), "resealing is idempotent");
+        assert_eq!(*opened(&ring(&[new]), &resealed).unwrap().open("", &text).unwrap(), b"x");
+        assert!(opened(&ring(&[old]), &resealed).is_none());
 
         let lost = reseal(&ring(&[new]), BUCKET, &first, false).unwrap();
         assert!(lost.is_locked && lost.value.is_none());

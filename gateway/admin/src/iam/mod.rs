@@ -9,9 +9,9 @@
 mod account;
 mod details;
 mod effects;
+mod entity_policies;
 mod error;
 mod groups;
-mod held;
 mod input;
 mod keys;
 mod policies;

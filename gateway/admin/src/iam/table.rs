@@ -7,7 +7,8 @@ use cairn_storage_api::meta::record::Entity;
 
 use super::input::CallInput;
 use super::{
-    Api, Change, IAM, STS, account, details, groups, held, keys, policies, providers, roles, simulate, users, versions,
+    Api, Change, IAM, STS, account, details, entity_policies, groups, keys, policies, providers, roles, simulate,
+    users, versions,
 };
 use crate::sts::Grant;
 
@@ -108,13 +109,13 @@ rows! {
     IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") Does(keys::update);
     IAM DeleteAccessKey User ("UserName" "AccessKeyId") Does(keys::delete);
 
-    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") Does(held::put);
-    IAM GetUserPolicy User ("UserName" "PolicyName") Shows(held::get);
-    IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") Shows(held::list);
-    IAM DeleteUserPolicy User ("UserName" "PolicyName") Does(held::delete);
-    IAM AttachUserPolicy User ("UserName" "PolicyArn") Does(held::attach);
-    IAM DetachUserPolicy User ("UserName" "PolicyArn") Does(held::detach);
-    IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") Shows(held::list_attached);
+    IAM PutUserPolicy User ("UserName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
+    IAM GetUserPolicy User ("UserName" "PolicyName") Shows(entity_policies::get);
+    IAM ListUserPolicies User ("UserName" "Marker" "MaxItems") Shows(entity_policies::list);
+    IAM DeleteUserPolicy User ("UserName" "PolicyName") Does(entity_policies::delete);
+    IAM AttachUserPolicy User ("UserName" "PolicyArn") Does(entity_policies::attach);
+    IAM DetachUserPolicy User ("UserName" "PolicyArn") Does(entity_policies::detach);
+    IAM ListAttachedUserPolicies User ("UserName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
 
     IAM CreateGroup New[Group] ("GroupName" "Path") Makes(groups::create);
     IAM UpdateGroup Group ("GroupName" "NewGroupName" "NewPath") Does(details::rename);
@@ -125,13 +126,13 @@ rows! {
     IAM RemoveUserFromGroup Group ("GroupName" "UserName") Does(groups::remove);
     IAM ListGroupsForUser User ("UserName" "Marker" "MaxItems") Shows(groups::list_for_user);
 
-    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") Does(held::put);
-    IAM GetGroupPolicy Group ("GroupName" "PolicyName") Shows(held::get);
-    IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") Shows(held::list);
-    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") Does(held::delete);
-    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") Does(held::attach);
-    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") Does(held::detach);
-    IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") Shows(held::list_attached);
+    IAM PutGroupPolicy Group ("GroupName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
+    IAM GetGroupPolicy Group ("GroupName" "PolicyName") Shows(entity_policies::get);
+    IAM ListGroupPolicies Group ("GroupName" "Marker" "MaxItems") Shows(entity_policies::list);
+    IAM DeleteGroupPolicy Group ("GroupName" "PolicyName") Does(entity_policies::delete);
+    IAM AttachGroupPolicy Group ("GroupName" "PolicyArn") Does(entity_policies::attach);
+    IAM DetachGroupPolicy Group ("GroupName" "PolicyArn") Does(entity_policies::detach);
+    IAM ListAttachedGroupPolicies Group ("GroupName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
 
     IAM CreateRole New[Role] ("RoleName" "AssumeRolePolicyDocument" "Description" "MaxSessionDuration" "Path" "Tags")
         Makes(roles::create);
@@ -142,13 +143,13 @@ rows! {
     IAM UpdateAssumeRolePolicy Role ("RoleName" "PolicyDocument") Does(roles::update_trust);
     IAM DeleteRole Role ("RoleName") Does(roles::delete);
 
-    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") Does(held::put);
-    IAM GetRolePolicy Role ("RoleName" "PolicyName") Shows(held::get);
-    IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") Shows(held::list);
-    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") Does(held::delete);
-    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") Does(held::attach);
-    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") Does(held::detach);
-    IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") Shows(held::list_attached);
+    IAM PutRolePolicy Role ("RoleName" "PolicyName" "PolicyDocument") Does(entity_policies::put);
+    IAM GetRolePolicy Role ("RoleName" "PolicyName") Shows(entity_policies::get);
+    IAM ListRolePolicies Role ("RoleName" "Marker" "MaxItems") Shows(entity_policies::list);
+    IAM DeleteRolePolicy Role ("RoleName" "PolicyName") Does(entity_policies::delete);
+    IAM AttachRolePolicy Role ("RoleName" "PolicyArn") Does(entity_policies::attach);
+    IAM DetachRolePolicy Role ("RoleName" "PolicyArn") Does(entity_policies::detach);
+    IAM ListAttachedRolePolicies Role ("RoleName" "PathPrefix" "Marker" "MaxItems") Shows(entity_policies::list_attached);
 
     IAM CreatePolicy New[Policy] ("PolicyName" "PolicyDocument" "Path" "Description" "Tags") Makes(policies::create);
     IAM GetPolicy Policy ("PolicyArn") Shows(policies::get);

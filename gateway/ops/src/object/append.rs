@@ -77,8 +77,8 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
     if access.found().versioning != Versioning::Unversioned {
         return Err(versioned());
     }
-    let judged = condition.judge(object.as_ref().map(|object| &object.record.etag));
-    judged.map_err(|rejection| group::rejected(rejection, access.key()))?;
+    let evaluated = condition.judge(object.as_ref().map(|object| &object.record.etag));
+    evaluated.map_err(|rejection| group::rejected(rejection, access.key()))?;
     let Some(object) = object else {
         return if offset == 0 { create(access, request).await } else { Err(Code::InvalidWriteOffset.into()) };
     };

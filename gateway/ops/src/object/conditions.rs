@@ -193,14 +193,14 @@ pub fn check_rename_target(
     now_ms: UnixMillis,
 ) -> Result<(), S3Error> {
     let conditions = ReadConditions::from_headers(headers);
-    let judged = match record {
+    let evaluated = match record {
         Some(record) => conditions.evaluate(&record.etag, record.modified_ms, now_ms),
         None if conditions.matches.is_some() => Err(Failed::Match),
         None if conditions.modified_since.is_some() => Err(Failed::ModifiedSince),
         None => Ok(()),
     };
     let names = ["If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since"];
-    judged.map_err(|failed| precondition_failed(names[failed as usize]))
+    evaluated.map_err(|failed| precondition_failed(names[failed as usize]))
 }
 
 /// Returns whether the `Range` header applies: `If-Range` is absent or matches this version.

@@ -56,6 +56,13 @@ pub enum HeaderFamily {
     Rename,
 }
 
+/// Whether `cairn_gateway_ops::dispatch` binds a handler to an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Handler {
+    Bound,
+    NotBuilt,
+}
+
 pub struct Row {
     pub operation: Operation,
     pub method: &'static str,
@@ -78,6 +85,7 @@ pub struct Row {
     /// The subset of `keys` whose values are not in the request's head, but for example in its body. The handler must
     /// supply these values for authorization.
     pub deferred: KeySet,
+    pub handler: Handler,
 }
 
 impl Row {
@@ -96,6 +104,7 @@ impl Row {
             promises: &[],
             keys: K::NONE,
             deferred: K::NONE,
+            handler: Handler::NotBuilt,
         }
     }
 
@@ -107,8 +116,9 @@ impl Row {
         Self { required: Some(parameter), ..self }
     }
 
+    /// Sets the required IAM actions, and marks the operation as implemented.
     const fn needs(self, actions: &'static [&'static str]) -> Self {
-        Self { actions: (actions, actions), ..self }
+        Self { actions: (actions, actions), handler: Handler::Bound, ..self }
     }
 
     /// Sets the IAM actions that are required, instead of the usual ones, when the request names a version.
@@ -143,7 +153,7 @@ impl Row {
     /// Whether the operation is implemented. Only the row of an implemented operation names any IAM actions.
     #[inline]
     pub fn is_built(&self) -> bool {
-        !self.actions.0.is_empty()
+        self.handler == Handler::Bound
     }
 }
 

@@ -24,7 +24,7 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, COOKIE, HOST, LOCATION
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use tokio::time::timeout;
 
-use super::{Inner, Port, Progress, authenticate, console_oidc, own};
+use super::{Inner, Port, Progress, authenticate, console_oidc, reserved_paths};
 
 /// An `HttpOnly` cookie. Over TLS its name has the `__Host-` prefix, which browsers accept only from this exact host;
 /// otherwise a sibling host in the domain could log a visitor in as someone else. The prefix requires `Path=/`.
@@ -149,11 +149,11 @@ pub(super) async fn handle_console_port(
     let target = Target::parse("", head.uri.path(), head.uri.query(), &[])?;
     progress.trail.about(&head.method, &target);
     (progress.operation, progress.form) = ("Console", super::render::Form::Json);
-    if let Some(response) = own::health(service, &head, &target).await {
+    if let Some(response) = reserved_paths::health(service, &head, &target).await {
         progress.trail.forget();
         return Ok(response);
     }
-    if target.bucket == own::PATH_SEGMENT && path(service, &target).is_some() {
+    if target.bucket == reserved_paths::PATH_SEGMENT && path(service, &target).is_some() {
         return Box::pin(respond(service, head, target, body, progress)).await;
     }
     if head.uri.path() == "/" && !head.headers.contains_key(http::header::AUTHORIZATION) {

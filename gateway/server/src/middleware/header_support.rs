@@ -319,7 +319,7 @@ mod tests {
                 }
                 if entry.is_dir() {
                     directories.push(entry);
-                } else if name.ends_with(".rs") && !name.ends_with("_test.rs") && !name.ends_with("promise.rs") {
+                } else if name.ends_with(".rs") && !name.ends_with("_test.rs") && !name.ends_with("header_support.rs") {
                     let text = std::fs::read_to_string(&entry).unwrap();
                     code.push_str(text.split("#[cfg(test)]").next().unwrap());
                 }

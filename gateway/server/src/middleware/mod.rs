@@ -8,15 +8,15 @@ mod console_oidc;
 mod control;
 mod cors;
 mod form;
+mod header_support;
 pub(crate) mod inbound;
 mod minio;
 mod outbound;
-mod own;
 mod post;
-mod promise;
 mod ready;
 mod reauthenticate;
 mod render;
+mod reserved_paths;
 mod status_auth;
 mod website;
 
@@ -161,7 +161,7 @@ impl Service {
             let domains = &self.0.gateway.settings().domains;
             let target = Target::parse(&host, head.uri.path(), head.uri.query(), domains)?;
             progress.trail.about(&head.method, &target);
-            if let Some(health) = own::health(&self.0, &head, &target).await {
+            if let Some(health) = reserved_paths::health(&self.0, &head, &target).await {
                 progress.operation = "Own";
                 progress.trail.forget();
                 return Ok(health);
@@ -327,14 +327,14 @@ impl Service {
             target = control::target(arn, &target, &head.headers)?;
         }
         progress.trail.about(&head.method, &target);
-        if target.bucket == own::PATH_SEGMENT && !target.virtual_host {
+        if target.bucket == reserved_paths::PATH_SEGMENT && !target.virtual_host {
             // These futures are boxed so that they do not enlarge the future of ordinary S3 requests.
-            return Box::pin(own::respond(&self.0, head, target, body, progress)).await;
+            return Box::pin(reserved_paths::respond(&self.0, head, target, body, progress)).await;
         }
         if minio::handles(&target, &head.headers) {
             return Box::pin(minio::respond(&self.0, head, target, body, progress)).await;
         }
-        if let Some(health) = own::health(&self.0, &head, &target).await {
+        if let Some(health) = reserved_paths::health(&self.0, &head, &target).await {
             progress.operation = "Own";
             progress.trail.forget();
             return Ok(health);
@@ -377,7 +377,7 @@ impl Service {
         })?;
         progress.operation = row.operation.as_str();
         progress.trail.operation(progress.operation);
-        promise::check(row, &head.headers)?;
+        header_support::check(row, &head.headers)?;
         // Set only after authentication, to keep arbitrary bucket names from failed requests out of the log.
         progress.bucket.clone_from(&target.bucket);
         if let Some(source) = Source::of(gateway, row.operation, &head.headers) {
@@ -513,8 +513,8 @@ mod audit_test;
 #[path = "denied_test.rs"]
 mod denied_test;
 #[cfg(test)]
+#[path = "targets_test.rs"]
+mod targets_test;
+#[cfg(test)]
 #[path = "service_test.rs"]
 mod tests;
-#[cfg(test)]
-#[path = "walk_test.rs"]
-mod walk_test;

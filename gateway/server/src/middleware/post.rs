@@ -27,7 +27,7 @@ use http_body_util::BodyExt;
 use tokio::time::timeout;
 
 use super::authenticate::count;
-use super::{Inner, Progress, promise, resource};
+use super::{Inner, Progress, header_support, resource};
 
 /// Returns whether a request is a form upload. A request that is signed in its headers or query does not count as one.
 pub(super) fn handles(row: &Row, head: &request::Parts, target: &Target) -> bool {
@@ -62,7 +62,7 @@ pub(super) async fn respond(
     let rest = length.saturating_add(begun.rest.len() as u64).checked_sub(read + delimiter.len() as u64 + 2);
     let at_most = rest.ok_or(Code::IncompleteBody)?.min(*lengths.end());
     let headers = fields.to_headers(&head.headers, at_most)?;
-    promise::check(row, &headers)?;
+    header_support::check(row, &headers)?;
     progress.bucket.clone_from(&target.bucket);
     progress.trail.about(&head.method, &Target { key: key.clone(), ..target.clone() });
     let file = File::new(&delimiter, begun.rest, body).into_stream(lengths);

@@ -10,7 +10,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Target;
 use http::Method;
 
-use super::own::PATH_SEGMENT;
+use super::reserved_paths::PATH_SEGMENT;
 
 const NO_USERS: &str = "The root group has no majority, so this process cannot load the users to check the signature. \
     Start the nodes that are down: the log of each running node names them. To see the status meanwhile, sign with the \

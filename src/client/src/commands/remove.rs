@@ -105,8 +105,8 @@ pub async fn rm(session: &Session, args: Rm) -> Result<()> {
         objects.push(object);
     }
     let (bounds, now) = (&args.bounds, SystemTime::now());
-    let judged = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
-    let guard = if judged { Guard::Unchanged } else { Guard::None };
+    let is_filtered = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
+    let guard = if is_filtered { Guard::Unchanged } else { Guard::None };
     for object in objects {
         match select(session, &Place::Remote(object.clone()), &query).await {
             Ok(Selection { folder, entries, .. }) => {

@@ -242,7 +242,7 @@ pub async fn run(session: &Session, args: Synchronize, extra: Extra) -> Result<(
 pub async fn diff(session: &Session, args: Diff) -> Result<()> {
     let writing = WriteOptions { secrets: args.secrets, ..WriteOptions::default() };
     let both = &Comparison::new(session, &args.folders, &writing, CompareBy::Content, false).await?;
-    let judged = both.pairs(&args.folders).await?.map_ok(|pair| async move {
+    let evaluated = both.pairs(&args.folders).await?.map_ok(|pair| async move {
         Ok(match pair {
             Pair::Source(entry) => Some(('<', "only_in_source", entry.name)),
             Pair::Target(entry) => Some(('>', "only_in_target", entry.name)),
@@ -253,8 +253,8 @@ pub async fn diff(session: &Session, args: Diff) -> Result<()> {
             )),
         })
     });
-    let (mut judged, mut different) = (judged.try_buffered(session.parallel()), false);
-    while let Some(verdict) = judged.next().await {
+    let (mut evaluated, mut different) = (evaluated.try_buffered(session.parallel()), false);
+    while let Some(verdict) = evaluated.next().await {
         match verdict {
             Ok(None) => {}
             Ok(Some((sign, difference, name))) => {

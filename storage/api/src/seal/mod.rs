@@ -382,8 +382,8 @@ mod tests {
         let sealed = old.seal_text("", b"secret").unwrap();
         assert_eq!(*both.open_text("", &sealed).unwrap(), b"secret");
         assert_eq!(new.open_text("", &sealed).unwrap_err(), SealError::OtherKey);
-        let anew = both.seal_text("", b"secret").unwrap();
-        assert_eq!(*new.open_text("", &anew).unwrap(), b"secret");
+        let resealed = both.seal_text("", b"secret").unwrap();
+        assert_eq!(*new.open_text("", &resealed).unwrap(), b"secret");
     }
 
     #[test]

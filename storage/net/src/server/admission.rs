@@ -28,7 +28,7 @@ type Reply = Result<Response, Refusal>;
 /// Admits heartbeats and other requests for cluster state.
 pub(super) async fn admit_heartbeat(State(state): State<Arc<super::State>>, request: Request, next: Next) -> Reply {
     let bounds = (message::MAX_REQUEST_LEN, HEARTBEAT_BODY_TIMEOUT);
-    whole_body(&state, &state.greetings, bounds, request, next).await
+    whole_body(&state, &state.heartbeats, bounds, request, next).await
 }
 
 /// Admits commands and queries.

@@ -103,7 +103,7 @@ pub trait Backend: Send + Sync + 'static {
 struct State {
     backend: Arc<dyn Backend>,
     verifier: Verifier,
-    greetings: Lane,
+    heartbeats: Lane,
     raft_messages: Lane,
     small_requests: Lane,
     disk_requests: Lane,
@@ -116,7 +116,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let state = Arc::new(State {
         backend,
         verifier: Verifier::new(secret),
-        greetings: Lane::new(HEARTBEATS.0, HEARTBEATS.1),
+        heartbeats: Lane::new(HEARTBEATS.0, HEARTBEATS.1),
         raft_messages: Lane::new(RAFT_MESSAGES.0, RAFT_MESSAGES.1),
         small_requests: Lane::new(SMALL_REQUESTS.0, SMALL_REQUESTS.1),
         disk_requests: Lane::new(DISK_REQUESTS.0, DISK_REQUESTS.1),
@@ -124,7 +124,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         chunk_units: Permits::new(CHUNK_PERMITS),
     });
     let challenge = state.verifier.challenge();
-    let greetings = Router::new()
+    let heartbeats = Router::new()
         .route(path::VIEW, get(groups::view))
         .route(path::HELLO, post(groups::hello))
         .route(path::OVERVIEW, get(groups::overview))
@@ -160,7 +160,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     Router::new()
         .route(path::HEALTH, get(groups::health))
         .route(path::CHALLENGE, get(move || async move { challenge }))
-        .merge(greetings)
+        .merge(heartbeats)
         .merge(small)
         .merge(disks)
         .merge(raft)

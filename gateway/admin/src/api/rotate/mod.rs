@@ -27,7 +27,7 @@ const MAX_REPORTED_KEYS: usize = 20;
 /// The secret keys to reseal, and those that cannot be decrypted.
 #[derive(Debug, Default)]
 struct Plan {
-    anew: Vec<ResealedSecret>,
+    resealed: Vec<ResealedSecret>,
     /// The access keys whose secrets cannot be decrypted.
     locked: Vec<String>,
 }
@@ -44,7 +44,7 @@ impl Plan {
             };
             let new = keyring.seal_secret_key(&access_key, &secret_key)?;
             if new != kept {
-                plan.anew.push(ResealedSecret { access_key, old: is_sealed(&kept).then_some(kept), new });
+                plan.resealed.push(ResealedSecret { access_key, old: is_sealed(&kept).then_some(kept), new });
             }
         }
         Ok(plan)
@@ -65,12 +65,12 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
     }
     let (table, keyring) = (crate::identities::table(gateway, pass).await?, gateway.settings().keyring.clone());
     let planned = tokio::task::spawn_blocking(move || Plan::new(table, &keyring)).await;
-    let Plan { anew, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
+    let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
         tracing::error!(%error, "failed to reseal secret keys");
         S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
     })?;
-    let (wanted, mut sealed) = (anew.len(), 0);
-    for part in anew.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
+    let (wanted, mut sealed) = (resealed.len(), 0);
+    for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
         match gateway.root_command(pass, RootCommand::SealAnew { secret_keys: part.to_vec() }).await? {
             Ok(Outcome::Progress { taken, .. }) => sealed += taken as usize,
             Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),

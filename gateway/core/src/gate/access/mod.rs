@@ -159,11 +159,11 @@ impl Access {
         }
         if let Some(known) = gateway.known_bucket(bucket).filter(|_| expected_owner.is_none()) {
             let access = build(known.clone(), request_context);
-            let judged = access.authorize_all(&known);
+            let checked = access.authorize_all(&known);
             // Anonymous denials reload the bucket at most once per second, which is enough to notice new public access.
             let is_enough = || caller.is_anonymous() && !gateway.may_reload_anonymously() && known.is_fresh();
-            if judged.is_ok() || is_enough() {
-                return judged.map(|()| access);
+            if checked.is_ok() || is_enough() {
+                return checked.map(|()| access);
             }
             request_context = access.request_context;
         } else if caller.is_anonymous() && !gateway.may_look_up_anonymously(bucket)? {
@@ -388,8 +388,8 @@ impl Access {
         command: impl Fn(BucketId) -> Command,
     ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
         let known = source.found();
-        let judged = (known.entry.id, known.epoch.unwrap_or(u64::MAX));
-        self.command_for(Some(judged), |bucket| Ok(command(bucket.entry.id))).await
+        let checked = (known.entry.id, known.epoch.unwrap_or(u64::MAX));
+        self.command_for(Some(checked), |bucket| Ok(command(bucket.entry.id))).await
     }
 
     /// Like [`Self::command`], for a command built from the settings in `found`. If the settings have changed,
