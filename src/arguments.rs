@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use cairn_cli_admin::check::{Explain, Scrub};
 use cairn_cli_admin::cluster::{Clock, Member, Quota};
+use cairn_cli_admin::fault::Fault;
 use cairn_cli_admin::gc::Gc;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
 use cairn_cli_admin::identities::{Group, Key, Policy, User};
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
 use cairn_cli_tools::bench::Bench;
+use cairn_cli_tools::declare::{Apply, Export};
 use cairn_cli_tools::import::Import;
 use clap::{Args, Parser, Subcommand};
 
@@ -30,6 +32,8 @@ pub enum Command {
     ///
     /// Set the root user's keys in `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`.
     ///
+    /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD` work too.
+    ///
     /// Without them, a new cluster generates keys, prints them once and saves them in `DIR/root-credentials`.
     Server(Server),
     /// Run a storage node of a cluster, without an S3 endpoint.
@@ -37,13 +41,22 @@ pub enum Command {
     /// Set the cluster secret in `CAIRN_CLUSTER_SECRET`.
     ///
     /// Set the root user's keys in `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`.
-    Storage(Server),
+    Storage(Storage),
     /// Run a stateless S3 gateway in front of a cluster.
     ///
     /// Requires `--join`, and the cluster secret in `CAIRN_CLUSTER_SECRET`.
     Gateway(Gateway),
     #[command(flatten)]
     Client(Box<cairn_cli_client::Command>),
+    /// Print the version, and the highest cluster level that this binary supports.
+    Version,
+    /// Create or update the buckets, users, groups, keys and policies that a TOML file declares.
+    Apply(Box<Apply>),
+    /// Print the buckets, users, groups, keys and policies in the format of `apply`, without secrets.
+    Export(Box<Export>),
+    /// Make S3 requests fail or stall, on a server started with `--allow-faults`.
+    #[command(subcommand)]
+    Fault(Fault),
     /// Print a shell completion script.
     Completions { shell: clap_complete::Shell },
     /// Write the man pages of all commands to a directory.
@@ -146,6 +159,28 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct Server {
     /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
+    ///
+    /// `data{1...4}` stands for `data1` to `data4`.
+    #[arg(required_unless_present = "ephemeral", value_name = "DIR")]
+    pub directories: Vec<PathBuf>,
+
+    /// Keep the data in a temporary directory, and remove it at exit
+    #[arg(long, conflicts_with = "directories")]
+    pub ephemeral: bool,
+
+    /// TOML file of settings; each key is a flag's name with `_` for `-`
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub settings: SettingArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct Storage {
+    /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
+    ///
+    /// `data{1...4}` stands for `data1` to `data4`.
     #[arg(required = true, value_name = "DIR")]
     pub directories: Vec<PathBuf>,
 

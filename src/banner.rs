@@ -1,52 +1,97 @@
 //! The startup banner: endpoint, credentials and example commands.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Prints the endpoint, the access key and ready-to-paste commands for aws, rclone and curl. The secret key is printed
-/// only if it was just generated. `console` is the console's URL, if enabled. `trusted` is the self-signed certificate
-/// that clients must trust, if one is in use.
-pub fn print(
-    (endpoint, console): (&str, Option<String>),
-    trusted: Option<&Path>,
-    region: &str,
-    access_key: &str,
-    new_secret: Option<&str>,
-) {
+/// Where and how clients reach a process.
+pub struct Endpoints {
+    pub s3: String,
+    /// The console's URL, if it is enabled.
+    pub console: Option<String>,
+    pub region: String,
+    /// The self-signed certificate that clients must trust, if one is in use.
+    pub certificate: Option<PathBuf>,
+    /// Whether S3 listens on all interfaces, although `s3` names the loopback address.
+    pub on_all_interfaces: bool,
+}
+
+/// Where the reader of the banner finds root's secret key.
+pub enum SecretKey<'a> {
+    /// This start generated the key, so the banner shows it.
+    Generated(&'a str),
+    /// In this environment variable.
+    Variable(&'a str),
+    /// Alone in this file.
+    File(&'a Path),
+    /// In this `root-credentials` file.
+    Saved(PathBuf),
+    /// This node has not been given root's keys.
+    Unknown,
+}
+
+/// Prints the endpoint, the access key, and commands for aws, rclone and curl that work in any directory. The secret
+/// key is printed only if it was just generated; otherwise the commands read it from where it is kept.
+pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &SecretKey<'_>) {
+    let Endpoints { s3: endpoint, region, certificate, .. } = endpoints;
     // Use per-tool flags, because rclone fails to start if the aws CLI's CA variable is set.
-    let option = |option: &str| trusted.map_or(String::new(), |file| format!("{option} '{}' ", file.display()));
-    let (aws, rclone, curl) = (option("--ca-bundle"), option("--ca-cert"), option("--cacert"));
-    let cairn = option("--ca");
-    let secret = new_secret.unwrap_or("<SECRET KEY>");
+    let option =
+        |option: &str| certificate.as_deref().map_or(String::new(), |file| format!("{option} {} ", path(file)));
+    let (aws, rclone, curl, cairn) = (option("--ca-bundle"), option("--ca-cert"), option("--cacert"), option("--ca"));
     println!("Cairn is ready.\n");
-    println!("  Endpoint    {endpoint}");
-    if let Some(console) = console {
+    println!(
+        "  Endpoint    {endpoint}{}",
+        if endpoints.on_all_interfaces { "    (and all other interfaces)" } else { "" }
+    );
+    if let Some(console) = &endpoints.console {
         println!("  Console     {console}");
     }
-    if let Some(file) = trusted {
+    if let Some(file) = certificate {
         println!("  Certificate {}    (self-signed: configure clients to trust it)", file.display());
     }
-    println!("  Access key  {access_key}");
-    match new_secret {
-        Some(secret) => {
-            println!("  Secret key  {secret}    (shown only once; saved in root-credentials in the first directory)")
-        }
-        None => {
-            println!("  The secret key is in CAIRN_ROOT_SECRET_KEY, or in root-credentials in the first directory.")
-        }
+    if let Some(access_key) = access_key {
+        println!("  Access key  {access_key}");
     }
+    let (note, secret) = match secret_key {
+        SecretKey::Generated(secret) => (
+            format!("Secret key  {secret}    (shown only once; saved in root-credentials in the first directory)"),
+            quoted(secret),
+        ),
+        SecretKey::Variable(name) => (format!("The secret key is in {name}."), format!("\"${{{name}:?}}\"")),
+        SecretKey::File(file) => {
+            (format!("The secret key is in {}.", file.display()), format!("\"$(cat {})\"", path(file)))
+        }
+        SecretKey::Saved(file) => (
+            format!("The secret key is in {}.", file.display()),
+            format!("\"$(sed -n 's/^CAIRN_ROOT_SECRET_KEY=//p' {})\"", path(file)),
+        ),
+        SecretKey::Unknown => (
+            "The root user's keys are on the node that formed the cluster.".to_owned(),
+            "\"${CAIRN_ROOT_SECRET_KEY:?}\"".to_owned(),
+        ),
+    };
+    let access_key = access_key.unwrap_or("\"${CAIRN_ROOT_ACCESS_KEY:?}\"");
     println!(
-        "
+        "  {note}
+
 Paste into a shell:
 
-  export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY='{secret}' AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={endpoint}
+  export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret} AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={endpoint}
   aws {aws}s3 mb s3://my-bucket
-  aws {aws}s3 cp README.md s3://my-bucket/
+  echo 'hello, Cairn' | aws {aws}s3 cp - s3://my-bucket/hello.txt
   cairn ls {cairn}s3://my-bucket
 
   export RCLONE_CONFIG_CAIRN_TYPE=s3 RCLONE_CONFIG_CAIRN_PROVIDER=Other RCLONE_CONFIG_CAIRN_ENV_AUTH=true RCLONE_CONFIG_CAIRN_ENDPOINT={endpoint} RCLONE_CONFIG_CAIRN_REGION={region}
   rclone {rclone}ls cairn:my-bucket
 
-  curl {curl}--aws-sigv4 aws:amz:{region}:s3 --user \"$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY\" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -T README.md {endpoint}/my-bucket/copy.md
+  curl {curl}--aws-sigv4 aws:amz:{region}:s3 --user \"$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY\" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -X PUT --data-binary 'hello, curl' {endpoint}/my-bucket/curl.txt
 "
     );
+}
+
+/// Quotes `file` for a shell, as an absolute path, because the commands may be pasted into another directory.
+fn path(file: &Path) -> String {
+    quoted(&std::path::absolute(file).as_deref().unwrap_or(file).to_string_lossy())
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -12,7 +12,8 @@ use clap::{Arg, ArgMatches, Args, CommandFactory};
 use serde_json::json;
 
 use crate::arguments::{Arguments, Config, ConfigRole, Gateway};
-use crate::options::{SettingArgs, Settings};
+use crate::options::fallback::{self, Fallback};
+use crate::options::{Role, SettingArgs, Settings};
 
 const HIDDEN: &str = "(hidden)";
 
@@ -46,9 +47,10 @@ pub async fn run(command: Config) -> Result<()> {
 /// # Errors
 /// A setting is invalid, or a key or certificate that it refers to is invalid.
 async fn check(server: &Gateway) -> Result<()> {
-    let settings = resolve(server)?;
+    let (settings, fallbacks) = resolve(server)?;
     // Start logging first, because reading the keys may log warnings.
     crate::logging::start(settings.log_format);
+    fallback::log(&fallbacks, crate::credentials::ignored_minio_variables());
     crate::serve::check(&settings).await?;
     print("The settings are valid.")
 }
@@ -58,13 +60,15 @@ async fn check(server: &Gateway) -> Result<()> {
 /// # Errors
 /// A setting is not valid.
 fn show(ConfigRole::Server { json, server }: &ConfigRole) -> Result<()> {
-    resolve(server)?;
+    let (_, fallbacks) = resolve(server)?;
     let file: toml::Table = text_of_file(server)?.parse()?;
     // Only clap's matches record where a value came from.
     let all = Arguments::command().try_get_matches()?;
     let matches = std::iter::successors(Some(&all), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(&all);
     let described = SettingArgs::augment_args(clap::Command::new("server"));
-    let settings = described.get_arguments().map(|setting| (setting.get_id().as_str(), value(setting, matches, &file)));
+    let settings = described
+        .get_arguments()
+        .map(|setting| (setting.get_id().as_str(), value(setting, matches, &file, &fallbacks)));
     let secrets = SECRETS.into_iter().filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     let rows = settings.chain(secrets.map(|name| (name, ("environment", Some(HIDDEN.to_owned())))));
     if *json {
@@ -88,8 +92,8 @@ fn text_of_file(server: &Gateway) -> Result<String> {
 }
 
 /// Resolves the settings and redacts TOML errors, which quote the invalid line and may therefore reveal a secret.
-fn resolve(server: &Gateway) -> Result<Settings> {
-    server.settings.clone().resolve(server.config.as_ref()).map_err(|error| {
+fn resolve(server: &Gateway) -> Result<(Settings, Vec<Fallback>)> {
+    server.settings.clone().load(server.config.as_deref(), Role::Server).map_err(|error| {
         let Some(wrong) = error.downcast_ref::<toml::de::Error>() else { return error };
         let text = text_of_file(server).unwrap_or_default();
         let before = wrong.span().filter(|span| span.end > 0).and_then(|span| text.get(..span.start));
@@ -102,13 +106,20 @@ fn resolve(server: &Gateway) -> Result<Settings> {
 }
 
 /// Returns a setting's source and its value, with secrets hidden.
-fn value(setting: &Arg, matches: &ArgMatches, file: &toml::Table) -> (&'static str, Option<String>) {
+fn value(
+    setting: &Arg,
+    matches: &ArgMatches,
+    file: &toml::Table,
+    fallbacks: &[Fallback],
+) -> (&'static str, Option<String>) {
     let name = setting.get_id().as_str();
     let (source, value) = if let Some(raw) = matches.get_raw(name) {
         let source = if matches.value_source(name) == Some(ValueSource::CommandLine) { "flag" } else { "environment" };
         (source, raw.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(","))
     } else if let Some(value) = file.get(name) {
         ("file", as_flag(value))
+    } else if let Some(fallback) = fallbacks.iter().find(|fallback| fallback.setting == name) {
+        (fallback.variable, as_flag(&fallback.value))
     } else {
         return ("default", documented_default(setting));
     };

@@ -34,7 +34,7 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
 /// # Errors
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
 pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
-    let recovering = Recovering::plan_with_secret(directories, crate::serve::cluster_secret()?).await?;
+    let recovering = Recovering::plan_with_secret(directories, crate::credentials::cluster_secret()?).await?;
     explain(recovering.what());
     if let Err(error) = confirm_or_abort(yes) {
         recovering.close().await;

@@ -4,31 +4,39 @@
 mod arguments;
 mod banner;
 mod config;
+mod credentials;
+mod directories;
 mod disks;
 mod events;
 mod help;
 mod kms;
+mod listeners;
 mod logging;
 mod manual;
 mod master_key;
 mod metrics;
 mod options;
+mod provision;
 mod readiness;
+mod ready_file;
 mod self_signed;
 mod serve;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
-use cairn_cli_admin::{check, cluster, gc, grants, identities, upgrade};
+use anyhow::{Context, Result, ensure};
+use cairn_cli_admin::{check, cluster, fault, gc, grants, identities, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{endpoint, shutdown};
-use cairn_cli_tools::{bench, import};
+use cairn_cli_tools::{bench, declare, import};
+use cairn_storage::types::Level;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
-use crate::arguments::{Arguments, Command};
+use crate::arguments::{Arguments, Command, Server};
+use crate::options::{Role, SettingArgs, Settings, fallback};
 
 /// The global allocator. Compared with the C library's, mimalloc cuts the CPU cost of a small read by a fifth to a
 /// third, with the same resident memory. RocksDB uses it too, through the `override` feature.
@@ -78,21 +86,25 @@ fn run(arguments: Arguments) -> Result<u8> {
 
 fn command(runtime: &Runtime, command: Command) -> Result<u8> {
     match command {
+        Command::Server(server) if server.ephemeral => ephemeral_server(runtime, server),
         Command::Server(server) => {
-            let settings = server.settings.resolve(server.config.as_ref())?;
-            logging::start(settings.log_format);
-            runtime.block_on(serve::server(server.directories, settings))
+            let directories = directories::expand(&server.directories)?;
+            runtime.block_on(serve::server(directories, start(server.settings, server.config, Role::Server)?, false))
         }
-        Command::Storage(server) => {
-            let settings = server.settings.resolve(server.config.as_ref())?;
-            logging::start(settings.log_format);
-            runtime.block_on(serve::storage(server.directories, settings))
+        Command::Storage(node) => {
+            let directories = directories::expand(&node.directories)?;
+            runtime.block_on(serve::storage(directories, start(node.settings, node.config, Role::Storage)?))
         }
         Command::Gateway(gateway) => {
-            let settings = gateway.settings.resolve(gateway.config.as_ref())?;
-            logging::start(settings.log_format);
-            runtime.block_on(serve::gateway(settings))
+            runtime.block_on(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway)?))
         }
+        Command::Version => {
+            println!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
+            Ok(())
+        }
+        Command::Apply(arguments) => runtime.block_on(declare::apply(*arguments)),
+        Command::Export(arguments) => runtime.block_on(declare::export(*arguments)),
+        Command::Fault(command) => runtime.block_on(fault::run(command)),
         // Exit immediately, because a thread may be blocked on standard input.
         Command::Client(command) => shutdown::exit(cairn_cli_client::run(runtime, *command)),
         Command::Completions { shell } => shutdown::exit(manual::completions(shell)),
@@ -124,7 +136,30 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Grants(grants) => runtime.block_on(grants::list(grants)),
         Command::Import(args) => runtime.block_on(import::run(*args)),
         Command::RebuildIndex(rebuild) => disks::rebuild_index(&rebuild.directory),
-        Command::Recover(recover) => runtime.block_on(disks::recover(recover.directories, recover.yes)),
+        Command::Recover(recover) => {
+            runtime.block_on(disks::recover(directories::expand(&recover.directories)?, recover.yes))
+        }
     }?;
     Ok(0)
+}
+
+/// Loads the settings of a server process and starts its log.
+fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role) -> Result<Settings> {
+    let (settings, fallbacks) = arguments.load(file.as_deref(), role)?;
+    logging::start(settings.log_format);
+    fallback::log(&fallbacks, credentials::ignored_minio_variables());
+    Ok(settings)
+}
+
+/// Runs a server in a temporary directory, and removes the directory when the server stops or fails to start.
+fn ephemeral_server(runtime: &Runtime, server: Server) -> Result<()> {
+    let settings = start(server.settings, server.config, Role::EphemeralServer)?;
+    ensure!(
+        settings.join.is_empty(),
+        "--ephemeral cannot be combined with join: the cluster would lose a disk at exit"
+    );
+    let directory = tempfile::Builder::new().prefix("cairn-").tempdir();
+    let directory = directory.context("--ephemeral: cannot create a temporary directory; set TMPDIR")?;
+    let served = runtime.block_on(serve::server(vec![directory.path().to_owned()], settings, true));
+    served.and(directory.close().context("--ephemeral: failed to remove the temporary directory"))
 }

@@ -9,7 +9,9 @@ use cairn_storage::meta::{Answer, Query};
 use cairn_storage::node::Node;
 use cairn_storage::types::ROOT_GROUP;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Interval at which a gateway asks a cluster that is not ready yet.
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node waits before it first logs why it is not ready. It then logs again every `REPORT_INTERVAL`.
 const FIRST_REPORT_DELAY: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -38,6 +40,13 @@ pub async fn wait_for_node(node: &Node) {
             report_at = Instant::now() + REPORT_INTERVAL;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the cluster can serve requests.
+pub async fn wait_for_cluster(client: &Client) {
+    while !can_serve(client).await {
+        tokio::time::sleep(CLUSTER_POLL_INTERVAL).await;
     }
 }
 

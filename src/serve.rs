@@ -1,6 +1,5 @@
 //! Startup and shutdown of the three process roles: server, storage node and gateway.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,27 +13,27 @@ use cairn_gateway::data::{DataPath, DataSettings};
 use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{Hooks, Limits, Ports};
+use cairn_gateway::server::{Hooks, Limits};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
-use cairn_storage::cluster::{Credentials, RootCredentials, Secret};
+use cairn_storage::cluster::Credentials;
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::ClusterSettings;
 use futures::FutureExt;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::TcpListener;
+use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::banner::{Endpoints, SecretKey};
+use crate::credentials::{self, Root};
 use crate::options::{ConsolePort, Settings, TlsCertificates};
+use crate::provision::Provisioning;
+use crate::ready_file::ReadyFile;
 use crate::self_signed::SelfSigned;
-use crate::{banner, metrics, readiness};
+use crate::{banner, listeners, metrics, readiness};
 
 /// Timeout for preparing the self-signed certificate, in case its disk hangs.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// File descriptors needed besides S3 connections: for disks, peers and connections above the limit.
-const OTHER_FILES: u64 = 1_024;
 
 /// How long a starting gateway tries to reach a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,23 +48,27 @@ const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs a storage node and a gateway in one process until a shutdown signal arrives.
+/// Runs a storage node and a gateway in one process until a shutdown signal arrives. `is_ephemeral` tells that the
+/// caller removes the directory afterwards.
 ///
 /// # Errors
-/// A port is in use, a directory is unusable, or the settings conflict.
-pub async fn server(directories: Vec<PathBuf>, settings: Settings) -> Result<()> {
+/// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
+pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral: bool) -> Result<()> {
     let shutdown = Shutdown::listen()?;
+    let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     let recorded = metrics::record()?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
-    let listener = listen(&settings).await?;
+    let (listener, mut endpoints) = listeners::bind(&settings).await?;
+    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let given = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
     let named_keys = settings.kms.load()?;
-    let (count, own_directories) = (directories.len(), directories.clone());
-    let Some(options) = shutdown.unless(node_options(directories, &settings)).await else { return Ok(()) };
+    let own_directories = directories.clone();
+    let Some(options) = shutdown.unless(node_options(directories.clone(), &settings)).await else { return Ok(()) };
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
-    match count {
+    match directories.len() {
+        _ if is_ephemeral => tracing::info!("the data is temporary, and is removed at exit"),
         _ if !settings.join.is_empty() => {}
         1 => tracing::warn!(
             "only one data directory, so only one copy is stored; use three to survive the loss of a disk"
@@ -83,7 +86,7 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings) -> Result<()>
         },
         _ => (None, given),
     };
-    let endpoint = endpoint(&settings);
+    endpoints.certificate = self_signed.as_ref().map(|own| own.files.certificate.clone());
     let gateway = build_gateway(node.client(), node.keyring(), &settings, (audit.clone(), events, named_keys))?;
     // Report ready only after the banner is printed, because a script that waits for the health check and then reads
     // the output must find the credentials in it.
@@ -110,27 +113,55 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings) -> Result<()>
     if was_ready {
         shutdown.unless(logs.forget_users()).await;
     }
-    let serving = tokio::spawn(cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()));
-    let ready = async {
+    let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
+    let started = async {
         if !was_ready {
             readiness::wait_for_node(&node).await;
             logs.forget_users().await;
         }
         readiness::wait_for_master_key(&logs).await;
-    };
-    if shutdown.unless(ready).await.is_some() {
-        let (root, made) = node.root_credentials();
-        let access_key = root.map_or("<ACCESS KEY>", |root| root.access_key.as_str());
-        let new_secret = root.filter(|_| made).map(|root| root.secret_key.as_str());
-        let trusted = self_signed.as_ref().map(|own| own.files.certificate.as_path());
-        banner::print((&endpoint, console_url(&settings)), trusted, &settings.region, access_key, new_secret);
+        let (root, _) = node.root_credentials();
+        if let Some(provisioning) = &provisioning {
+            provisioning.apply(&logs, root).await?;
+        }
+        print_banner(&endpoints, &node, &directories);
         announced.store(true, Ordering::Release);
-    }
-    serving.await.context("the S3 server task failed")?;
+        ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root))
+    };
+    let served = serve_after(started, serving, &shutdown).await;
+    drop(ready_file);
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
     end(node).await;
-    Ok(())
+    served
+}
+
+/// Runs `serving` until shutdown, and meanwhile the last steps of startup. If those fail, the process shuts down.
+async fn serve_after(
+    startup: impl Future<Output = Result<()>>,
+    serving: BoxFuture<'static, ()>,
+    shutdown: &Shutdown,
+) -> Result<()> {
+    let serving = tokio::spawn(serving);
+    let started = shutdown.unless(Box::pin(startup)).await.unwrap_or(Ok(()));
+    if started.is_err() {
+        shutdown.request();
+    }
+    serving.await.context("the S3 server task failed")?;
+    started
+}
+
+fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
+    let (root, is_generated) = node.root_credentials();
+    let from_environment = credentials::root().ok().flatten();
+    let secret_key = match (root, &from_environment, directories.first()) {
+        (Some(root), _, _) if is_generated => SecretKey::Generated(&root.secret_key),
+        (_, Some(Root { secret_file: Some(file), .. }), _) => SecretKey::File(file),
+        (_, Some(Root { variables: [_, variable], .. }), _) => SecretKey::Variable(variable),
+        (Some(_), None, Some(directory)) => SecretKey::Saved(directory.join("root-credentials")),
+        _ => SecretKey::Unknown,
+    };
+    banner::print(endpoints, root.map(|root| root.access_key.as_str()), &secret_key);
 }
 
 /// Runs a storage node, which serves only internal requests, until a shutdown signal arrives.
@@ -144,7 +175,7 @@ pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
     if shutdown.unless(readiness::wait_for_node(&node)).await.is_some() {
-        println!("Cairn's storage node is ready. Its internal address is {}.", settings.rpc);
+        println!("Cairn's storage node is ready. Its internal address is {}.", node.rpc_address());
     }
     shutdown.requested().await;
     end(node).await;
@@ -157,19 +188,24 @@ pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()
 /// `--join` or the cluster secret is missing, the port is in use, or no node responds.
 pub async fn gateway(settings: Settings) -> Result<()> {
     ensure!(!settings.join.is_empty(), "a gateway needs --join with the internal address of a node");
-    let Some(secret) = cluster_secret()? else {
+    let Some(secret) = credentials::cluster_secret()? else {
         bail!("a gateway needs the cluster's secret in CAIRN_CLUSTER_SECRET; a server keeps it in DIR/cluster-secret");
     };
     if settings.tls == TlsCertificates::SelfSigned {
         bail!("a gateway has no directory for a self-signed certificate: use --tls-certificate and --tls-key");
     }
     let shutdown = Shutdown::listen()?;
+    let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
+    // Without declared state, root's keys are only status credentials, so an incomplete or invalid pair is ignored.
+    let root = if provisioning.is_some() { credentials::root()? } else { credentials::root().ok().flatten() };
+    let root = root.map(|root| root.credentials);
     let recorded = metrics::record()?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let tls = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
     let named_keys = settings.kms.load()?;
-    let listener = listen(&settings).await?;
+    let (listener, endpoints) = listeners::bind(&settings).await?;
+    let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let Some(master_keys) = shutdown.unless(settings.master_keys.load()).await else { return Ok(()) };
     let keyring = master_keys?.with_that_of_cluster(&secret)?;
     let credentials = Credentials::new(&secret, settings.calls.certificates.as_ref())?;
@@ -177,31 +213,46 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let Some(client) = shutdown.unless(connecting).await else { return Ok(()) };
     let client = client?;
     let gateway = build_gateway(client.clone(), keyring, &settings, (audit.clone(), events, named_keys))?;
+    let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
     let hooks = Hooks {
         ready: {
+            let (client, provisioned) = (client.clone(), provisioned.clone());
             Arc::new(move || {
-                let client = client.clone();
-                async move { readiness::can_serve(&client).await }.boxed()
+                let (is_provisioned, client) = (provisioned.load(Ordering::Acquire), client.clone());
+                async move { is_provisioned && readiness::can_serve(&client).await }.boxed()
             })
         },
         metrics: Some(recorded),
         limits: limits(&settings),
         tls,
     };
-    // A gateway uses the root variables only for status credentials, so it ignores an incomplete or invalid pair.
-    if let Ok(Some(root)) = root_credentials() {
-        gateway.set_status_credentials(&root)?;
+    if let Some(root) = &root {
+        gateway.set_status_credentials(root)?;
     }
     shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.forget_users())).await;
     match gateway.master_key_problem() {
-        Some(problem) => println!("Cairn's gateway at {} is not ready. {problem}", endpoint(&settings)),
-        None => println!("Cairn's gateway serves S3 at {}.", endpoint(&settings)),
+        Some(problem) => println!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
+        None => println!("Cairn's gateway serves S3 at {}.", endpoints.s3),
     }
     let logs = gateway.clone();
-    cairn_gateway::server::serve(listener, gateway, hooks, shutdown.requested()).await;
+    let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
+    let started = async {
+        if provisioning.is_some() || ready_file.is_some() {
+            readiness::wait_for_cluster(&client).await;
+            logs.forget_users().await;
+            readiness::wait_for_master_key(&logs).await;
+        }
+        if let Some(provisioning) = &provisioning {
+            provisioning.apply(&logs, root.as_ref()).await?;
+            provisioned.store(true, Ordering::Release);
+        }
+        ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root.as_ref()))
+    };
+    let served = serve_after(started, serving, &shutdown).await;
+    drop(ready_file);
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
-    Ok(())
+    served
 }
 
 /// Validates the keys, tokens and certificates that startup would read, without opening a port or a disk.
@@ -212,6 +263,7 @@ pub async fn check(settings: &Settings) -> Result<()> {
     if matches!(settings.tls, TlsCertificates::Files(_)) {
         configured_certificates(settings).await?;
     }
+    Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     settings.events.load()?;
     settings.kms.load()?;
     check_audit(&settings.audit).context("failed to open the audit log")?;
@@ -284,6 +336,10 @@ fn build_gateway(
     };
     let client = client.with_cache(settings.reads.cache_bytes);
     let gateway = Gateway::new(client.clone(), DataPath::new(client, data), s3);
+    if settings.startup.allow_faults {
+        tracing::warn!("fault injection is enabled: the root user can make S3 requests fail; use it only for tests");
+        gateway.allow_faults();
+    }
     // Load the users early, to learn before the first request whether their secrets can be decrypted.
     let known = gateway.clone();
     tokio::spawn(async move { known.forget_users().await });
@@ -320,29 +376,6 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
     prepared.context("timed out accessing the directory of the TLS certificate")??
 }
 
-fn endpoint(settings: &Settings) -> String {
-    url(settings, settings.listen)
-}
-
-fn console_url(settings: &Settings) -> Option<String> {
-    let address = match settings.console {
-        ConsolePort::Off => return None,
-        ConsolePort::OfS3 => settings.listen,
-        ConsolePort::Own(address) => address,
-    };
-    Some(format!("{}/_cairn/console", url(settings, address)))
-}
-
-fn url(settings: &Settings, address: SocketAddr) -> String {
-    if let TlsCertificates::Acme { order, .. } = &settings.tls
-        && let Some(domain) = order.domains.first()
-    {
-        return format!("https://{domain}:{}", address.port());
-    }
-    let scheme = if settings.tls == TlsCertificates::None { "http" } else { "https" };
-    format!("{scheme}://{address}")
-}
-
 fn limits(settings: &Settings) -> Limits {
     Limits {
         connections: settings.connections,
@@ -368,8 +401,8 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         protocol: settings.calls.protocol,
         certificates: settings.calls.certificates.clone(),
         rack: settings.rack.clone(),
-        secret: cluster_secret()?,
-        root: root_credentials()?,
+        secret: credentials::cluster_secret()?,
+        root: credentials::root()?.map(|root| root.credentials),
         master_keys: settings.master_keys.load().await?,
         reserve_bytes: settings.reserve,
         cache_bytes: settings.cache,
@@ -383,56 +416,4 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
 
 fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Returns the cluster secret from `CAIRN_CLUSTER_SECRET`, if that variable is set.
-pub fn cluster_secret() -> Result<Option<Secret>> {
-    variable("CAIRN_CLUSTER_SECRET").map(|text| Secret::new(&text).context("CAIRN_CLUSTER_SECRET")).transpose()
-}
-
-/// Returns `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY` if both are set. Setting only one is an error.
-fn root_credentials() -> Result<Option<RootCredentials>> {
-    match (variable("CAIRN_ROOT_ACCESS_KEY"), variable("CAIRN_ROOT_SECRET_KEY")) {
-        (Some(access_key), Some(secret_key)) => {
-            ensure!((3..=128).contains(&access_key.len()), "CAIRN_ROOT_ACCESS_KEY must have 3 to 128 characters");
-            ensure!((8..=128).contains(&secret_key.len()), "CAIRN_ROOT_SECRET_KEY must have 8 to 128 characters");
-            ensure!(
-                access_key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
-                "CAIRN_ROOT_ACCESS_KEY may contain only letters, digits, '-', '_' and '.'"
-            );
-            Ok(Some(RootCredentials::new(&access_key, &secret_key)))
-        }
-        (None, None) => Ok(None),
-        _ => bail!("set both CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY, or neither"),
-    }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// Raises the open file limit. Each connection uses a descriptor, and the usual limit is below `connections`.
-fn raise_file_limit(connections: usize) {
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }) {
-        tracing::warn!(%error, "failed to raise the open file limit");
-    }
-    if let Some(most) = getrlimit(Resource::Nofile).current
-        && most < connections as u64 + OTHER_FILES
-    {
-        tracing::warn!(
-            most,
-            connections,
-            "the open file limit is too low for --connections; raise `ulimit -n` or lower --connections"
-        );
-    }
-}
-
-async fn listen(settings: &Settings) -> Result<Ports> {
-    raise_file_limit(settings.connections);
-    let bind = async |address: SocketAddr| {
-        TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
-    };
-    let console = if let ConsolePort::Own(address) = settings.console { Some(bind(address).await?) } else { None };
-    Ok(Ports { s3: bind(settings.listen).await?, console })
 }

@@ -8,6 +8,11 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
         "Keep a copy on each of three disks, and accept remote clients over TLS",
         "cairn server /srv/disk1 /srv/disk2 /srv/disk3 --listen 0.0.0.0:9000 --tls-self-signed",
     ),
+    ("Serve four directories with MinIO's flags", "cairn server 'data{1...4}' --address :9000 --console-address :9001"),
+    (
+        "Start a temporary server on a free port, for a test",
+        "cairn server --ephemeral --listen 127.0.0.1:0 --bucket test --ready-file cairn.json",
+    ),
     ("Read the settings from a file", "cairn server /srv/disk1 --config /etc/cairn/cairn.toml"),
     ("Start the first node of a cluster", "cairn storage /srv/disk1 /srv/disk2 --rpc 10.0.0.1:9001"),
     ("Add a node", "cairn storage /srv/disk1 /srv/disk2 --rpc 10.0.0.2:9001 --join 10.0.0.1:9001"),

@@ -10,9 +10,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Bucket and object commands", &["ls", "tree", "find", "stat", "du", "mb", "rb", "rm", "undo", "share"]),
     ("Transfer commands", &["cp", "mv", "put", "get", "cat", "sync", "mirror", "diff", "import"]),
     ("Access commands", &["user", "group", "policy", "key", "grant", "revoke", "grants", "quota"]),
+    ("Provisioning and testing commands", &["apply", "export", "fault"]),
     ("Cluster commands", &["status", "health", "node", "disk", "config", "upgrade", "gc", "clock"]),
     ("Diagnostic and repair commands", &["explain", "fsck", "scrub", "bench", "rebuild-index", "recover"]),
-    ("Other commands", &["alias", "completions", "man", "help"]),
+    ("Other commands", &["alias", "completions", "man", "version", "help"]),
 ];
 
 /// Returns clap's default help template, with the commands of `root` listed by group.

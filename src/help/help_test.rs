@@ -49,12 +49,13 @@ fn every_example_parses_and_is_in_the_help_of_its_command() {
         let words = line.split(' ').map(|word| word.trim_matches('\''));
         let matches = command().try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
         let settings = match Arguments::from_arg_matches(&matches).unwrap().command {
-            Command::Server(server) | Command::Storage(server) => Some(server.settings),
+            Command::Server(server) => Some(server.settings),
+            Command::Storage(storage) => Some(storage.settings),
             Command::Gateway(gateway) => Some(gateway.settings),
             _ => None,
         };
         if let Some(settings) = settings {
-            settings.resolve(None).unwrap_or_else(|error| panic!("{line}: {error}"));
+            settings.resolve().unwrap_or_else(|error| panic!("{line}: {error}"));
         }
         let path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
         let path = path.map(|(name, _)| name).collect::<Vec<_>>().join(" ");

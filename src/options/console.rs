@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use cairn_gateway::gateway::ConsoleOptions;
 use clap::Args;
 use serde::Deserialize;
 
 use super::read::text;
-use super::section;
+use super::{Address, section};
 
 /// Where the console is served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,15 +21,14 @@ pub enum ConsolePort {
 }
 
 impl FromStr for ConsolePort {
-    type Err = &'static str;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
             "on" | "true" => Ok(Self::OfS3),
             "off" | "false" => Ok(Self::Off),
-            _ => {
-                text.parse().map(Self::Own).map_err(|_| "console must be on, off, or an address such as 127.0.0.1:9090")
-            }
+            _ if !text.contains(':') => Err("console must be on, off, or an address such as 127.0.0.1:9090".to_owned()),
+            _ => text.parse().map(|Address(address)| Self::Own(address)),
         }
     }
 }
@@ -46,6 +45,13 @@ pub struct ConsoleArgs {
     #[arg(long, env = "CAIRN_CONSOLE", value_name = "on|off|ADDR", help_heading = section::CONSOLE)]
     #[serde(deserialize_with = "text")]
     pub console: Option<ConsolePort>,
+
+    /// Serve the console only on this address, unless `--console` is `off`
+    ///
+    /// This is MinIO's spelling. It moves the default of `--rpc` to a free loopback port.
+    #[arg(long, env = "CAIRN_CONSOLE_ADDRESS", value_name = "ADDR", help_heading = section::CONSOLE)]
+    #[serde(deserialize_with = "text")]
+    pub console_address: Option<Address>,
 
     /// S3 endpoint for shared links, as `https://HOST[:PORT]` [default: the console's host and the S3 port]
     #[arg(long, env = "CAIRN_CONSOLE_S3_URL", value_name = "URL", help_heading = section::CONSOLE)]
@@ -71,10 +77,26 @@ impl ConsoleArgs {
     pub(super) fn or(self, other: Self) -> Self {
         Self {
             console: self.console.or(other.console),
+            console_address: self.console_address.or(other.console_address),
             console_s3_url: self.console_s3_url.or(other.console_s3_url),
             console_session: self.console_session.or(other.console_session),
             oidc_scope: self.oidc_scope.or(other.oidc_scope),
         }
+    }
+
+    /// Returns whether either setting gives the console an address of its own.
+    pub(super) fn has_address(&self) -> bool {
+        self.console_address.is_some() || matches!(self.console, Some(ConsolePort::Own(_)))
+    }
+
+    pub(super) fn port(&self) -> Result<ConsolePort> {
+        Ok(match (self.console.unwrap_or_default(), self.console_address) {
+            (ConsolePort::Own(own), Some(Address(other))) if own != other => {
+                bail!("console is {own} and console_address is {other}: set only one of them")
+            }
+            (ConsolePort::OfS3, Some(Address(address))) => ConsolePort::Own(address),
+            (port, _) => port,
+        })
     }
 
     pub(super) fn options(self) -> Result<ConsoleOptions> {

@@ -1,6 +1,6 @@
 //! TLS settings of the S3 port other than certificate files: HTTP/2, client certificates and ACME.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -54,7 +54,8 @@ pub struct Https {
 
     /// Serve http-01 challenges on this address [default: tls-alpn-01 on the S3 port]
     #[arg(long, env = "CAIRN_ACME_HTTP", value_name = "ADDR", help_heading = section::TLS)]
-    pub acme_http: Option<SocketAddr>,
+    #[serde(deserialize_with = "super::read::text")]
+    pub acme_http: Option<super::Address>,
 }
 
 impl Https {
@@ -89,6 +90,7 @@ impl Https {
 
     fn certificates(self, named: TlsCertificates) -> Result<TlsCertificates> {
         let Self { acme_state: state, acme_server: server, acme_ca: ca, acme_email: email, acme_http: http, .. } = self;
+        let http = http.map(|address| address.0);
         let mut domains = domains(self.acme_domain.unwrap_or_default());
         if domains.is_empty() {
             let has_others = state.is_some() || server.is_some() || ca.is_some() || email.is_some() || http.is_some();
@@ -123,7 +125,7 @@ mod tests {
     use crate::options::{SettingArgs, Settings};
 
     fn resolved(file: &str) -> Result<Settings> {
-        SettingArgs::default().or(toml::from_str(file)?).resolve(None)
+        SettingArgs::default().or(toml::from_str(file)?).resolve()
     }
 
     #[test]

@@ -5,7 +5,9 @@
 //! summary that ends with `[default: VALUE]` if there is a default; `cairn config show server` prints that value, and a
 //! test checks it against the code unless it contains a space. Keep each paragraph to one line: clap does not wrap.
 
+mod address;
 mod console;
+pub mod fallback;
 mod https;
 mod leases;
 mod limits;
@@ -16,17 +18,18 @@ mod rpc;
 mod section;
 mod services;
 mod settings;
+mod startup;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
 
+use self::address::Address;
 pub use self::console::ConsolePort;
 use self::read::text;
-pub use self::settings::{LogFormat, Settings, Switch, TlsCertificates};
+pub use self::settings::{LogFormat, Role, Settings, Switch, TlsCertificates};
 
 /// Settings from one source (flags and environment, or the file). `None` defers to the next source.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
@@ -38,7 +41,8 @@ pub struct SettingArgs {
 
     /// Serve Prometheus metrics at `/metrics` on this address, without authentication
     #[arg(long, env = "CAIRN_METRICS", value_name = "ADDR")]
-    pub metrics: Option<SocketAddr>,
+    #[serde(deserialize_with = "text")]
+    pub metrics: Option<Address>,
 
     /// Length of a day for lifecycle rules and inventories, at least 1s [default: 24h]
     ///
@@ -48,8 +52,11 @@ pub struct SettingArgs {
     pub lifecycle_day: Option<humantime::Duration>,
 
     /// Address of the S3 endpoint [default: 127.0.0.1:9000]
-    #[arg(long, env = "CAIRN_LISTEN", value_name = "ADDR", help_heading = section::S3)]
-    pub listen: Option<SocketAddr>,
+    ///
+    /// Also spelled `--address`. `:9000` listens on all interfaces, and port 0 picks a free port.
+    #[arg(long, alias = "address", env = "CAIRN_LISTEN", value_name = "ADDR", help_heading = section::S3)]
+    #[serde(deserialize_with = "text")]
+    pub listen: Option<Address>,
 
     /// Domains for virtual-hosted-style requests to `BUCKET.NAME` [default: localhost]
     #[arg(long, env = "CAIRN_DOMAIN", value_name = "NAME,...", value_delimiter = ',', help_heading = section::S3)]
@@ -100,6 +107,10 @@ pub struct SettingArgs {
     /// Any of `STANDARD_IA`, `INTELLIGENT_TIERING`, `ONEZONE_IA` and `GLACIER_IR`. All are stored the same way.
     #[arg(long, env = "CAIRN_STORAGE_CLASS", value_name = "CLASS", value_delimiter = ',', help_heading = section::S3)]
     pub storage_class: Option<Vec<String>>,
+
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub startup: startup::StartupArgs,
 
     /// Serve S3 over TLS with these certificate chains (PEM)
     ///
@@ -169,8 +180,13 @@ pub struct SettingArgs {
     pub rpc_key: Option<PathBuf>,
 
     /// Address on which this node listens for other nodes and gateways [default: 127.0.0.1:9001]
+    ///
+    /// `cairn server` defaults to a free loopback port instead with `--console-address`, `--ephemeral` or S3 on port 0.
+    ///
+    /// It also does so if another of its addresses has port 9001.
     #[arg(long, env = "CAIRN_RPC", value_name = "ADDR", help_heading = section::CLUSTER)]
-    pub rpc: Option<SocketAddr>,
+    #[serde(deserialize_with = "text")]
+    pub rpc: Option<Address>,
 
     /// Address at which other nodes and gateways reach this node [default: the address of --rpc]
     #[arg(long, env = "CAIRN_ADVERTISE", value_name = "ADDR", help_heading = section::CLUSTER)]

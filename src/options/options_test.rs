@@ -9,8 +9,8 @@ use super::*;
 #[test]
 fn flags_override_the_file_and_the_file_overrides_defaults() {
     let file: SettingArgs = toml::from_str("listen = '0.0.0.0:80'\nchunk_size = '1MiB'\ngc_grace = '5m'").unwrap();
-    let flags = SettingArgs { listen: Some(SocketAddr::from(([127, 0, 0, 1], 1))), ..SettingArgs::default() };
-    let settings = flags.or(file).resolve(None).unwrap();
+    let flags = SettingArgs { listen: Some("127.0.0.1:1".parse().unwrap()), ..SettingArgs::default() };
+    let settings = flags.or(file).resolve().unwrap();
     assert_eq!(settings.listen.port(), 1);
     assert_eq!(settings.chunk_size, 1 << 20);
     assert_eq!(settings.gc_grace, Some(Duration::from_secs(300)));
@@ -18,18 +18,37 @@ fn flags_override_the_file_and_the_file_overrides_defaults() {
 }
 
 #[test]
+fn only_a_server_gives_up_the_default_internal_port_and_it_stays_on_loopback() {
+    let internal = |file: &str, role| {
+        let (settings, _) = toml::from_str::<SettingArgs>(file).unwrap().load(None, role).unwrap();
+        settings.rpc.to_string()
+    };
+    for file in
+        ["console_address = ':9003'", "console = ':9001'", "listen = ':9001'", "metrics = ':9001'", "listen = ':0'"]
+    {
+        assert_eq!(internal(file, Role::Server), "127.0.0.1:0", "{file}");
+        assert_eq!(internal(file, Role::Storage), "127.0.0.1:9001", "{file}");
+        assert_eq!(internal(&format!("{file}\nrpc = 'localhost:7'"), Role::Server), "127.0.0.1:7", "{file}");
+    }
+    for file in ["", "listen = ':9000'", "console = ':9090'"] {
+        assert_eq!(internal(file, Role::Server), "127.0.0.1:9001", "{file}");
+        assert_eq!(internal(file, Role::EphemeralServer), "127.0.0.1:0", "{file}");
+    }
+}
+
+#[test]
 fn a_configured_region_is_enforced_and_sigv2_can_be_disabled() {
-    let none = SettingArgs::default().resolve(None).unwrap();
+    let none = SettingArgs::default().resolve().unwrap();
     assert_eq!((none.region.as_str(), none.any_region, none.sigv2), ("us-east-1", true, true));
     let given: SettingArgs = toml::from_str("region = 'us-east-1'\nsigv2 = 'off'").unwrap();
-    let given = given.resolve(None).unwrap();
+    let given = given.resolve().unwrap();
     assert_eq!((given.any_region, given.sigv2), (false, false));
     assert!(toml::from_str::<SettingArgs>("sigv2 = 'perhaps'").is_err());
 }
 
 #[test]
 fn the_object_ownership_of_new_buckets_is_one_of_three() {
-    let of = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None).map(|all| all.object_ownership);
+    let of = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve().map(|all| all.object_ownership);
     assert_eq!(of("").unwrap(), Ownership::BucketOwnerEnforced);
     assert_eq!(of("object_ownership = 'ObjectWriter'").unwrap(), Ownership::ObjectWriter);
     assert!(of("object_ownership = 'Mine'").is_err());
@@ -59,19 +78,19 @@ fn trusted_proxies_are_addresses_and_networks_with_commas_or_one_by_one() {
         given(&["--trusted-proxy", "10.0.0.0/8, 2001:db8::1"]),
         given(&["--trusted-proxy", "10.0.0.0/8", "--trusted-proxy", "2001:db8::1"]),
     ] {
-        let trusted = given.resolve(None).unwrap().trusted_proxies;
+        let trusted = given.resolve().unwrap().trusted_proxies;
         assert_eq!(trusted, ["10.0.0.0/8", "2001:db8::1/128"].map(|text| Network::parse(text).unwrap()));
     }
-    assert!(given(&[]).resolve(None).unwrap().trusted_proxies.is_empty());
+    assert!(given(&[]).resolve().unwrap().trusted_proxies.is_empty());
     for wrong in ["", "proxy.example.com", "10.0.0.0/33", "10.0.0.1,", "10.0.0.1:80", "10.0.0.*"] {
-        let error = given(&["--trusted-proxy", wrong]).resolve(None).unwrap_err();
+        let error = given(&["--trusted-proxy", wrong]).resolve().unwrap_err();
         assert!(error.to_string().contains("trusted_proxy"), "{wrong}: {error}");
     }
 }
 
 #[test]
 fn certificates_and_keys_go_in_pairs_and_not_with_a_self_signed_one() {
-    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None);
+    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve();
     let files = |name: &str| Files { certificate: format!("{name}.crt").into(), key: format!("{name}.key").into() };
     assert_eq!(resolved("").unwrap().tls, TlsCertificates::None);
     assert_eq!(resolved("tls_self_signed = false").unwrap().tls, TlsCertificates::None);
@@ -92,7 +111,7 @@ fn certificates_and_keys_go_in_pairs_and_not_with_a_self_signed_one() {
 #[test]
 fn limits_come_from_the_file_too_and_have_ranges() {
     let resolved =
-        |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).resolve(None).map(|all| all.limits);
+        |text: &str| SettingArgs::default().or(toml::from_str(text).unwrap()).resolve().map(|all| all.limits);
     let given =
         resolved("max_parts = 7\nmax_header_size = '8KiB'\nmax_xml_size = '8MiB'\nbody_timeout = '5m'").unwrap();
     assert_eq!((given.bounds.parts, given.server.head_bytes, given.server.read_window.as_secs()), (7, 8 << 10, 300));
@@ -113,12 +132,12 @@ fn limits_come_from_the_file_too_and_have_ranges() {
 #[test]
 fn a_chunk_size_out_of_bounds_is_refused() {
     let given = SettingArgs { chunk_size: Some(ByteSize::mib(9)), ..SettingArgs::default() };
-    assert!(given.resolve(None).unwrap_err().to_string().contains("chunk_size"));
+    assert!(given.resolve().unwrap_err().to_string().contains("chunk_size"));
 }
 
 #[test]
 fn an_oidc_issuer_requires_client_ids() {
-    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve(None).map(|all| all.oidc);
+    let resolved = |text: &str| toml::from_str::<SettingArgs>(text).unwrap().resolve().map(|all| all.oidc);
     assert_eq!(resolved("").unwrap(), None);
     let given = resolved("oidc_issuer = 'https://id.example.com/a/'\noidc_client_id = ['s3', 'cli']").unwrap().unwrap();
     assert_eq!((given.name(), given.claim.as_str(), given.client_ids.len()), ("id.example.com/a", "policy", 2));
@@ -138,7 +157,7 @@ fn an_oidc_issuer_requires_client_ids() {
 #[test]
 fn a_domain_is_the_same_with_a_dot_at_its_end() {
     let given: SettingArgs = toml::from_str("domain = ['s3.example.com.', 'localhost']").unwrap();
-    assert_eq!(given.resolve(None).unwrap().domains, ["s3.example.com", "localhost"]);
+    assert_eq!(given.resolve().unwrap().domains, ["s3.example.com", "localhost"]);
 }
 
 #[test]
@@ -147,5 +166,5 @@ fn the_packaged_file_names_only_existing_settings() {
     let is_setting = |line: &&str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));
     let settings: Vec<_> = file.filter(is_setting).collect();
     let given: SettingArgs = toml::from_str(&settings.join("\n")).unwrap();
-    assert!(settings.len() > 5 && given.resolve(None).is_ok());
+    assert!(settings.len() > 5 && given.resolve().is_ok());
 }

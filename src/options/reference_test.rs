@@ -23,6 +23,7 @@ const GENERAL: &str = "General (server, storage, gateway)";
 const SEE_ALSO: &[(&str, &str)] = &[
     (GENERAL, "[Monitoring](operations/monitoring.md)"),
     (section::S3, "[Websites](websites.md), [Bucket access](bucket-access.md) and [Proxies](tls.md#behind-a-proxy)"),
+    (section::STARTUP, "[Declared state](declared-state.md) and [Testing with Cairn](testing-with-cairn.md)"),
     (section::TLS, "[TLS on the S3 port](tls.md)"),
     (section::NETWORK, "[The internal network](internal-network.md)"),
     (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](three-nodes.md)"),
@@ -120,7 +121,7 @@ fn reference() -> String {
 fn resolve(flags: &[&str]) -> Settings {
     let command = SettingArgs::augment_args(Command::new("cairn")).no_binary_name(true);
     let matches = command.mut_args(|setting| setting.env(None::<&str>)).try_get_matches_from(flags).unwrap();
-    SettingArgs::from_arg_matches(&matches).unwrap().resolve(None).unwrap()
+    SettingArgs::from_arg_matches(&matches).unwrap().resolve().unwrap()
 }
 
 /// Checks that the head lists every secret, names no unknown variable, and has a valid example file.
@@ -131,10 +132,11 @@ fn check_head(head: &str) {
         variables.remove(variable.to_str().unwrap());
     }
     variables.remove("CAIRN_WRITE_DOCS");
+    assert!(variables.remove(super::fallback::DEFAULT_LISTEN));
     assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/configuration.md");
 
     let (example, _) = head.split_once("```toml\n").unwrap().1.split_once("```").unwrap();
-    toml::from_str::<SettingArgs>(example).unwrap().resolve(None).unwrap();
+    toml::from_str::<SettingArgs>(example).unwrap().resolve().unwrap();
 }
 
 #[test]
@@ -154,7 +156,8 @@ fn every_setting_in_the_configuration_reference_has_a_matching_flag_variable_and
     for setting in definitions().get_arguments() {
         let name = setting.get_id().as_str();
         assert_eq!(setting.get_long(), Some(name.replace('_', "-").as_str()));
-        assert_eq!(setting.get_env(), Some(format!("CAIRN_{}", name.to_uppercase()).as_ref()));
+        let plural = if name == "bucket" { "S" } else { "" };
+        assert_eq!(setting.get_env(), Some(format!("CAIRN_{}{plural}", name.to_uppercase()).as_ref()));
         assert_eq!(toml_key(setting), (name != "config").then_some(name));
     }
 }

@@ -4,6 +4,7 @@
 //! settings. Settings without a heading are used by all roles.
 
 pub const S3: &str = "S3 endpoint (server, gateway)";
+pub const STARTUP: &str = "Provisioning and testing (server, gateway)";
 pub const TLS: &str = "TLS (server, gateway)";
 pub const NETWORK: &str = "Internal network (server, storage, gateway)";
 pub const CLUSTER: &str = "Cluster membership (server, storage)";

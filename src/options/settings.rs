@@ -13,10 +13,25 @@ use cairn_gateway::sts::{Directory, Oidc};
 use cairn_storage::text_file;
 use serde::Deserialize;
 
-use super::SettingArgs;
 use super::read::{bytes, certificates, directory, domains, networks, object_ownership, oidc};
+use super::{ConsolePort, SettingArgs, fallback};
 use crate::events;
 use crate::master_key::Source;
+
+/// The default port for requests between nodes.
+const INTERNAL_PORT: u16 = 9001;
+
+/// Free space to keep in the temporary directory of an ephemeral server, in bytes. Such directories are often small.
+const EPHEMERAL_RESERVE: u64 = 64 << 20;
+
+/// The kind of process that settings are for. A few defaults depend on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Server,
+    EphemeralServer,
+    Storage,
+    Gateway,
+}
 
 /// Log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum, Deserialize)]
@@ -111,11 +126,12 @@ pub struct Settings {
     pub master_keys: Source,
     /// Source of the SSE-KMS keys.
     pub kms: crate::kms::Source,
-    pub console: super::ConsolePort,
+    pub console: ConsolePort,
     pub console_options: cairn_gateway::gateway::ConsoleOptions,
     pub encrypt: bool,
     pub access_log_every: Duration,
     pub log_format: LogFormat,
+    pub startup: super::startup::Startup,
 }
 
 impl SettingArgs {
@@ -202,94 +218,124 @@ impl SettingArgs {
             encrypt: self.encrypt.or(other.encrypt),
             access_log_every: self.access_log_every.or(other.access_log_every),
             log_format: self.log_format.or(other.log_format),
+            startup: self.startup.or(other.startup),
         }
     }
 
-    /// Fills unset settings from the file, if any, and then from the defaults, and validates the result.
+    /// Fills unset settings from the configuration file, then from the fallback variables, then from the defaults of
+    /// `role`, and validates the result. Also returns the fallback variables that were used.
     ///
     /// # Errors
-    /// The file is invalid, or a setting is out of range.
-    pub fn resolve(self, file: Option<&PathBuf>) -> Result<Settings> {
-        let given = match file {
+    /// The file or a variable is invalid, or a setting is out of range.
+    pub fn load(self, file: Option<&Path>, role: Role) -> Result<(Settings, Vec<fallback::Fallback>)> {
+        let merged = match file {
             Some(path) => self.or(Self::from_file(path)?),
             None => self,
         };
-        let calls = given.calls()?;
-        let tls = certificates(given.tls_certificate, given.tls_key, given.tls_self_signed.unwrap_or(false))?;
-        let (tls, tls_options) = given.https.resolve(tls)?;
+        let fallbacks = fallback::read(|setting| merged.has(setting))?;
+        let merged = fallbacks.iter().fold(merged, |merged, fallback| merged.or(fallback.parsed.clone()));
+        Ok((merged.with_defaults_of(role).resolve()?, fallbacks))
+    }
+
+    fn with_defaults_of(mut self, role: Role) -> Self {
+        let console = if let Some(ConsolePort::Own(address)) = self.console.console { Some(address) } else { None };
+        let others = [self.listen, self.metrics, self.https.acme_http].map(|address| address.map(SocketAddr::from));
+        let is_taken = others.into_iter().chain([console]).flatten().any(|address| address.port() == INTERNAL_PORT);
+        // MinIO's users put a console on port 9001, possibly that of another server on the same host.
+        let yields = is_taken
+            || self.console.console_address.is_some()
+            || self.listen.is_some_and(|address| address.0.port() == 0);
+        if role == Role::EphemeralServer || (role == Role::Server && yields) {
+            self.rpc.get_or_insert(super::Address(SocketAddr::from(([127, 0, 0, 1], 0))));
+        }
+        if role == Role::EphemeralServer {
+            self.reserve.get_or_insert(bytesize::ByteSize(EPHEMERAL_RESERVE));
+        }
+        self
+    }
+
+    /// Fills unset settings from the defaults, and validates the result.
+    ///
+    /// # Errors
+    /// A setting is out of range.
+    pub fn resolve(self) -> Result<Settings> {
+        let calls = self.calls()?;
+        let tls = certificates(self.tls_certificate, self.tls_key, self.tls_self_signed.unwrap_or(false))?;
+        let (tls, tls_options) = self.https.resolve(tls)?;
         let settings = Settings {
-            listen: given.listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 9000))),
-            rpc: given.rpc.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 9001))),
+            listen: self.listen.map_or(SocketAddr::from(([127, 0, 0, 1], 9000)), Into::into),
+            rpc: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], INTERNAL_PORT)), Into::into),
             calls,
-            advertise: given.advertise,
-            join: given.join.unwrap_or_default(),
+            advertise: self.advertise,
+            join: self.join.unwrap_or_default(),
             tls,
             tls_options,
-            connections: given.connections.unwrap_or(4_096),
-            connections_per_address: given.connections_per_address.unwrap_or(1_024),
-            trusted_proxies: networks("trusted_proxy", &given.trusted_proxy.unwrap_or_default())?,
-            min_rate: given.min_rate.map_or(4 << 10, |size| size.as_u64()),
-            requests_per_key: given.requests_per_key.unwrap_or(0),
-            open_uploads: given.open_uploads.unwrap_or(100_000),
-            max_object_size: given.max_object_size.map_or(5 << 40, |size| size.as_u64()),
-            limits: given.limits.resolve()?,
-            reads: given.reads.resolve()?,
+            connections: self.connections.unwrap_or(4_096),
+            connections_per_address: self.connections_per_address.unwrap_or(1_024),
+            trusted_proxies: networks("trusted_proxy", &self.trusted_proxy.unwrap_or_default())?,
+            min_rate: self.min_rate.map_or(4 << 10, |size| size.as_u64()),
+            requests_per_key: self.requests_per_key.unwrap_or(0),
+            open_uploads: self.open_uploads.unwrap_or(100_000),
+            max_object_size: self.max_object_size.map_or(5 << 40, |size| size.as_u64()),
+            limits: self.limits.resolve()?,
+            reads: self.reads.resolve()?,
             audit: Destinations {
-                file: given.audit_file,
-                max_file_len: given.audit_max_size.map_or(100 << 20, |size| size.as_u64()),
-                webhook: given.audit_webhook,
-                syslog: given.audit_syslog,
+                file: self.audit_file,
+                max_file_len: self.audit_max_size.map_or(100 << 20, |size| size.as_u64()),
+                webhook: self.audit_webhook,
+                syslog: self.audit_syslog,
             },
             events: events::Source {
-                webhooks: given.event_webhook.unwrap_or_default(),
-                token_file: given.event_token_file,
-                ca: given.event_ca,
-                brokers: given.services.event_broker.unwrap_or_default(),
-                identity: given.services.event_identity,
+                webhooks: self.event_webhook.unwrap_or_default(),
+                token_file: self.event_token_file,
+                ca: self.event_ca,
+                brokers: self.services.event_broker.unwrap_or_default(),
+                identity: self.services.event_identity,
             },
-            metrics: given.metrics,
-            mdns: given.mdns.unwrap_or(false),
-            bootstrap_expect: given.bootstrap_expect,
-            metadata_groups: given.metadata_groups.unwrap_or(4),
-            out_after: given.out_after.map(Into::into),
-            rack: given.rack.unwrap_or_else(|| "default".to_owned()),
-            domains: domains(given.domain.unwrap_or_else(|| vec!["localhost".to_owned()])),
-            website_domains: domains(given.website_domain.unwrap_or_default()),
-            storage_classes: given.storage_class.unwrap_or_default(),
-            any_region: given.region.is_none(),
-            region: given.region.unwrap_or_else(|| "us-east-1".to_owned()),
-            sigv2: given.sigv2 != Some(Switch::Off),
-            object_ownership: object_ownership(given.object_ownership.as_deref())?,
-            oidc: oidc(given.oidc_issuer, given.oidc_client_id, given.oidc_claim)?,
-            oidc_networks: networks("oidc_network", &given.oidc_network.unwrap_or_default())?,
+            metrics: self.metrics.map(Into::into),
+            mdns: self.mdns.unwrap_or(false),
+            bootstrap_expect: self.bootstrap_expect,
+            metadata_groups: self.metadata_groups.unwrap_or(4),
+            out_after: self.out_after.map(Into::into),
+            rack: self.rack.unwrap_or_else(|| "default".to_owned()),
+            domains: domains(self.domain.unwrap_or_else(|| vec!["localhost".to_owned()])),
+            website_domains: domains(self.website_domain.unwrap_or_default()),
+            storage_classes: self.storage_class.unwrap_or_default(),
+            any_region: self.region.is_none(),
+            region: self.region.unwrap_or_else(|| "us-east-1".to_owned()),
+            sigv2: self.sigv2 != Some(Switch::Off),
+            object_ownership: object_ownership(self.object_ownership.as_deref())?,
+            oidc: oidc(self.oidc_issuer, self.oidc_client_id, self.oidc_claim)?,
+            oidc_networks: networks("oidc_network", &self.oidc_network.unwrap_or_default())?,
             directory: directory(
-                (given.ldap_url, given.ldap_starttls == Some(Switch::On), given.ldap_bind_dn),
-                (given.ldap_user_base, given.ldap_user_filter),
-                (given.ldap_group_base, given.ldap_group_filter),
+                (self.ldap_url, self.ldap_starttls == Some(Switch::On), self.ldap_bind_dn),
+                (self.ldap_user_base, self.ldap_user_filter),
+                (self.ldap_group_base, self.ldap_group_filter),
             )?,
-            chunk_size: bytes(given.chunk_size, 8 << 20)?,
-            body_pool: bytes(given.body_pool, 512 << 20)?,
-            recent_chunks: bytes(given.recent_chunks, 0)?,
-            cache: bytes(given.cache, 256 << 20)?,
-            reserve: given.reserve.map_or(1 << 30, |size| size.as_u64()),
-            repair_rate: given.repair_rate.map_or(256 << 20, |size| size.as_u64()),
-            lifecycle_day: given.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
-            gc_grace: given.gc_grace.map(Into::into),
-            master_keys: Source { file: given.master_key_file, command: given.master_key_command },
+            chunk_size: bytes(self.chunk_size, 8 << 20)?,
+            body_pool: bytes(self.body_pool, 512 << 20)?,
+            recent_chunks: bytes(self.recent_chunks, 0)?,
+            cache: bytes(self.cache, 256 << 20)?,
+            reserve: self.reserve.map_or(1 << 30, |size| size.as_u64()),
+            repair_rate: self.repair_rate.map_or(256 << 20, |size| size.as_u64()),
+            lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
+            gc_grace: self.gc_grace.map(Into::into),
+            master_keys: Source { file: self.master_key_file, command: self.master_key_command },
             kms: crate::kms::Source {
-                key_file: given.kms_key_file,
-                vault_url: given.vault_url,
-                vault_token_file: given.vault_token_file,
-                vault_ca: given.vault_ca,
-                kes_url: given.services.kes_url,
-                kes_identity: given.services.kes_identity,
-                kes_ca: given.services.kes_ca,
+                key_file: self.kms_key_file,
+                vault_url: self.vault_url,
+                vault_token_file: self.vault_token_file,
+                vault_ca: self.vault_ca,
+                kes_url: self.services.kes_url,
+                kes_identity: self.services.kes_identity,
+                kes_ca: self.services.kes_ca,
             },
-            console: given.console.console.unwrap_or_default(),
-            console_options: given.console.options()?,
-            encrypt: given.encrypt == Some(Switch::On),
-            access_log_every: given.access_log_every.map_or(Duration::from_secs(300), Into::into),
-            log_format: given.log_format.unwrap_or_default(),
+            console: self.console.port()?,
+            console_options: self.console.options()?,
+            encrypt: self.encrypt == Some(Switch::On),
+            access_log_every: self.access_log_every.map_or(Duration::from_secs(300), Into::into),
+            log_format: self.log_format.unwrap_or_default(),
+            startup: self.startup.resolve(),
         };
         settings.validate()?;
         Ok(settings)

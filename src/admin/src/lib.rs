@@ -3,6 +3,7 @@
 
 pub mod check;
 pub mod cluster;
+pub mod fault;
 pub mod gc;
 pub mod grants;
 pub mod identities;

@@ -4,5 +4,6 @@
 pub mod endpoint;
 pub mod error;
 pub mod json;
+pub mod minio_root;
 pub mod secret_file;
 pub mod shutdown;

@@ -38,6 +38,11 @@ impl Shutdown {
         Ok(Self(requested))
     }
 
+    /// Requests shutdown, as a signal would.
+    pub fn request(&self) {
+        self.0.cancel();
+    }
+
     /// Resolves when shutdown is requested.
     pub async fn requested(self) {
         self.0.cancelled().await;

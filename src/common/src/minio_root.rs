@@ -1,0 +1,60 @@
+//! The root user's keys in MinIO's environment variables, which Cairn accepts when its own are unset.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use cairn_storage_base::text_file::{self, TextFile};
+
+use crate::secret_file::MAX_LEN;
+
+/// The variables for the access key and the secret key: the current names, then the deprecated ones. Each also has a
+/// `_FILE` form that names a file with the value.
+const PAIRS: [(&str, &str); 2] = [("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")];
+
+/// Where Docker mounts secrets. MinIO looks here for a `_FILE` that is given as a relative path.
+const DOCKER_SECRETS: &str = "/run/secrets";
+
+/// A key and the variable that supplied it.
+pub struct Key {
+    pub value: String,
+    pub variable: String,
+    /// The file that the variable named, if it is a `_FILE` form.
+    pub file: Option<std::path::PathBuf>,
+}
+
+/// Returns whether `name` is one of the variables that [`read`] considers.
+pub fn is_variable(name: &str) -> bool {
+    let name = name.strip_suffix("_FILE").unwrap_or(name);
+    PAIRS.iter().any(|(access, secret)| name == *access || name == *secret)
+}
+
+/// Returns the access key and the secret key, if MinIO's variables set them. As in MinIO, a `_FILE` form wins.
+///
+/// # Errors
+/// Only one of a pair is set, or a file is unreadable or empty.
+pub fn read() -> Result<Option<(Key, Key)>> {
+    for (access, secret) in PAIRS {
+        match (key(access)?, key(secret)?) {
+            (Some(access), Some(secret)) => return Ok(Some((access, secret))),
+            (None, None) => {}
+            _ => bail!("set both {access} and {secret}, or neither"),
+        }
+    }
+    Ok(None)
+}
+
+fn key(name: &str) -> Result<Option<Key>> {
+    let variable = format!("{name}_FILE");
+    let Some(path) = std::env::var_os(&variable).filter(|path| !path.is_empty()) else {
+        let Some(value) = std::env::var_os(name).filter(|value| !value.is_empty()) else { return Ok(None) };
+        let value = value.into_string().ok().with_context(|| format!("{name} is not UTF-8"))?;
+        return Ok(Some(Key { value, variable: name.to_owned(), file: None }));
+    };
+    let mounted = Path::new(DOCKER_SECRETS).join(&path);
+    let path = if mounted.is_file() { mounted } else { path.into() };
+    // The file's mode is not checked, because Docker and Kubernetes mount secrets readable by all.
+    let text = TextFile::open(&path, MAX_LEN).and_then(|file| file.text());
+    let value = text_file::secret(&text.with_context(|| format!("cannot read {variable}"))?).to_string();
+    ensure!(!value.is_empty(), "{variable} names {}, which is empty", path.display());
+    Ok(Some(Key { value, variable, file: Some(path) }))
+}

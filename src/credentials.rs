@@ -1,0 +1,65 @@
+//! The cluster secret and the root user's keys, as the environment supplies them.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::minio_root::{self, Key};
+use cairn_storage::cluster::{RootCredentials, Secret};
+
+const ACCESS_KEY: &str = "CAIRN_ROOT_ACCESS_KEY";
+const SECRET_KEY: &str = "CAIRN_ROOT_SECRET_KEY";
+
+/// The root user's keys from the environment.
+pub struct Root {
+    pub credentials: RootCredentials,
+    /// The variables that supplied the access key and the secret key.
+    pub variables: [String; 2],
+    /// The file that holds the secret key, if its variable names one.
+    pub secret_file: Option<PathBuf>,
+}
+
+/// Returns the cluster secret from `CAIRN_CLUSTER_SECRET`, if that variable is set.
+pub fn cluster_secret() -> Result<Option<Secret>> {
+    let text = variable("CAIRN_CLUSTER_SECRET");
+    text.map(|text| Secret::new(&text.value).context("CAIRN_CLUSTER_SECRET")).transpose()
+}
+
+/// Returns the root user's keys from Cairn's variables, or else from MinIO's.
+///
+/// # Errors
+/// Only one of a pair of variables is set, or a key is invalid; the message names the variable.
+pub fn root() -> Result<Option<Root>> {
+    let (access, secret) = match (variable(ACCESS_KEY), variable(SECRET_KEY)) {
+        (Some(access), Some(secret)) => (access, secret),
+        (None, None) => match minio_root::read()? {
+            Some(pair) => pair,
+            None => return Ok(None),
+        },
+        _ => bail!("set both {ACCESS_KEY} and {SECRET_KEY}, or neither"),
+    };
+    ensure!((3..=128).contains(&access.value.len()), "{} must have 3 to 128 characters", access.variable);
+    ensure!((8..=128).contains(&secret.value.len()), "{} must have 8 to 128 characters", secret.variable);
+    ensure!(
+        access.value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte)),
+        "{} may contain only letters, digits, '-', '_', '.' and '@'",
+        access.variable
+    );
+    Ok(Some(Root {
+        credentials: RootCredentials::new(&access.value, &secret.value),
+        variables: [access.variable, secret.variable],
+        secret_file: secret.file,
+    }))
+}
+
+/// Returns the names of MinIO's variables for root's keys that are set, but lose to other variables.
+pub fn ignored_minio_variables() -> Vec<String> {
+    let used = root().ok().flatten().map(|root| root.variables).unwrap_or_default();
+    let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    let names = set.filter_map(|(name, _)| name.into_string().ok());
+    names.filter(|name| minio_root::is_variable(name) && !used.contains(name)).collect()
+}
+
+fn variable(name: &str) -> Option<Key> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
+    Some(Key { value, variable: name.to_owned(), file: None })
+}

@@ -1,0 +1,67 @@
+//! The sockets of the S3 endpoint and the console, and their URLs.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use anyhow::{Context, Result};
+use cairn_gateway::server::Ports;
+use rustix::process::{Resource, getrlimit};
+use tokio::net::TcpListener;
+
+use crate::banner::Endpoints;
+use crate::options::{ConsolePort, Settings, TlsCertificates};
+
+/// File descriptors needed besides S3 connections: for disks, peers and connections above the limit.
+const OTHER_FILES: u64 = 1_024;
+
+/// Binds the S3 port and the console's. The returned URLs have the actual ports, which differ from a configured 0.
+///
+/// # Errors
+/// An address is in use, or is not one of this machine's.
+pub async fn bind(settings: &Settings) -> Result<(Ports, Endpoints)> {
+    check_file_limit(settings.connections);
+    let bind = async |address: SocketAddr, flag: &str| {
+        let listener = TcpListener::bind(address).await;
+        listener.with_context(|| format!("cannot listen on {address}; choose another address with {flag}"))
+    };
+    let s3 = bind(settings.listen, "--listen").await?;
+    let console = match settings.console {
+        ConsolePort::Own(address) => Some(bind(address, "--console-address").await?),
+        ConsolePort::Off | ConsolePort::OfS3 => None,
+    };
+    let console_url = url(settings, console.as_ref().unwrap_or(&s3).local_addr()?);
+    let endpoints = Endpoints {
+        s3: url(settings, s3.local_addr()?),
+        console: (settings.console != ConsolePort::Off).then(|| format!("{console_url}/_cairn/console")),
+        region: settings.region.clone(),
+        certificate: None,
+        on_all_interfaces: settings.listen.ip().is_unspecified(),
+    };
+    Ok((Ports { s3, console }, endpoints))
+}
+
+/// Returns a URL at which a client on this machine reaches the listener at `address`.
+fn url(settings: &Settings, mut address: SocketAddr) -> String {
+    if let TlsCertificates::Acme { order, .. } = &settings.tls
+        && let Some(domain) = order.domains.first()
+    {
+        return format!("https://{domain}:{}", address.port());
+    }
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    let scheme = if settings.tls == TlsCertificates::None { "http" } else { "https" };
+    format!("{scheme}://{address}")
+}
+
+/// Warns if the open file limit is too low. Each connection uses a descriptor.
+fn check_file_limit(connections: usize) {
+    if let Some(most) = getrlimit(Resource::Nofile).current
+        && most < (connections as u64).saturating_add(OTHER_FILES)
+    {
+        tracing::warn!(
+            most,
+            connections,
+            "the open file limit is too low for --connections; raise `ulimit -n` or lower --connections"
+        );
+    }
+}
