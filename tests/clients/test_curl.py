@@ -31,6 +31,18 @@ def test_put_get_head_list_and_delete(curl, service, bucket, tmp_path):
     assert "<Code>NoSuchKey</Code>" in curl(url).stdout
 
 
+def test_the_error_for_an_upload_without_a_hash_gives_the_option_to_add(curl, service, bucket, tmp_path):
+    (tmp_path / "file").write_text("data")
+    upload = ["-T", tmp_path / "file", f"{service.url}/{bucket}/key"]
+    # An empty value removes the header, which newer versions of curl add by themselves.
+    error = curl("-H", "x-amz-content-sha256:", *upload).stdout
+    assert "<Code>InvalidRequest</Code><Message>Missing required header for this request: x-amz-content-sha256" in error
+    assert UNSIGNED[1] in error
+    option = error.split("With curl, add ")[1].split("</Message>")[0]
+    curl("--fail", *option.split(), *upload)
+    assert curl("--fail", upload[-1]).stdout == "data"
+
+
 @pytest.mark.needs("curl")
 def test_an_upload_from_a_pipe_without_a_length_is_stored(curl, service, bucket):
     url = f"{service.url}/{bucket}/piped"

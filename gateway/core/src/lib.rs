@@ -8,6 +8,7 @@ pub mod bucket;
 mod budget;
 mod cache;
 pub mod encryption;
+pub mod faults;
 pub mod gate;
 pub mod gateway;
 pub mod identity;

@@ -29,6 +29,11 @@ macro_rules! codes {
                 match self { $(Code::$name => stringify!($name),)* }
             }
 
+            /// Returns the code that S3 spells as `name`.
+            pub fn from_name(name: &str) -> Option<Self> {
+                [$(Code::$name,)*].into_iter().find(|code| code.as_str() == name)
+            }
+
             /// The HTTP status that goes with the code.
             pub fn status(self) -> StatusCode {
                 let status: u16 = match self { $(Code::$name => $status,)* };

@@ -1,14 +1,174 @@
-//! `cairn fault`.
+//! `cairn fault`: manages the fault injection rules of a server or gateway that was started with `--allow-faults`.
 
-use anyhow::{Result, bail};
-use clap::Subcommand;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use bytesize::ByteSize;
+use cairn_cli_common::endpoint::{Endpoint, call};
+use cairn_cli_common::json::{array, show};
+use clap::{ArgGroup, Args, Subcommand};
+use http::Method;
+use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 pub enum Fault {
-    /// List the fault rules.
-    List,
+    /// Add a rule that delays or fails matching S3 requests.
+    ///
+    /// Without --count or --probability, the rule hits every matching request until it is cleared. A request is hit by
+    /// at most one rule, the oldest that applies. Anonymous requests are never hit.
+    Add(Box<Add>),
+    /// List the rules, and how many requests each has hit.
+    List(Endpoint),
+    /// Remove all rules, or one.
+    Clear {
+        /// The rule to remove [default: all].
+        id: Option<u64>,
+
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
 }
 
-pub async fn run(_command: Fault) -> Result<()> {
-    bail!("not implemented")
+const EFFECT: &str = "Effect";
+const SELECTION: &str = "Requests to hit";
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("effect").required(true).multiple(true)))]
+pub struct Add {
+    /// Return this S3 error, such as SlowDown or InternalError, instead of running the operation.
+    #[arg(long, value_name = "CODE", group = "effect", help_heading = EFFECT)]
+    error: Option<String>,
+
+    /// Wait this long first, at most 10m. Can be combined with another effect.
+    #[arg(long, value_name = "TIME", group = "effect", help_heading = EFFECT)]
+    delay: Option<humantime::Duration>,
+
+    /// Abort the response after this much of its body, and always before its last byte.
+    #[arg(long, value_name = "SIZE", group = "effect", conflicts_with = "error", help_heading = EFFECT)]
+    cut_after: Option<ByteSize>,
+
+    /// Run the operation, so that a write is committed, and send no response.
+    #[arg(long, group = "effect", conflicts_with_all = ["error", "cut_after"], help_heading = EFFECT)]
+    drop_response: bool,
+
+    /// Only these S3 operations, such as PutObject,UploadPart [default: all].
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = SELECTION)]
+    operation: Vec<String>,
+
+    /// Only requests to this bucket.
+    #[arg(long, value_name = "NAME", help_heading = SELECTION)]
+    bucket: Option<String>,
+
+    /// Only keys, and listings of prefixes, that start with this.
+    #[arg(long, value_name = "PREFIX", help_heading = SELECTION)]
+    prefix: Option<String>,
+
+    /// Stop after this many hits [default: no limit].
+    #[arg(long, value_name = "N", help_heading = SELECTION)]
+    count: Option<u64>,
+
+    /// Hit each matching request with this probability, above 0 and at most 1 [default: 1].
+    #[arg(long, value_name = "P", help_heading = SELECTION)]
+    probability: Option<f64>,
+
+    /// Seed for --probability, to repeat a sequence of hits [default: random].
+    #[arg(long, value_name = "N", requires = "probability", help_heading = SELECTION)]
+    seed: Option<u64>,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Add {
+    /// Returns the rule in the form of the admin API, which validates it.
+    fn rule(&self) -> Result<Value> {
+        // JSON would turn such a number into `null`, and the rule would hit every request.
+        ensure!(self.probability.is_none_or(f64::is_finite), "--probability must be above 0 and at most 1");
+        Ok(json!({
+            "operations": self.operation,
+            "bucket": self.bucket,
+            "prefix": self.prefix,
+            "count": self.count,
+            "probability": self.probability,
+            "seed": self.seed,
+            "delay_ms": self.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+            "error": self.error,
+            "cut_after_bytes": self.cut_after.map(|size| size.as_u64()),
+            "drop_response": self.drop_response,
+        }))
+    }
+}
+
+/// Runs `cairn fault ...`.
+///
+/// # Errors
+/// The endpoint does not respond or does not allow faults, the caller is not root, or the rule is invalid.
+pub async fn run(command: Fault) -> Result<()> {
+    match command {
+        Fault::Add(add) => {
+            let rule = call_faults(&add.endpoint, Method::POST, "", add.rule()?.to_string().into_bytes()).await?;
+            show(&add.endpoint, &rule, || {
+                println!("Added rule {}: {} for {}.", rule["id"], effect(&rule), scope(&rule))
+            });
+        }
+        Fault::List(endpoint) => {
+            let list = call_faults(&endpoint, Method::GET, "", Vec::new()).await?;
+            show(&endpoint, &list, || print!("{}", render(&list)));
+        }
+        Fault::Clear { id, endpoint } => {
+            let path = id.map(|id| format!("/{id}")).unwrap_or_default();
+            let result = call_faults(&endpoint, Method::DELETE, &path, Vec::new()).await?;
+            let noun = if result["removed"] == 1 { "rule" } else { "rules" };
+            show(&endpoint, &result, || println!("Removed {} {noun}.", result["removed"]));
+        }
+    }
+    Ok(())
+}
+
+async fn call_faults(endpoint: &Endpoint, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
+    call(endpoint, method, &format!("/_cairn/admin/v1/faults{path}"), body).await.map_err(|error| {
+        // The admin API's response to a route that does not exist.
+        if error.to_string().ends_with("(MethodNotAllowed)") {
+            anyhow!("fault injection is not enabled: start the server or gateway with --allow-faults")
+        } else {
+            error
+        }
+    })
+}
+
+fn render(list: &Value) -> String {
+    if array(list, "rules").next().is_none() {
+        return "No fault rules.\n".to_owned();
+    }
+    let width = array(list, "rules").map(|rule| effect(rule).len()).max().unwrap_or(0);
+    let row = |[id, hits, effect, scope]: [&str; 4]| format!("{id:<4}  {hits:<9}  {effect:<width$}  {scope}\n");
+    let mut out = row(["ID", "HITS", "EFFECT", "REQUESTS"]);
+    for rule in array(list, "rules") {
+        let limit = rule["count"].as_u64().map(|count| format!("/{count}")).unwrap_or_default();
+        out += &row([&rule["id"].to_string(), &format!("{}{limit}", rule["hits"]), &effect(rule), &scope(rule)]);
+    }
+    out
+}
+
+/// Describes a rule's effect, as in `delay 2s, error SlowDown`.
+fn effect(rule: &Value) -> String {
+    let parts = [
+        rule["delay_ms"].as_u64().map(|ms| format!("delay {}", humantime::format_duration(Duration::from_millis(ms)))),
+        rule["error"].as_str().map(|code| format!("error {code}")),
+        rule["cut_after_bytes"].as_u64().map(|bytes| format!("cut after {}", ByteSize(bytes))),
+        (rule["drop_response"] == true).then(|| "drop response".to_owned()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Describes the requests that a rule matches, as in `GetObject, bucket photos`.
+fn scope(rule: &Value) -> String {
+    let operations: Vec<_> = array(rule, "operations").filter_map(Value::as_str).collect();
+    let parts = [
+        Some(if operations.is_empty() { "all operations".to_owned() } else { operations.join(",") }),
+        rule["bucket"].as_str().map(|bucket| format!("bucket {bucket}")),
+        rule["prefix"].as_str().map(|prefix| format!("prefix {prefix}")),
+        rule["probability"].as_f64().map(|probability| format!("probability {probability} (seed {})", rule["seed"])),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -8,8 +8,8 @@
 //! - `DELETE /_cairn/admin/v1/users/NAME` removes a user who owns no buckets, and returns 204.
 //!
 //! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config`
-//! (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities` (permissions), and
-//! `rotate` (the master key).
+//! (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities` (permissions),
+//! `rotate` (the master key), and `faults` (fault injection).
 
 mod access;
 mod affected;
@@ -20,6 +20,7 @@ mod copies;
 mod damage;
 mod events;
 mod explain;
+mod faults;
 mod fsck;
 mod gc;
 pub(crate) mod identities;
@@ -89,6 +90,7 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
         }
         (_, ("quota", bucket)) => quota::handle(gateway, pass, &request, bucket).await.map(json_response),
         (_, ("user-quota", name)) => quota::of_user(gateway, pass, &request, name).await.map(json_response),
+        (_, ("faults", id)) => faults::handle(gateway, request, id).await.map(json_response),
         ("GET", ("gc", "")) => gc::status(gateway, pass, false).await.map(json_response),
         ("POST", ("gc", "groups")) => gc::collect(gateway, pass).await.map(json_response),
         ("POST", ("gc", "disks")) => gc::status(gateway, pass, true).await.map(json_response),

@@ -19,6 +19,7 @@ use self::document::Documents;
 use crate::bucket::Bucket;
 use crate::budget::Budget;
 use crate::cache::Cache;
+use crate::faults::Faults;
 use crate::identity::{Caller, Identity};
 use crate::listeners::Listeners;
 use crate::providers::Providers;
@@ -82,12 +83,11 @@ pub(crate) struct Inner {
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
     logged_out: Cache<()>,
+    /// Set by [`Gateway::allow_faults`].
+    faults: std::sync::OnceLock<Faults>,
 }
 
 impl Gateway {
-    /// Enables fault injection. Call it before serving.
-    pub fn allow_faults(&self) {}
-
     pub fn new(client: Client, data: DataPath, settings: Settings) -> Self {
         settings.events.start(&client);
         Self(Arc::new(Inner {
@@ -103,6 +103,7 @@ impl Gateway {
             listeners: Listeners::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
             logged_out: Cache::new(LOGOUTS),
+            faults: std::sync::OnceLock::new(),
             settings,
             buckets: Cache::new(BUCKETS_WEIGHT),
             missing: Cache::new(MISSING_CAPACITY),
@@ -110,6 +111,17 @@ impl Gateway {
             anonymous_lookups: Mutex::new(Budget::new(ANONYMOUS_LOOKUP_RATE)),
             documents: Documents::default(),
         }))
+    }
+
+    /// Enables fault injection. Call it before serving.
+    pub fn allow_faults(&self) {
+        self.0.faults.get_or_init(Faults::default);
+    }
+
+    /// The fault injection rules, or `None` if fault injection is not enabled.
+    #[inline]
+    pub fn faults(&self) -> Option<&Faults> {
+        self.0.faults.get()
     }
 
     /// Counts a login attempt. The limit leaves enough attempts for a person who has forgotten which secret to use.

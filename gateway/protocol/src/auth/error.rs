@@ -56,7 +56,12 @@ pub enum AuthError {
     /// Headers that must be signed are not. Holds their names, separated by commas.
     #[error("There were headers present in the request which were not signed")]
     HeadersNotSigned(String),
-    #[error("Missing required header for this request: x-amz-content-sha256")]
+    /// The first sentence is S3's. The rest has no quotation marks, which XML would escape.
+    #[error(
+        "Missing required header for this request: x-amz-content-sha256. Set it to the SHA-256 of the body in \
+         hexadecimal, or leave the body unsigned with x-amz-content-sha256: UNSIGNED-PAYLOAD. With curl, add \
+         -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+    )]
     NoContentSha256,
     /// `x-amz-content-sha256` is invalid. Holds its value.
     #[error(

@@ -135,7 +135,7 @@ pub(super) fn path<'a>(service: &Inner, target: &'a Target) -> Option<&'a str> {
     let rest = target
         .key
         .strip_prefix("console")
-        .filter(|_| service.gateway.settings().console && service.port != Port::S3)?;
+        .filter(|_| service.gateway.settings().console && !matches!(service.port, Port::S3(_)))?;
     if rest.is_empty() { Some("") } else { rest.strip_prefix('/') }
 }
 

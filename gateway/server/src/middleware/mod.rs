@@ -7,6 +7,7 @@ mod console;
 mod console_oidc;
 mod control;
 mod cors;
+mod faults;
 mod form;
 mod header_support;
 pub(crate) mod inbound;
@@ -17,9 +18,11 @@ mod ready;
 mod reauthenticate;
 mod render;
 mod reserved_paths;
+mod root_redirect;
 mod status_auth;
 mod website;
 
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Instant;
@@ -48,6 +51,7 @@ use http_body::Body as _;
 use rand::Rng;
 
 use self::cors::CrossOrigin;
+pub(crate) use self::faults::Dropped;
 use self::inbound::{BodyState, Inbound};
 pub use self::outbound::Outbound;
 use self::outbound::{InFlight, RequestRecord};
@@ -87,7 +91,8 @@ struct Inner {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Port {
     Both,
-    S3,
+    /// Everything but the console. Holds the address of the console's port, if known.
+    S3(Option<SocketAddr>),
     /// Only the console. Holds the number of the S3 port.
     Console(u16),
 }
@@ -111,6 +116,17 @@ struct Progress {
     cross_origin: Option<CrossOrigin>,
     /// The access log entry, if the bucket or a copy's source bucket may have logging enabled.
     entry: Option<Box<Entry>>,
+}
+
+impl Progress {
+    /// Records an error for the audit and access logs, and renders it.
+    fn fail(&mut self, error: &S3Error, host_id: &str) -> Response<Body> {
+        self.trail.failed(error.code);
+        if let Some(entry) = &mut self.entry {
+            entry.ended.error = Some(error.code);
+        }
+        render::error(error, self.form, &self.resource, &self.id, host_id)
+    }
 }
 
 impl Drop for Progress {
@@ -239,15 +255,9 @@ impl Service {
             entry: None,
         };
         let reply = guarded(&progress.id.clone(), Box::pin(work(head, Body::new(inbound), &mut progress))).await;
-        let mut failed = None;
         let (mut response, room) = match self.reserve_budget(reply, progress.operation).await {
             Ok(held) => held,
-            Err(error) => {
-                progress.trail.failed(error.code);
-                failed = Some(error.code);
-                let Progress { form, resource, id, .. } = &progress;
-                (render::error(&error, *form, resource, id, &self.0.host_id), None)
-            }
+            Err(error) => (progress.fail(&error, &self.0.host_id), None),
         };
         if let Some(late) = response.extensions_mut().remove::<Deferred>() {
             let (service, resource, id) = (self.0.clone(), progress.resource.clone(), progress.id.clone());
@@ -276,7 +286,6 @@ impl Service {
         progress.trail.version(response.headers().get(VERSION_ID));
         let mut entry = progress.entry.take();
         if let Some(entry) = &mut entry {
-            entry.ended.error = failed;
             outbound::note(entry, response.status(), response.headers(), body_handle.received(), started.elapsed());
         }
         let account = RequestRecord {
@@ -342,6 +351,12 @@ impl Service {
         if form::handles(&head.method, &target, &head.headers) {
             return Box::pin(form::respond(&self.0, head, target, body, progress)).await;
         }
+        if target.bucket.is_empty()
+            && let Some(redirect) = root_redirect::respond(&self.0, &head, &host)
+        {
+            progress.operation = "Console";
+            return Ok(redirect);
+        }
         progress.resource = resource(&target.bucket, &target.key);
         if head.method == http::Method::OPTIONS && !target.bucket.is_empty() {
             progress.operation = "Preflight";
@@ -406,7 +421,11 @@ impl Service {
         };
         let may_be_a_page =
             gateway.settings().console && !request.virtual_host && row.operation == Operation::GetObject;
-        let mut response = dispatch(gateway, row, request).await?;
+        let mut response = if gateway.faults().is_none() {
+            dispatch(gateway, row, request).await?
+        } else {
+            Box::pin(faults::dispatch(&self.0, row, request, progress, Ok)).await?
+        };
         if let Some(listening) = response.extensions_mut().remove::<Listening>() {
             let identify =
                 reauthenticate::identify(gateway.clone(), signed.signer.zip(signed.known), head.extensions.remove());

@@ -27,7 +27,7 @@ use http_body_util::BodyExt;
 use tokio::time::timeout;
 
 use super::authenticate::count;
-use super::{Inner, Progress, header_support, resource};
+use super::{Inner, Progress, faults, header_support, resource};
 
 /// Returns whether a request is a form upload. A request that is signed in its headers or query does not count as one.
 pub(super) fn handles(row: &Row, head: &request::Parts, target: &Target) -> bool {
@@ -90,6 +90,10 @@ pub(super) async fn respond(
     }
     progress.resource = resource(&request.bucket, &request.key);
     let done = Done { location: location(&request), bucket: request.bucket.clone(), key: request.key.clone() };
+    if gateway.faults().is_some() {
+        let finish = |response| done.respond(&fields, response);
+        return Box::pin(faults::dispatch(service, row, request, progress, finish)).await;
+    }
     done.respond(&fields, dispatch(gateway, row, request).await?)
 }
 

@@ -4,7 +4,6 @@ mod http2;
 mod slots;
 pub(crate) mod stream;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,7 +29,7 @@ use self::slots::Slots;
 use self::stream::{Active, ConnectionState, ErrorRenderer, Stream};
 use crate::accept::{OverflowTasks, accept};
 use crate::middleware::inbound::{BodyState, MAX_BODY};
-use crate::middleware::{Handled, Outbound, Port, Service};
+use crate::middleware::{Dropped, Handled, Outbound, Port, Service};
 use crate::options::{Hooks, Limits};
 use crate::socket::Socket;
 use crate::tls::{ClientCertificate, Opened, Tls};
@@ -67,7 +66,8 @@ pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shut
     let Ports { s3: listener, console } = ports.into();
     let of_console = Port::Console(listener.local_addr().map_or(0, |address| address.port()));
     let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
-    let service = Service::at(if console.is_some() { Port::S3 } else { Port::Both }, gateway, hooks);
+    let port = console.as_ref().map_or(Port::Both, |(listener, _)| Port::S3(listener.local_addr().ok()));
+    let service = Service::at(port, gateway, hooks);
     let shared = Shared { service, limits, tls, slots, closing: CancellationToken::new() };
     let mut lane = OverflowTasks::default();
     let graceful = GracefulShutdown::new();
@@ -224,7 +224,11 @@ async fn serve_http1<F: Future<Output = Handled>>(
                 BodyState::NotBegun => notes.leave(MAX_BODY),
                 BodyState::Unread(bytes) => notes.leave(bytes),
             }
-            Ok::<_, Infallible>(answer.response.map(|body| ActiveBody { body, _active: active }))
+            if answer.response.extensions().get::<Dropped>().is_some() {
+                // hyper closes the connection without a response.
+                return Err(Dropped);
+            }
+            Ok(answer.response.map(|body| ActiveBody { body, _active: active }))
         })
     });
     // Set hyper's limits above ours, because its own rejections are not in S3's error format.

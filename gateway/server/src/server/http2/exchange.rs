@@ -16,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::unconstrained;
 
 use super::upload::{self, Upload};
+use crate::middleware::Dropped;
 use crate::options::Limits;
 use crate::pace::Pace;
 
@@ -134,6 +135,9 @@ async fn send<B: Body<Data = Bytes> + Unpin>(
     mut pace: Pace,
 ) -> Result<(), h2::Error> {
     let (mut head, mut body) = response.into_parts();
+    if head.extensions.get::<Dropped>().is_some() {
+        return Err(Reason::INTERNAL_ERROR.into());
+    }
     trim(&mut head.headers);
     head.headers.remove(header::CONNECTION);
     head.headers.insert(header::DATE, http_date(now_ms()));

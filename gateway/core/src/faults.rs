@@ -1,0 +1,201 @@
+//! The fault injection rules of a process that was started with `--allow-faults`. They are kept only in memory. The
+//! HTTP server applies their effects.
+
+use std::time::Duration;
+
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Operation};
+use cairn_gateway_protocol::table::ROWS;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of rules, including those whose count is used up.
+const MAX_RULES: usize = 100;
+
+/// Maximum delay of one request.
+const MAX_DELAY: Duration = Duration::from_secs(600);
+
+/// Maximum length of a bucket name, in bytes.
+const MAX_BUCKET_LEN: usize = 255;
+
+/// A rule in the form of the admin API. An absent filter matches every request.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RuleSpec {
+    /// Names of S3 operations.
+    pub operations: Vec<String>,
+    pub bucket: Option<String>,
+    /// The start of the object key, or of a listing's `prefix` parameter.
+    pub prefix: Option<String>,
+    /// Maximum number of hits.
+    pub count: Option<u64>,
+    /// The chance that a matching request is hit: above 0 and at most 1.
+    pub probability: Option<f64>,
+    /// Seeds the draws for `probability`. Chosen at random if absent.
+    pub seed: Option<u64>,
+    pub delay_ms: Option<u64>,
+    /// An S3 error code.
+    pub error: Option<String>,
+    pub cut_after_bytes: Option<u64>,
+    pub drop_response: bool,
+}
+
+/// A rule with its id and the number of requests that it has hit.
+#[derive(Debug, Clone, Serialize)]
+pub struct RuleStatus {
+    pub id: u64,
+    #[serde(flatten)]
+    pub spec: RuleSpec,
+    pub hits: u64,
+}
+
+/// The way in which a request fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Failure {
+    /// Return this error instead of running the operation.
+    Error(Code),
+    /// Run the operation, and abort its response after at most this many bytes of the body.
+    Cut(u64),
+    /// Run the operation, and send no response.
+    Drop,
+}
+
+/// The effect of a rule on a request that it hits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fault {
+    pub rule_id: u64,
+    /// How long to wait before the operation or the failure.
+    pub delay: Option<Duration>,
+    pub failure: Option<Failure>,
+}
+
+struct Rule {
+    status: RuleStatus,
+    operations: Vec<Operation>,
+    failure: Option<Failure>,
+    random: StdRng,
+}
+
+impl Rule {
+    /// Validates `spec` and builds its rule.
+    fn new(id: u64, mut spec: RuleSpec) -> Result<Self, String> {
+        let operations = spec.operations.iter().map(|name| operation(name)).collect::<Result<_, _>>()?;
+        check_filters(&spec)?;
+        let failure = failure(&spec)?;
+        match spec.delay_ms.map(Duration::from_millis) {
+            None if failure.is_none() => {
+                return Err("The rule has no effect. Set error, delay_ms, cut_after_bytes or drop_response.".to_owned());
+            }
+            Some(delay) if delay.is_zero() || delay > MAX_DELAY => {
+                return Err(format!("The delay must be from 1 ms to {} s.", MAX_DELAY.as_secs()));
+            }
+            _ => {}
+        }
+        // A generated seed is small enough for every JSON parser to read it exactly.
+        spec.seed = spec.probability.map(|_| spec.seed.unwrap_or_else(|| rand::random::<u32>().into()));
+        let random = StdRng::seed_from_u64(spec.seed.unwrap_or(0));
+        Ok(Self { status: RuleStatus { id, spec, hits: 0 }, operations, failure, random })
+    }
+
+    /// Returns the fault, and counts a hit, if the rule applies to this request.
+    fn hit(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
+        let RuleStatus { id, spec, hits } = &mut self.status;
+        let is_hit = (self.operations.is_empty() || self.operations.contains(&operation))
+            && spec.bucket.as_deref().is_none_or(|name| name == bucket)
+            && spec.prefix.as_deref().is_none_or(|prefix| key.starts_with(prefix))
+            && spec.count.is_none_or(|count| *hits < count)
+            // Draw last, so that other requests do not disturb a seeded sequence.
+            && spec.probability.is_none_or(|probability| self.random.random::<f64>() < probability);
+        is_hit.then(|| {
+            *hits += 1;
+            Fault { rule_id: *id, delay: spec.delay_ms.map(Duration::from_millis), failure: self.failure }
+        })
+    }
+}
+
+fn operation(name: &str) -> Result<Operation, String> {
+    let known = ROWS.iter().map(|row| row.operation).find(|operation| operation.as_str() == name);
+    known.ok_or_else(|| format!("Unknown operation '{name}'. Use S3's name, such as GetObject or ListObjectsV2."))
+}
+
+fn check_filters(spec: &RuleSpec) -> Result<(), String> {
+    let is_bad_bucket = |name: &String| name.is_empty() || name.len() > MAX_BUCKET_LEN || name.contains('/');
+    if spec.bucket.as_ref().is_some_and(is_bad_bucket) {
+        Err("The bucket must be a bucket's name, without a slash. Use the prefix to select keys.".to_owned())
+    } else if spec.prefix.as_ref().is_some_and(|prefix| prefix.len() > MAX_KEY_LEN) {
+        Err(format!("The prefix must be at most {MAX_KEY_LEN} bytes long."))
+    } else if spec.count == Some(0) {
+        Err("The count must be at least 1. Omit it for a rule without a limit.".to_owned())
+    } else if spec.probability.is_some_and(|probability| !(probability > 0.0 && probability <= 1.0)) {
+        Err("The probability must be above 0 and at most 1.".to_owned())
+    } else if spec.seed.is_some() && spec.probability.is_none() {
+        Err("A seed needs a probability.".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+fn failure(spec: &RuleSpec) -> Result<Option<Failure>, String> {
+    match (spec.error.as_deref(), spec.cut_after_bytes, spec.drop_response) {
+        (None, None, false) => Ok(None),
+        (Some(name), None, false) => match Code::from_name(name).filter(|code| code.status().as_u16() >= 400) {
+            Some(code) => Ok(Some(Failure::Error(code))),
+            None => Err(format!("Unknown error code '{name}'. Use S3's name, such as SlowDown or InternalError.")),
+        },
+        (None, Some(bytes), false) => Ok(Some(Failure::Cut(bytes))),
+        (None, None, true) => Ok(Some(Failure::Drop)),
+        _ => Err("Set only one of error, cut_after_bytes and drop_response.".to_owned()),
+    }
+}
+
+/// The fault injection rules of this process.
+#[derive(Default)]
+pub struct Faults(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    /// The rules, oldest first.
+    rules: Vec<Rule>,
+    last_id: u64,
+}
+
+impl Faults {
+    /// Adds a rule after the existing ones.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for an invalid rule, and `LimitExceeded` if there are too many.
+    pub fn add(&self, spec: RuleSpec) -> Result<RuleStatus, S3Error> {
+        let mut table = self.0.lock();
+        let rule =
+            Rule::new(table.last_id + 1, spec).map_err(|problem| S3Error::with(Code::InvalidArgument, problem))?;
+        if table.rules.len() >= MAX_RULES {
+            let problem =
+                format!("A process has at most {MAX_RULES} fault rules. Remove some with `cairn fault clear`.");
+            return Err(S3Error::with(Code::LimitExceeded, problem));
+        }
+        let status = rule.status.clone();
+        table.last_id = status.id;
+        table.rules.push(rule);
+        Ok(status)
+    }
+
+    /// Returns the rules, oldest first.
+    pub fn list(&self) -> Vec<RuleStatus> {
+        self.0.lock().rules.iter().map(|rule| rule.status.clone()).collect()
+    }
+
+    /// Removes the rule with this id, or all rules, and returns how many were removed.
+    pub fn remove(&self, id: Option<u64>) -> usize {
+        let rules = &mut self.0.lock().rules;
+        let before = rules.len();
+        rules.retain(|rule| id.is_some_and(|id| id != rule.status.id));
+        before - rules.len()
+    }
+
+    /// Returns the fault of the oldest rule that hits this request, and counts the hit.
+    pub fn hit(&self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
+        self.0.lock().rules.iter_mut().find_map(|rule| rule.hit(operation, bucket, key))
+    }
+}

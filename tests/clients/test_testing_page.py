@@ -1,0 +1,78 @@
+"""The examples of docs/testing-with-cairn.md work as written."""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+
+import boto3
+import botocore.config
+import pytest
+import yaml
+from pages import PATH, blocks, follow, running, section
+from ports import free_port
+from tools import eventually, run
+
+PAGE = "testing-with-cairn.md"
+
+
+def example(heading, port):
+    """Returns the YAML below a heading, with a free loopback port instead of 9000."""
+    [(_, text)] = blocks(section(PAGE, heading))
+    for host in ["0.0.0.0", "127.0.0.1", "s3"]:
+        text = text.replace(f"{host}:9000", f"127.0.0.1:{port}")
+    return yaml.safe_load(text)
+
+
+def environment(directory):
+    return {"PATH": PATH, "HOME": str(directory), "TMPDIR": str(directory), "AWS_EC2_METADATA_DISABLED": "true"}
+
+
+def client(variables):
+    return boto3.client(
+        "s3",
+        endpoint_url=variables["AWS_ENDPOINT_URL"],
+        region_name=variables["AWS_DEFAULT_REGION"],
+        aws_access_key_id=variables["AWS_ACCESS_KEY_ID"],
+        aws_secret_access_key=variables["AWS_SECRET_ACCESS_KEY"],
+        config=botocore.config.Config(retries={"total_max_attempts": 1}),
+    )
+
+
+def test_boto3_retries_through_each_fault_under_the_fixture(tmp_path):
+    (_, fixtures), (_, tests) = blocks(section(PAGE, "pytest"))
+    (tmp_path / "conftest.py").write_text(fixtures)
+    (tmp_path / "test_retries.py").write_text(tests)
+    command = [sys.executable, "-m", "pytest", "-q", "-s"]
+    with running(*command, cwd=tmp_path, env=environment(tmp_path), stdout=subprocess.PIPE, text=True) as child:
+        output, _ = child.communicate(timeout=300)
+    assert child.returncode == 0 and "4 passed" in output, output
+    assert not list(tmp_path.glob("cairn-*")), "the data directory remains"
+    assert not list(tmp_path.rglob("ready.json"))
+
+
+@pytest.mark.needs("curl")
+def test_the_compose_service_becomes_healthy_and_takes_a_rule_from_curl(tmp_path):
+    services = example("Docker Compose", free_port())["services"]
+    server, variables = services["s3"], services["tests"]["environment"]
+    with running("cairn", *shlex.split(server["command"]), env=environment(tmp_path) | server["environment"]):
+        eventually(lambda: run(*server["healthcheck"]["test"][1:], env=environment(tmp_path), ok=None).returncode == 0)
+        s3 = client(variables)
+        s3.create_bucket(Bucket="photos")
+        follow(section(PAGE, "Fault injection"), tmp_path, variables)
+        with pytest.raises(s3.exceptions.ClientError, match="InternalError"):
+            s3.get_object(Bucket="photos", Key="key")
+
+
+def test_the_github_job_starts_a_server_for_its_later_steps(tmp_path):
+    job = example("GitHub Actions", free_port())["jobs"]["test"]
+    [script] = [step["run"] for step in job["steps"] if step.get("name") == "Start Cairn"]
+    variables = environment(tmp_path) | job["env"] | {"RUNNER_TEMP": str(tmp_path)}
+    with running("bash", "-ec", script, env=variables) as step:
+        assert step.wait(90) == 0
+        client(job["env"]).create_bucket(Bucket="photos")
+        ready = json.loads((tmp_path / "cairn.json").read_text())
+        assert os.getpgid(ready["pid"]) == step.pid
+    documented = section(PAGE, "A temporary server")
+    assert [field for field in ready if f"`{field}`" not in documented] == []
