@@ -1,4 +1,4 @@
-//! The commands that send bulk S3 traffic over a low-level client of their own: `cairn import` and `cairn bench`.
+//! The commands that use a low-level S3 client instead of the AWS SDK: `cairn import`, `bench`, `apply` and `export`.
 
 pub mod bench;
 pub mod declare;

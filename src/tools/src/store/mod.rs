@@ -34,7 +34,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const NO_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The most buckets that an account can have in S3.
-const MAX_BUCKETS: usize = 1_000_000;
+pub const MAX_BUCKETS: usize = 1_000_000;
 
 /// An error response from a store.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +45,32 @@ pub struct ErrorResponse {
     pub message: String,
     /// The delay in a `Retry-After` header, if it is given in seconds.
     pub retry_after: Option<Duration>,
+}
+
+impl ErrorResponse {
+    /// Parses an error in XML or JSON. Also returns the region that the store requires, if the error names it.
+    pub fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> (Self, Option<String>) {
+        let retry_after = headers.get(header::RETRY_AFTER);
+        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+        // MinIO's admin API capitalizes the fields, and Cairn's does not.
+        let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let [mut code, mut message] = [["Code", "code"], ["Message", "message"]]
+            .map(|names| names.iter().find_map(|name| json[*name].as_str()).unwrap_or_default().to_owned());
+        let mut region = json["details"]["Region"].as_str().map(str::to_owned);
+        let _ = elements(body, "Error", |name, reader| {
+            match name {
+                "Code" => code = reader.text()?,
+                "Message" => message = reader.text()?,
+                "Region" => region = Some(reader.text()?),
+                _ => reader.skip()?,
+            }
+            Ok(())
+        });
+        if code.is_empty() {
+            code = status.to_string();
+        }
+        (Self { status, code, message, retry_after }, region)
+    }
 }
 
 /// The software of a store, according to its `Server` header.
@@ -268,27 +294,12 @@ impl Store {
     }
 
     async fn refusal(&self, response: Response) -> anyhow::Error {
-        let status = response.status();
-        let retry_after = response.headers().get(header::RETRY_AFTER);
-        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
-        let text = response.bytes().await.unwrap_or_default();
-        // MinIO's admin API returns errors as JSON.
-        let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-        let [mut code, mut message] =
-            ["Code", "Message"].map(|name| json[name].as_str().unwrap_or_default().to_owned());
-        let _ = elements(&text, "Error", |name, reader| {
-            match name {
-                "Code" => code = reader.text()?,
-                "Message" => message = reader.text()?,
-                "Region" => *self.region.write() = reader.text()?,
-                _ => reader.skip()?,
-            }
-            Ok(())
-        });
-        if code.is_empty() {
-            code = status.to_string();
+        let (status, headers) = (response.status(), response.headers().clone());
+        let (error, region) = ErrorResponse::parse(status, &headers, &response.bytes().await.unwrap_or_default());
+        if let Some(region) = region {
+            *self.region.write() = region;
         }
-        anyhow!(ErrorResponse { status, code, message, retry_after })
+        anyhow!(error)
     }
 
     /// Lists the buckets, and thereby learns the region that the store requires in signatures.
@@ -298,21 +309,7 @@ impl Store {
     pub async fn list_bucket_names(&self) -> Result<Vec<String>> {
         let (mut buckets, mut list) = (Vec::new(), S3Request { method: Method::GET, ..S3Request::default() });
         loop {
-            let mut token = String::new();
-            elements(&self.document(&list).await?, "ListAllMyBucketsResult", |name, reader| {
-                match name {
-                    "ContinuationToken" => token = reader.text()?,
-                    "Buckets" => {
-                        while reader.child()?.is_some() {
-                            while let Some(name) = reader.child()? {
-                                if name == "Name" { buckets.push(reader.text()?) } else { reader.skip()? }
-                            }
-                        }
-                    }
-                    _ => reader.skip()?,
-                }
-                Ok(())
-            })?;
+            let token = read_bucket_names(&self.document(&list).await?, &mut buckets)?;
             if token.is_empty() {
                 return Ok(buckets);
             }
@@ -333,6 +330,27 @@ impl Store {
             self.send(&S3Request { method: Method::GET, bucket, query, ..S3Request::default() }, b"").await?;
         Ok(Product::of(response.headers()))
     }
+}
+
+/// Appends the names in a page of ListBuckets to `buckets`. Returns the continuation token, which is empty on the last
+/// page.
+pub fn read_bucket_names(page: &[u8], buckets: &mut Vec<String>) -> Result<String> {
+    let mut token = String::new();
+    elements(page, "ListAllMyBucketsResult", |name, reader| {
+        match name {
+            "ContinuationToken" => token = reader.text()?,
+            "Buckets" => {
+                while reader.child()?.is_some() {
+                    while let Some(name) = reader.child()? {
+                        if name == "Name" { buckets.push(reader.text()?) } else { reader.skip()? }
+                    }
+                }
+            }
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(token)
 }
 
 /// Returns `AWS_SESSION_TOKEN`, unless [`cairn_cli_common::endpoint::credentials`] uses the root user's keys, which

@@ -20,8 +20,11 @@
 //!   "updated"}`; `PUT policies/NAME` creates or replaces a policy, `DELETE` removes one that is not attached.
 //! - `PUT` and `DELETE users/NAME/policies/POLICY` and `groups/NAME/policies/POLICY` attach and detach a policy. With
 //!   `inline` instead of `policies`, they set (from the body) and remove an inline policy.
+//!
+//! `declared` has the routes that only `cairn apply` needs.
 
 mod checks;
+mod declared;
 
 use std::collections::BTreeMap;
 
@@ -61,7 +64,12 @@ pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, kind: &
         ("POST", "users", [name, "keys"]) => return add_key(gateway, pass, &mut request, name).await,
         ("GET", "keys", [access_key]) => return info(gateway, pass, |table| one_key(table, access_key)).await,
         ("POST", "keys", [access_key, "secret"]) => return new_secret(gateway, pass, &request, access_key).await,
+        ("POST", "keys", [access_key, "verify"]) => {
+            return declared::verify_secret(gateway, pass, &mut request, access_key).await;
+        }
 
+        ("PUT", "users", [name]) => declared::add_user(name)?,
+        ("PUT", "keys", [access_key]) => declared::put_key(gateway, pass, &mut request, access_key).await?,
         ("PATCH", "users", [name]) => rename(gateway, &mut request, Entity::User, name).await?,
         ("PATCH", "groups", [name]) => rename(gateway, &mut request, Entity::Group, name).await?,
         ("PATCH", "keys", [access_key]) => {

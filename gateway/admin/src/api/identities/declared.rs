@@ -1,0 +1,105 @@
+//! Routes for declared state, below `/_cairn/admin/v1/`. They have no `admin:` action, so only root may use them.
+//!
+//! - `PUT users/NAME` creates a user who has no access key, and no permissions but those that policies give.
+//! - `PUT keys/KEY` with `{"user", "secret_key"}` creates this access key, or replaces its secret if the user has it.
+//! - `POST keys/KEY/verify` with `{"salt", "sha256"}` changes nothing, and returns `{"user", "matches"}`: the key's
+//!   user, or null if there is no such key, and whether `sha256` is the hex digest of the salt followed by the secret.
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner};
+use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_api::meta::RootCommand;
+use cairn_storage_api::meta::record::{AccessKey, MAX_IDENTITY_NAME_LEN};
+use cairn_storage_base::types::now_ms;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::api::json_response;
+use crate::identities::table;
+use crate::new_user::{NewUser, new_user};
+
+/// Returns the command for `PUT users/NAME`.
+pub(super) fn add_user(name: &str) -> Result<RootCommand, S3Error> {
+    let mut user = new_user(NewUser { name: name.to_owned(), display_name: None })?;
+    user.access_key = format!("{NO_KEY_NOR_BUCKETS}{}", user.id);
+    Ok(RootCommand::AddUser { user })
+}
+
+/// Returns the command for `PUT keys/KEY`.
+pub(super) async fn put_key(
+    gateway: &Gateway,
+    pass: Pass,
+    request: &mut Request,
+    access_key: &str,
+) -> Result<RootCommand, S3Error> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct PutKey {
+        user: String,
+        secret_key: String,
+    }
+    let PutKey { user, secret_key } = read_json(gateway, request, "\"user\" and \"secret_key\"").await?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);
+    if !(3..=MAX_IDENTITY_NAME_LEN).contains(&access_key.len()) || !access_key.bytes().all(is_allowed) {
+        let rule = "An access key must consist of 3 to 128 letters, digits and -_.@+= characters.";
+        return Err(S3Error::with(Code::InvalidArgument, rule));
+    }
+    if !(8..=MAX_IDENTITY_NAME_LEN).contains(&secret_key.len()) || secret_key.chars().any(char::is_control) {
+        let rule = "A secret key must have 8 to 128 bytes, and no control characters.";
+        return Err(S3Error::with(Code::InvalidArgument, rule));
+    }
+    let table = table(gateway, pass).await?;
+    let user = table.users.iter().find(|known| known.name == user).ok_or(Code::NoSuchUser)?.id;
+    let access_key = access_key.to_owned();
+    match key_owner(&table, &access_key).map(|owner| owner.id) {
+        Some(owner) if owner == user => Ok(RootCommand::SetSecret { access_key, secret_key }),
+        Some(_) => Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
+        None => Ok(RootCommand::AddKey {
+            key: AccessKey {
+                access_key,
+                secret_key,
+                user,
+                description: String::new(),
+                created_ms: now_ms(),
+                disabled: false,
+                expires_ms: None,
+                policy: None,
+            },
+        }),
+    }
+}
+
+/// Handles `POST keys/KEY/verify`. A secret that this gateway cannot decrypt does not match.
+pub(super) async fn verify_secret(gateway: &Gateway, pass: Pass, request: &mut Request, access_key: &str) -> Reply {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Proof {
+        salt: String,
+        sha256: String,
+    }
+    let proof: Proof = read_json(gateway, request, "\"salt\" and \"sha256\"").await?;
+    let table = table(gateway, pass).await?;
+    request.trail.existing_key(&table, access_key);
+    let first_keys = table.users.iter().map(|user| (&user.access_key, &user.secret_key));
+    let mut keys = first_keys.chain(table.keys.iter().map(|key| (&key.access_key, &key.secret_key)));
+    let sealed = keys.find(|(name, _)| *name == access_key).map(|(_, sealed)| sealed);
+    let secret = sealed.and_then(|sealed| gateway.settings().keyring.open_secret_key(access_key, sealed).ok());
+    let matches = secret.is_some_and(|secret| {
+        let digest = Sha256::new().chain_update(proof.salt.as_bytes()).chain_update(secret.as_bytes()).finalize();
+        hex::encode(digest).as_bytes().ct_eq(proof.sha256.as_bytes()).into()
+    });
+    let user = key_owner(&table, access_key).map(|user| &user.name);
+    Ok(json_response(json!({ "user": user, "matches": matches })))
+}
+
+/// Parses the request body. The parser's message is not passed on, because it may quote a secret.
+async fn read_json<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request, fields: &str) -> Result<T, S3Error> {
+    serde_json::from_slice(&request.read_document(gateway).await?).map_err(|_| {
+        S3Error::with(Code::InvalidArgument, format!("The body must be JSON with the string fields {fields}."))
+    })
+}

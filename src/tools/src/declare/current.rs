@@ -1,0 +1,188 @@
+//! Reads the cluster's current state. Nothing here changes it.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
+use cairn_gateway_protocol::lock::read_configuration;
+use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
+use cairn_storage_api::meta::record::Versioning;
+use http::{Method, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::client::{Call, Client};
+use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, PolicyState};
+use super::section::join;
+use crate::store::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
+
+/// The admin API's lists. Each response has one of the fields.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Lists {
+    users: Vec<HolderState>,
+    groups: Vec<HolderState>,
+    policies: Vec<PolicyState>,
+}
+
+/// Reads only the state that the plan for `declared` depends on, so that the caller needs no other permissions.
+pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current> {
+    let mut current = Current::default();
+    for (name, key) in &declared.keys {
+        let state = verify_key(client, name, key.secret.as_ref().map_or("", |secret| secret.as_str())).await?;
+        current.keys.extend(state.map(|state| (name.clone(), state)));
+    }
+    if declared.keys.is_empty() && !declared.users.is_empty() {
+        // Fail before the first change if the caller or the gateway could not create users.
+        verify_key(client, "-", "").await?;
+    }
+    let users: BTreeSet<_> = declared.users.keys().chain(declared.keys.values().map(|key| &key.user)).collect();
+    for name in users {
+        read_user(client, name, &mut current).await?;
+    }
+    if !(declared.users.is_empty() && declared.groups.is_empty() && declared.policies.is_empty()) {
+        read_groups_and_policies(client, &mut current).await?;
+    }
+    for (name, bucket) in &declared.buckets {
+        let state = read_bucket(client, name, Some(bucket)).await?;
+        current.buckets.extend(state.map(|state| (name.clone(), state)));
+    }
+    Ok(current)
+}
+
+/// Reads all buckets, users, groups and policies. Keys are listed with their users.
+pub(super) async fn read_all(client: &Client) -> Result<Current> {
+    let mut current = Current::default();
+    let lists: Lists = get_json(client, &["users"]).await.context("failed to list the users")?;
+    for user in lists.users.iter().filter(|user| !user.root) {
+        read_user(client, &user.name, &mut current).await?;
+    }
+    read_groups_and_policies(client, &mut current).await?;
+    for name in bucket_names(client).await.context("failed to list the buckets")? {
+        let state = read_bucket(client, &name, None).await?;
+        current.buckets.extend(state.map(|state| (name, state)));
+    }
+    Ok(current)
+}
+
+async fn get_json<T: DeserializeOwned>(client: &Client, segments: &[&str]) -> Result<T> {
+    parse_json(&client.send(&Call::admin(Method::GET, segments)).await?)
+}
+
+fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body).context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
+}
+
+async fn read_user(client: &Client, name: &str, current: &mut Current) -> Result<()> {
+    match get_json(client, &["users", name]).await {
+        Ok(user) => drop(current.users.insert(name.to_owned(), user)),
+        Err(error) if code_of(&error) == Some("NoSuchUser") => {}
+        Err(error) => return Err(error.context(format!("failed to read {}", join("users", name)))),
+    }
+    Ok(())
+}
+
+async fn read_groups_and_policies(client: &Client, current: &mut Current) -> Result<()> {
+    let lists: Lists = get_json(client, &["groups"]).await.context("failed to list the groups")?;
+    current.groups = lists.groups.into_iter().map(|group| (group.name.clone(), group)).collect();
+    let lists: Lists = get_json(client, &["policies"]).await.context("failed to list the policies")?;
+    current.policies = lists.policies.into_iter().map(|policy| (policy.name.clone(), policy)).collect();
+    Ok(())
+}
+
+/// Looks up an access key and compares its secret, of which only a salted hash is sent.
+async fn verify_key(client: &Client, name: &str, secret: &str) -> Result<Option<KeyState>> {
+    #[derive(Deserialize)]
+    struct Verified {
+        user: Option<String>,
+        matches: bool,
+    }
+    let salt = hex::encode(rand::random::<[u8; 16]>());
+    let sha256 = payload_hash(Zeroizing::new(format!("{salt}{secret}")).as_bytes());
+    let body = json!({ "salt": salt, "sha256": sha256 }).to_string();
+    let sent = client.send(&Call::admin(Method::POST, &["keys", name, "verify"]).with_body(body)).await;
+    let Verified { user, matches } = parse_json(&sent.map_err(|error| {
+        let problem = match code_of(&error) {
+            Some("AccessDenied") => "only the root user can apply a file that declares users or keys",
+            Some("MethodNotAllowed") => "the gateway is too old to apply users and keys; upgrade it",
+            _ => "failed to read the access keys",
+        };
+        error.context(problem)
+    })?)?;
+    Ok(user.map(|user| KeyState { user, matches }))
+}
+
+async fn bucket_names(client: &Client) -> Result<Vec<String>> {
+    let (mut names, mut query) = (Vec::new(), String::new());
+    loop {
+        let token = read_bucket_names(&client.send(&Call::s3(Method::GET, "", &query)).await?, &mut names)?;
+        if token.is_empty() {
+            return Ok(names);
+        }
+        let next = format!("continuation-token={}", uri_encode(&token));
+        ensure!(next != query && names.len() <= MAX_BUCKETS, "the bucket listing does not terminate");
+        query = next;
+    }
+}
+
+/// Reads the settings that matter for `declared`, or all if it is `None`. Returns `None` if there is no such bucket.
+async fn read_bucket(client: &Client, name: &str, declared: Option<&Bucket>) -> Result<Option<BucketState>> {
+    match read_settings(client, name, declared).await {
+        Ok(state) => Ok(Some(state)),
+        Err(error) if code_of(&error) == Some("NoSuchBucket") => Ok(None),
+        Err(error) => Err(error.context(format!("failed to read {}", join("buckets", name)))),
+    }
+}
+
+async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -> Result<BucketState> {
+    let needs = |is_declared: fn(&Bucket) -> bool| declared.is_none_or(is_declared);
+    // The policy also shows whether the bucket exists, because no policy can deny this request to root.
+    let policy = get_setting(client, name, "policy").await?;
+    let policy = policy.map(|text| String::from_utf8_lossy(&text).into_owned());
+    let mut state = BucketState { policy, ..BucketState::default() };
+    if needs(|bucket| bucket.versioning.is_some())
+        && let Some(document) = get_setting(client, name, "versioning").await?
+    {
+        let (status, _) = read_versioning(&document)?;
+        state.versioning = status.and_then(|status| Versioning::named(status.as_bytes())).unwrap_or_default();
+    }
+    if needs(|bucket| bucket.lock.is_some() || bucket.retention.is_some() || bucket.versioning == Some(false))
+        && let Some(document) = get_setting(client, name, "object-lock").await?
+    {
+        state.lock = Some(read_configuration(&document)?);
+    }
+    if needs(|bucket| bucket.public_read.is_some() || bucket.policy.is_some())
+        && let Some(document) = get_setting(client, name, "publicAccessBlock").await?
+    {
+        state.block = read_public_access_block(&document)?;
+    }
+    if needs(|bucket| bucket.lifecycle.is_some())
+        && let Some(document) = get_setting(client, name, "lifecycle").await?
+    {
+        state.lifecycle = read_lifecycle(&document)?;
+    }
+    if needs(|bucket| bucket.cors.is_some())
+        && let Some(document) = get_setting(client, name, "cors").await?
+    {
+        state.cors = read_cors(&document)?.0;
+    }
+    if needs(|bucket| bucket.quota_bytes.is_some() || bucket.quota_objects.is_some()) {
+        state.quota = get_json(client, &["quota", name]).await?;
+    }
+    Ok(state)
+}
+
+/// Fetches a bucket's subresource. Returns `None` if the bucket does not have it.
+async fn get_setting(client: &Client, bucket: &str, subresource: &str) -> Result<Option<Bytes>> {
+    let is_absent = |code: &str| code != "NoSuchBucket" && (code.starts_with("NoSuch") || code.contains("NotFound"));
+    match client.send(&Call::s3(Method::GET, bucket, subresource)).await {
+        Ok(document) => Ok(Some(document)),
+        Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) && code_of(&error).is_some_and(is_absent) => {
+            Ok(None)
+        }
+        Err(error) => Err(error.context(format!("GET ?{subresource}"))),
+    }
+}

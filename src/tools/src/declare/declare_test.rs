@@ -1,0 +1,103 @@
+//! Tests of the parts without I/O: parsing, planning and exporting.
+
+use std::path::Path;
+
+use cairn_storage_api::meta::record::{ObjectLock, Quota, Versioning};
+
+use super::model::{BucketState, Current, Declared, HolderState, KeyState, PolicyState};
+use super::{bucket_policy, export, plan};
+
+const DENY: &str = r#"{"Statement":{"Sid":"PublicRead","Effect":"Deny","Principal":"*","Action":"s3:PutObject",
+    "Resource":"arn:aws:s3:::photos/*"}}"#;
+
+fn parse(text: &str) -> anyhow::Result<Declared> {
+    Declared::parse(text, Path::new(""))
+}
+
+fn changes(text: &str, current: &Current) -> Result<Vec<String>, String> {
+    let changes = plan::plan(&parse(text).unwrap(), current).map_err(|error| error.to_string())?;
+    Ok(changes.iter().map(|change| format!("{}: {}", change.setting, change.description)).collect())
+}
+
+fn with_bucket(bucket: BucketState) -> Current {
+    Current { buckets: [("photos".to_owned(), bucket)].into(), ..Current::default() }
+}
+
+fn with_user(policies: impl IntoIterator<Item = String>) -> Current {
+    let user = HolderState { policies: policies.into_iter().collect(), ..HolderState::default() };
+    let policy = PolicyState { name: "readonly".to_owned(), builtin: true, policy: String::new() };
+    let (users, policies) = ([("app".to_owned(), user)].into(), [("readonly".to_owned(), policy)].into());
+    Current { users, policies, ..Current::default() }
+}
+
+#[test]
+fn things_are_created_before_they_are_used() {
+    let text = "[users.app]\ngroups = ['staff']\ndisabled = true\n[groups.staff]\n[buckets.photos]\nversioning = true";
+    let expected = [
+        "groups.staff: create",
+        "users.app: create",
+        "users.app.disabled: disable",
+        "users.app.groups: join staff",
+        "buckets.photos: create",
+        "buckets.photos.versioning: enable",
+    ];
+    assert_eq!(changes(text, &Current::default()).unwrap(), expected);
+}
+
+#[test]
+fn settings_that_are_not_mentioned_are_kept() {
+    let quota = Quota { bytes: Some(1 << 30), objects: Some(7) };
+    let current = with_bucket(BucketState { versioning: Versioning::Enabled, quota, ..BucketState::default() });
+    assert_eq!(changes("[buckets.photos]", &current), Ok(Vec::new()));
+    let plan = plan::plan(&parse("[buckets.photos]\nquota = '2GiB'").unwrap(), &current).unwrap();
+    assert_eq!((plan.len(), plan[0].call.query.as_str()), (1, "bytes=2147483648&objects=7"));
+    assert_eq!(changes("[users.app]", &with_user(["old".to_owned()])), Ok(Vec::new()));
+}
+
+#[test]
+fn a_policy_is_attached_before_another_is_detached_unless_the_list_is_full() {
+    let text = "[users.app]\npolicies = ['readonly']";
+    let first = |count: u32| changes(text, &with_user((0..count).map(|at| format!("p{at}")))).unwrap().remove(0);
+    assert_eq!(first(19), "users.app.policies: attach readonly");
+    assert_eq!(first(20), "users.app.policies: detach p0");
+}
+
+#[test]
+fn unreachable_states_are_all_reported() {
+    let lock = Some(ObjectLock::default());
+    let mut current = with_bucket(BucketState { versioning: Versioning::Enabled, lock, ..BucketState::default() });
+    current.keys.insert("KEY".to_owned(), KeyState { user: "other".to_owned(), matches: false });
+    let text = "[buckets.photos]\nlock = false\n[users.app]\npolicies = ['typo']\n[keys.KEY]\nuser = 'app'";
+    let error = changes(text, &current).unwrap_err();
+    for setting in ["buckets.photos.lock:", "users.app.policies:", "keys.KEY.user:"] {
+        assert!(error.contains(setting), "{error}");
+    }
+}
+
+#[test]
+fn public_read_keeps_other_statements_and_their_ids() {
+    let public = bucket_policy::with_public_read(Some(DENY), "photos", true).unwrap().unwrap();
+    bucket_policy::validate(&public, "photos").unwrap();
+    assert!(bucket_policy::allows_public_reads(&public));
+    assert_eq!(bucket_policy::with_public_read(Some(&public), "photos", true).unwrap().unwrap(), public);
+    let private = bucket_policy::with_public_read(Some(&public), "photos", false).unwrap().unwrap();
+    assert!(private.contains("s3:PutObject") && !bucket_policy::allows_public_reads(&private));
+}
+
+#[test]
+fn an_export_plans_no_change() {
+    let text = "[[buckets.photos.lifecycle]]\nprefix = \"a \\\"b\\n\"\ntags = { 'x y' = 'z' }\nlarger_than = 1025\n\
+                keep_noncurrent = 2\n[[buckets.photos.cors]]\norigins = ['*']\nmethods = ['GET']\nmax_age_seconds = 0";
+    let rules = parse(text).unwrap().buckets.remove("photos").unwrap();
+    let current = with_bucket(BucketState {
+        versioning: Versioning::Suspended,
+        quota: Quota { bytes: Some(u64::MAX), objects: Some(0) },
+        policy: bucket_policy::with_public_read(Some(DENY), "photos", true).unwrap(),
+        lifecycle: rules.lifecycle.unwrap(),
+        cors: rules.cors.unwrap(),
+        ..BucketState::default()
+    });
+    let exported = export::render(&current);
+    assert_eq!(changes(&exported, &current), Ok(Vec::new()), "{exported}");
+    assert_eq!(changes(&exported, &Current::default()).unwrap().len(), 6, "{exported}");
+}

@@ -1,0 +1,136 @@
+//! Writes the current state as a file that `cairn apply` accepts and finds no change in. Does no I/O.
+
+use anyhow::Result;
+use cairn_gateway_core::identity::{NO_KEY, NO_KEY_NOR_BUCKETS};
+use cairn_storage_api::meta::record::Versioning;
+
+use super::model::{BucketState, Current, HolderState};
+use super::rules::{self, Settings, quote, quote_list, quote_retention, quote_size};
+use super::section::join;
+use super::{bucket_policy, names};
+
+const HEADER: &str = "\
+# Written by `cairn export`, for `cairn apply` and `cairn server --apply`.
+# Secrets are not exported: to create a key in another cluster, add its `secret_env` or `secret_file`.
+# Also not exported: the root user, roles, identity providers, user quotas and tags, and the owner, ACL, tags, default
+# encryption, public access block, website, logging, notifications and inventories of a bucket.
+";
+
+pub(super) fn render(current: &Current) -> String {
+    let mut file = File(HEADER.to_owned());
+    for (name, bucket) in &current.buckets {
+        file.bucket(name, bucket);
+    }
+    for (name, policy) in current.policies.iter().filter(|(_, policy)| !policy.builtin) {
+        file.named("policies", name, names::group_or_policy, vec![("document", Some(document(&policy.policy)))]);
+    }
+    for (name, group) in &current.groups {
+        file.holder("groups", name, names::group_or_policy, group);
+    }
+    for (name, user) in &current.users {
+        if file.holder("users", name, names::user, user) {
+            file.keys(name, user);
+        }
+    }
+    file.0
+}
+
+struct File(String);
+
+impl File {
+    fn table(&mut self, header: &str, settings: Settings) {
+        self.0.push_str(&format!("\n{header}\n"));
+        for (key, value) in settings {
+            self.0.extend(value.map(|value| format!("{key} = {value}\n")));
+        }
+    }
+
+    fn omitted(&mut self, what: &str) {
+        self.0.push_str(&format!("# Not exported: {what}.\n"));
+    }
+
+    /// Writes the table `[KIND.NAME]`. Returns false, and writes a comment, if a file cannot declare this name.
+    fn named(&mut self, kind: &str, name: &str, check: fn(&str) -> Result<()>, settings: Settings) -> bool {
+        let is_valid = check(name).is_ok();
+        if is_valid {
+            self.table(&format!("[{}]", join(kind, name)), settings);
+        } else {
+            self.0.push('\n');
+            self.omitted(&format!("{kind}.{}, because of its name", quote(name)));
+        }
+        is_valid
+    }
+
+    fn bucket(&mut self, name: &str, bucket: &BucketState) {
+        let policy = bucket.policy.as_deref();
+        let rest = bucket_policy::with_public_read(policy, name, false).unwrap_or_else(|_| bucket.policy.clone());
+        let is_versioned = bucket.versioning == Versioning::Enabled;
+        let settings = vec![
+            ("versioning", (bucket.versioning != Versioning::Unversioned).then(|| is_versioned.to_string())),
+            ("lock", flag(bucket.lock.is_some())),
+            ("retention", bucket.lock.as_ref().and_then(|lock| lock.default).map(quote_retention)),
+            ("quota", bucket.quota.bytes.map(quote_size)),
+            // TOML's integers are signed.
+            ("quota_objects", bucket.quota.objects.and_then(|count| i64::try_from(count).ok()).map(|n| n.to_string())),
+            ("public_read", flag(rest != bucket.policy)),
+            ("policy", policy.filter(|_| rest.is_some()).map(document)),
+        ];
+        if !self.named("buckets", name, names::bucket, settings) {
+            return;
+        }
+        let path = join("buckets", name);
+        // A partial list would remove the other rules.
+        match bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>() {
+            Some(list) => list.into_iter().for_each(|rule| self.table(&format!("[[{path}.lifecycle]]"), rule)),
+            None => self.omitted("the lifecycle rules, because one has a transition, a date or no effect"),
+        }
+        for rule in &bucket.cors {
+            self.table(&format!("[[{path}.cors]]"), rules::cors_settings(rule));
+        }
+    }
+
+    fn holder(&mut self, kind: &str, name: &str, check: fn(&str) -> Result<()>, holder: &HolderState) -> bool {
+        let settings = vec![
+            ("policies", quote_list(&holder.policies)),
+            ("groups", quote_list(&holder.groups)),
+            ("disabled", flag(holder.disabled)),
+        ];
+        let is_written = self.named(kind, name, check, settings);
+        if let Some(inline) = quote_list(holder.inline.keys()).filter(|_| is_written) {
+            self.omitted(&format!("the inline policies {inline}"));
+        }
+        is_written
+    }
+
+    fn keys(&mut self, name: &str, user: &HolderState) {
+        // MinIO's API also creates users who need a policy. It names their first key after them.
+        if !user.access_key.starts_with(NO_KEY_NOR_BUCKETS) && user.access_key != name {
+            self.omitted("the right to create and own buckets without a policy");
+        }
+        let settings = || vec![("user", Some(quote(name)))];
+        if !user.access_key.starts_with(NO_KEY) {
+            self.named("keys", &user.access_key, names::access_key, settings());
+        }
+        for key in &user.keys {
+            // A copy of such a key would have more rights than the original.
+            if key.disabled || key.expires.is_some() || key.policy.is_some() {
+                self.0.push('\n');
+                self.omitted(&format!(
+                    "the key {}, which is disabled, expires or has a policy",
+                    quote(&key.access_key)
+                ));
+            } else {
+                self.named("keys", &key.access_key, names::access_key, settings());
+            }
+        }
+    }
+}
+
+fn flag(is_set: bool) -> Option<String> {
+    is_set.then(|| "true".to_owned())
+}
+
+/// Returns a JSON document as a TOML string that needs as few escapes as possible.
+fn document(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}

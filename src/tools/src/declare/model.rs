@@ -1,0 +1,108 @@
+//! The declared state and the cluster's current state. In the declared state, `None` leaves a setting alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_gateway_protocol::cors;
+use cairn_gateway_protocol::public_access::PublicAccessBlock;
+use cairn_storage_api::meta::lifecycle;
+use cairn_storage_api::meta::record::{DefaultRetention, ObjectLock, Quota, Versioning};
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+/// A validated declaration, with its secrets and policy files loaded.
+#[derive(Default)]
+pub struct Declared {
+    pub(super) buckets: BTreeMap<String, Bucket>,
+    pub(super) users: BTreeMap<String, Holder>,
+    pub(super) groups: BTreeMap<String, Holder>,
+    /// JSON documents by policy name.
+    pub(super) policies: BTreeMap<String, String>,
+    pub(super) keys: BTreeMap<String, Key>,
+}
+
+/// A declared bucket. `Some(None)` and an empty list remove a setting.
+#[derive(Default)]
+pub(super) struct Bucket {
+    pub versioning: Option<bool>,
+    pub lock: Option<bool>,
+    pub retention: Option<Option<DefaultRetention>>,
+    pub quota_bytes: Option<Option<u64>>,
+    pub quota_objects: Option<Option<u64>>,
+    pub public_read: Option<bool>,
+    pub policy: Option<String>,
+    pub lifecycle: Option<Vec<lifecycle::Rule>>,
+    pub cors: Option<Vec<cors::Rule>>,
+}
+
+/// A declared user or group. A group has no `groups`.
+#[derive(Default)]
+pub(super) struct Holder {
+    pub policies: Option<BTreeSet<String>>,
+    pub groups: Option<BTreeSet<String>>,
+    pub disabled: Option<bool>,
+}
+
+pub(super) struct Key {
+    pub user: String,
+    pub secret: Option<Zeroizing<String>>,
+}
+
+/// The parts of the cluster's state that were read. A name that was looked up and is absent does not exist.
+#[derive(Default)]
+pub(super) struct Current {
+    pub buckets: BTreeMap<String, BucketState>,
+    pub users: BTreeMap<String, HolderState>,
+    pub groups: BTreeMap<String, HolderState>,
+    pub policies: BTreeMap<String, PolicyState>,
+    pub keys: BTreeMap<String, KeyState>,
+}
+
+/// A bucket's settings. The default is the state of a new bucket.
+#[derive(Default, Clone)]
+pub(super) struct BucketState {
+    pub versioning: Versioning,
+    pub lock: Option<ObjectLock>,
+    pub quota: Quota,
+    pub policy: Option<String>,
+    pub block: PublicAccessBlock,
+    pub lifecycle: Vec<lifecycle::Rule>,
+    pub cors: Vec<cors::Rule>,
+}
+
+/// A user or group, as the admin API returns it. The default is the state of a new one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct HolderState {
+    pub name: String,
+    pub root: bool,
+    pub disabled: bool,
+    pub policies: BTreeSet<String>,
+    pub inline: BTreeMap<String, String>,
+    pub groups: BTreeSet<String>,
+    /// The key that was created with the user, or a placeholder.
+    pub access_key: String,
+    /// The user's other keys.
+    pub keys: Vec<AdditionalKey>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct AdditionalKey {
+    pub access_key: String,
+    pub disabled: bool,
+    pub expires: Option<String>,
+    pub policy: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PolicyState {
+    pub name: String,
+    pub builtin: bool,
+    pub policy: String,
+}
+
+pub(super) struct KeyState {
+    pub user: String,
+    /// Whether the key has the declared secret.
+    pub matches: bool,
+}

@@ -1,0 +1,238 @@
+//! Reads a file of declared state, and validates all that does not depend on the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::{Context, Error, Result, anyhow};
+use cairn_cli_common::secret_file;
+use cairn_gateway_core::gate::is_key;
+use cairn_gateway_policy::{Kind, Policy};
+use cairn_gateway_protocol::lock::read_configuration;
+use cairn_storage_api::meta::record::{DefaultRetention, LockMode, MAX_ATTACHED_POLICIES, MAX_GROUPS_OF_USER, Period};
+use cairn_storage_base::text_file::{self, TextFile};
+use toml::{Table, Value};
+use zeroize::Zeroizing;
+
+use super::model::{Bucket, Declared, Holder, Key};
+use super::section::{Section, ensure_none, join, size};
+use super::{bucket_policy, names, rules};
+
+/// Maximum size of a policy file, in bytes. The policy parser has a lower limit, and reports it.
+const MAX_POLICY_FILE_LEN: u64 = 1 << 20;
+
+const BUCKET_SETTINGS: &[&str] = &[
+    "versioning",
+    "lock",
+    "retention",
+    "quota",
+    "quota_objects",
+    "public_read",
+    "policy",
+    "policy_file",
+    "lifecycle",
+    "cors",
+];
+
+impl Declared {
+    /// Reads a TOML file, and the files and environment variables that it names.
+    ///
+    /// # Errors
+    /// A file cannot be read, or a setting is invalid. The message names the setting and quotes no secret.
+    pub fn load(file: &Path) -> Result<Self> {
+        let text = text_file::read(file)?;
+        Self::parse(&text, file.parent().unwrap_or(Path::new(""))).with_context(|| file.display().to_string())
+    }
+
+    /// Declares that a bucket exists. Keeps its settings if it is declared already.
+    ///
+    /// # Errors
+    /// The name is invalid.
+    pub fn add_bucket(&mut self, name: &str) -> Result<()> {
+        names::bucket(name).with_context(|| format!("invalid name {name:?}"))?;
+        self.buckets.entry(name.to_owned()).or_default();
+        Ok(())
+    }
+
+    /// Parses a declaration whose relative paths start at `directory`.
+    pub(super) fn parse(text: &str, directory: &Path) -> Result<Self> {
+        // The parser's full message quotes the line, which could hold a secret.
+        let table: Table = text.parse().map_err(|error: toml::de::Error| {
+            let start = error.span().map_or(0, |span| span.start);
+            let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
+            anyhow!("line {line} is not valid TOML: {}", error.message())
+        })?;
+        let root = Section::new(String::new(), table.into(), &["buckets", "users", "groups", "policies", "keys"])?;
+        let mut file = File { root, problems: Vec::new() };
+        let declared = Self {
+            buckets: file
+                .tables("buckets", names::bucket, BUCKET_SETTINGS, |name, table| bucket(name, table, directory)),
+            users: file.tables("users", names::user, &["policies", "groups", "disabled"], |_, table| holder(table)),
+            groups: file.tables("groups", names::group_or_policy, &["policies", "disabled"], |_, table| holder(table)),
+            policies: file
+                .tables("policies", names::group_or_policy, &["document", "file"], |_, table| policy(table, directory)),
+            keys: file.tables("keys", names::access_key, &["user", "secret_env", "secret_file"], |_, table| {
+                key(table, directory)
+            }),
+        };
+        ensure_none(&file.problems)?;
+        Ok(declared)
+    }
+}
+
+struct File {
+    root: Section,
+    problems: Vec<Error>,
+}
+
+impl File {
+    /// Parses the tables `[KIND.NAME]`, and records the first problem of each.
+    fn tables<T>(
+        &mut self,
+        kind: &str,
+        check_name: fn(&str) -> Result<()>,
+        known: &[&str],
+        parse: impl Fn(&str, Section) -> Result<T>,
+    ) -> BTreeMap<String, T> {
+        let tables = self.root.take(kind, &format!("tables such as [{kind}.NAME]"), |value| value.as_table().cloned());
+        let tables = tables.unwrap_or_else(|problem| {
+            self.problems.push(problem);
+            None
+        });
+        let mut parsed = BTreeMap::new();
+        for (name, value) in tables.unwrap_or_default() {
+            let path = join(kind, &name);
+            let section = Section::new(path.clone(), value, known);
+            match section.and_then(|section| check_name(&name).context(path).and_then(|()| parse(&name, section))) {
+                Ok(item) => drop(parsed.insert(name, item)),
+                Err(problem) => self.problems.push(problem),
+            }
+        }
+        parsed
+    }
+}
+
+fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
+    let policy = document(&mut table, ["policy", "policy_file"], directory)?;
+    if let Some((key, text)) = &policy {
+        bucket_policy::validate(text, name).map_err(|fault| table.error(key, fault))?;
+    }
+    let is_none = |value: &Value| value.as_str() == Some("none");
+    let limit = |value: Value| if is_none(&value) { Some(None) } else { size(&value).map(Some) };
+    let count = |value: Value| if value.is_integer() || is_none(&value) { limit(value) } else { None };
+    let retention = match table.take("retention", "a table", Some)? {
+        Some(value) if is_none(&value) => Some(None),
+        Some(value) => Some(Some(retention(join(table.path(), "retention"), value)?)),
+        None => None,
+    };
+    let mut bucket = Bucket {
+        versioning: table.boolean("versioning")?,
+        lock: table.boolean("lock")?,
+        retention,
+        quota_bytes: table.take("quota", "a size such as \"10GiB\", a number of bytes, or \"none\"", limit)?,
+        quota_objects: table.take("quota_objects", "a number of objects, or \"none\"", count)?,
+        public_read: table.boolean("public_read")?,
+        policy: policy.map(|(_, text)| text),
+        lifecycle: rules::parse_lifecycle(&mut table)?,
+        cors: rules::parse_cors(&mut table)?,
+    };
+    if matches!(bucket.retention, Some(Some(_))) && bucket.lock.replace(true) == Some(false) {
+        return Err(table.error("retention", "a default retention needs Object Lock; remove `lock = false`"));
+    }
+    if bucket.lock == Some(true) && bucket.versioning.replace(true) == Some(false) {
+        return Err(table.error("versioning", "Object Lock needs versioning; remove `versioning = false`"));
+    }
+    if let (Some(text), Some(false)) = (&bucket.policy, bucket.public_read)
+        && bucket_policy::allows_public_reads(text)
+    {
+        return Err(table.error("public_read", "it is false, but the declared policy allows public reads"));
+    }
+    Ok(bucket)
+}
+
+fn retention(path: String, value: Value) -> Result<DefaultRetention> {
+    let mut table = Section::new(path.clone(), value, &["mode", "days", "years"])?;
+    let mode = table.take("mode", "\"governance\" or \"compliance\"", |value| {
+        match value.as_str()?.to_ascii_lowercase().as_str() {
+            "governance" => Some(LockMode::Governance),
+            "compliance" => Some(LockMode::Compliance),
+            _ => None,
+        }
+    })?;
+    let retention = match (mode, table.positive("days")?, table.positive("years")?) {
+        (Some(mode), Some(days), None) => DefaultRetention { mode, period: Period::Days(days) },
+        (Some(mode), None, Some(years)) => DefaultRetention { mode, period: Period::Years(years) },
+        _ => return Err(anyhow!("{path}: set `mode`, and either `days` or `years`")),
+    };
+    let checked = read_configuration(rules::lock_document(Some(retention)).as_bytes());
+    checked.map_err(|error| anyhow!("{path}: {}", error.message()))?;
+    Ok(retention)
+}
+
+fn holder(mut table: Section) -> Result<Holder> {
+    let mut names = |key: &str, max: usize| match table.strings::<BTreeSet<String>>(key)? {
+        Some(names) if names.len() > max => Err(table.error(key, format!("the limit is {max} {key}"))),
+        names => Ok(names),
+    };
+    let (policies, groups) = (names("policies", MAX_ATTACHED_POLICIES)?, names("groups", MAX_GROUPS_OF_USER)?);
+    Ok(Holder { policies, groups, disabled: table.boolean("disabled")? })
+}
+
+fn policy(mut table: Section, directory: &Path) -> Result<String> {
+    let found = document(&mut table, ["document", "file"], directory)?;
+    let (key, text) = found.with_context(|| format!("{}: set `document` or `file`", table.path()))?;
+    let checked = Policy::parse(text.as_bytes(), Kind::Identity).and_then(|policy| policy.check_keys(is_key));
+    checked.map_err(|fault| table.error(key, fault))?;
+    Ok(text)
+}
+
+/// Reads a document that is given inline or as a file. Returns the setting that supplied it, and its text.
+fn document(
+    table: &mut Section,
+    [inline, file]: [&'static str; 2],
+    directory: &Path,
+) -> Result<Option<(&'static str, String)>> {
+    match (table.string(inline)?, table.string(file)?) {
+        (None, None) => Ok(None),
+        (Some(text), None) => Ok(Some((inline, text))),
+        (None, Some(path)) => {
+            let text =
+                read_file(&directory.join(path), MAX_POLICY_FILE_LEN).map_err(|error| table.error(file, error))?;
+            Ok(Some((file, text.trim().to_owned())))
+        }
+        (Some(_), Some(_)) => Err(table.error(file, format!("set either `{inline}` or `{file}`"))),
+    }
+}
+
+fn key(mut table: Section, directory: &Path) -> Result<Key> {
+    let user = table.string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
+    let (setting, secret) = match (table.string("secret_env")?, table.string("secret_file")?) {
+        (None, None) => return Ok(Key { user, secret: None }),
+        (Some(variable), None) => ("secret_env", read_variable(&variable)),
+        // Any mode is accepted, because Docker and Kubernetes mount secrets as readable by everyone.
+        (None, Some(path)) => {
+            let text = read_file(&directory.join(path), secret_file::MAX_LEN);
+            ("secret_file", text.map(|text| Zeroizing::new(text.trim().to_owned())))
+        }
+        (Some(_), Some(_)) => return Err(table.error("secret_file", "set either `secret_env` or `secret_file`")),
+    };
+    let secret = secret.map_err(|error| table.error(setting, error))?;
+    if !(8..=128).contains(&secret.len()) || secret.chars().any(char::is_control) {
+        return Err(table.error(setting, "the secret must have 8 to 128 bytes, on one line"));
+    }
+    Ok(Key { user, secret: Some(secret) })
+}
+
+fn read_file(path: &Path, max_len: u64) -> Result<Zeroizing<String>> {
+    Ok(TextFile::open(path, max_len)?.text()?)
+}
+
+fn read_variable(name: &str) -> Result<Zeroizing<String>> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty());
+    value.map(Zeroizing::new).ok_or_else(|| {
+        // An unusual name may be the secret itself, written here by mistake.
+        match name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_') {
+            true => anyhow!("the environment variable {name} is not set"),
+            false => anyhow!("no environment variable of this name is set; give the variable's name, not the secret"),
+        }
+    })
+}

@@ -1,0 +1,312 @@
+//! Compares the declared state with the current one, and lists the requests that make them equal. Does no I/O.
+//!
+//! No request deletes a bucket, an object, a user, a group, a key or a named policy.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Error, Result, anyhow, bail, ensure};
+use cairn_gateway_policy::is_public;
+use cairn_gateway_protocol::xml::{Document, write_lifecycle};
+use cairn_storage_api::meta::lifecycle::{Expiration, Rule};
+use cairn_storage_api::meta::record::{
+    MAX_ATTACHED_POLICIES, MAX_GROUPS_OF_USER, MAX_KEYS_OF_USER, ObjectLock, Quota, Versioning,
+};
+use http::Method;
+use serde_json::json;
+
+use super::bucket_policy::{self, is_same_json};
+use super::client::Call;
+use super::model::{Bucket, BucketState, Current, Declared, Holder, HolderState, Key};
+use super::rules;
+use super::section::{ensure_none, join};
+
+/// One step towards the declared state.
+pub struct Change {
+    /// The setting in the file, such as `buckets.photos.quota`.
+    pub setting: String,
+    /// An imperative phrase, without secrets.
+    pub description: String,
+    pub(super) call: Call,
+}
+
+/// Returns the changes in the order in which they must be made. Keys come last, so that a client's new key works only
+/// once its buckets and permissions exist.
+///
+/// # Errors
+/// Lists the settings that cannot be reached from the current state.
+pub(super) fn plan(declared: &Declared, current: &Current) -> Result<Vec<Change>> {
+    let mut plan = Plan { declared, current, changes: Vec::new() };
+    let mut problems: Vec<Error> = Vec::new();
+    problems.extend(declared.policies.iter().filter_map(|(name, text)| plan.policy(name, text).err()));
+    problems.extend(declared.groups.iter().filter_map(|(name, group)| plan.holder("groups", name, group).err()));
+    problems.extend(declared.users.iter().filter_map(|(name, user)| plan.holder("users", name, user).err()));
+    problems.extend(declared.buckets.iter().filter_map(|(name, bucket)| plan.bucket(name, bucket).err()));
+    problems.extend(declared.keys.iter().filter_map(|(name, key)| plan.key(name, key).err()));
+    ensure_none(&problems)?;
+    Ok(plan.changes)
+}
+
+struct Plan<'a> {
+    declared: &'a Declared,
+    current: &'a Current,
+    changes: Vec<Change>,
+}
+
+impl Plan<'_> {
+    fn push(&mut self, setting: &str, description: impl Into<String>, call: Call) {
+        self.changes.push(Change { setting: setting.to_owned(), description: description.into(), call });
+    }
+
+    fn policy(&mut self, name: &str, text: &str) -> Result<()> {
+        let path = join("policies", name);
+        let description = match self.current.policies.get(name) {
+            Some(old) if old.builtin => bail!("{path}: a policy of this name is built in; choose another name"),
+            Some(old) if is_same_json(&old.policy, text) => return Ok(()),
+            Some(_) => "replace the document",
+            None => "create",
+        };
+        self.push(&path, description, Call::admin(Method::PUT, &["policies", name]).with_body(text.to_owned()));
+        Ok(())
+    }
+
+    /// Plans a user or group. `kind` is `users` or `groups`.
+    fn holder(&mut self, kind: &str, name: &str, wanted: &Holder) -> Result<()> {
+        let (declared, current, path) = (self.declared, self.current, join(kind, name));
+        let existing = if kind == "users" { current.users.get(name) } else { current.groups.get(name) };
+        let new = HolderState::default();
+        let old = existing.unwrap_or(&new);
+        ensure!(!old.root, "{path}: the root user cannot be declared");
+        for policy in wanted.policies.iter().flatten() {
+            let exists = declared.policies.contains_key(policy) || current.policies.contains_key(policy);
+            ensure!(exists, "{path}.policies: there is no policy {policy:?}; declare [{}]", join("policies", policy));
+        }
+        for group in wanted.groups.iter().flatten() {
+            let exists = declared.groups.contains_key(group) || current.groups.contains_key(group);
+            ensure!(exists, "{path}.groups: there is no group {group:?}; declare [{}]", join("groups", group));
+        }
+        if existing.is_none() {
+            self.push(&path, "create", Call::admin(Method::PUT, &[kind, name]));
+        }
+        // Disable before the permissions change, and enable after.
+        if wanted.disabled == Some(true) && !old.disabled {
+            self.push(&format!("{path}.disabled"), "disable", Call::admin(Method::POST, &[kind, name, "disable"]));
+        }
+        for (policy, is_added) in differences(&old.policies, wanted.policies.as_ref(), MAX_ATTACHED_POLICIES) {
+            let (verb, method) = if is_added { ("attach", Method::PUT) } else { ("detach", Method::DELETE) };
+            let call = Call::admin(method, &[kind, name, "policies", policy]);
+            self.push(&format!("{path}.policies"), format!("{verb} {policy}"), call);
+        }
+        for (group, is_added) in differences(&old.groups, wanted.groups.as_ref(), MAX_GROUPS_OF_USER) {
+            let (verb, method) = if is_added { ("join", Method::PUT) } else { ("leave", Method::DELETE) };
+            let call = Call::admin(method, &["groups", group, "members", name]);
+            self.push(&format!("{path}.groups"), format!("{verb} {group}"), call);
+        }
+        if wanted.disabled == Some(false) && old.disabled {
+            self.push(&format!("{path}.disabled"), "enable", Call::admin(Method::POST, &[kind, name, "enable"]));
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, name: &str, wanted: &Key) -> Result<()> {
+        let (declared, current, path, user) = (self.declared, self.current, join("keys", name), &wanted.user);
+        let owner = current.users.get(user);
+        ensure!(
+            owner.is_some() || declared.users.contains_key(user),
+            "{path}.user: there is no user {user:?}; declare [{}]",
+            join("users", user)
+        );
+        ensure!(!owner.is_some_and(|owner| owner.root), "{path}.user: keys of the root user cannot be declared");
+        let (description, secret) = match (current.keys.get(name), &wanted.secret) {
+            (Some(old), _) if old.user != *user => {
+                bail!("{path}.user: the key belongs to the user {:?}; remove it there, or choose another", old.user)
+            }
+            (Some(old), Some(secret)) if !old.matches => ("replace the secret".to_owned(), secret),
+            (Some(_), _) => return Ok(()),
+            (None, None) => bail!("{path}: the key does not exist yet; set `secret_env` or `secret_file`"),
+            (None, Some(secret)) => {
+                let new = declared.keys.iter().filter(|(id, key)| key.user == *user && !current.keys.contains_key(*id));
+                // A key that another process is creating may be listed with its user already.
+                let old = owner.iter().flat_map(|owner| &owner.keys).map(|key| &key.access_key);
+                let all: BTreeSet<_> = new.map(|(id, _)| id).chain(old).collect();
+                ensure!(all.len() <= MAX_KEYS_OF_USER, "{path}: a user can have at most {MAX_KEYS_OF_USER} keys");
+                (format!("create for the user {user}"), secret)
+            }
+        };
+        let body = json!({ "user": user, "secret_key": secret.as_str() }).to_string();
+        self.push(&path, description, Call::admin(Method::PUT, &["keys", name]).with_body(body));
+        Ok(())
+    }
+
+    fn bucket(&mut self, name: &str, wanted: &Bucket) -> Result<()> {
+        let path = join("buckets", name);
+        let old = match self.current.buckets.get(name) {
+            Some(old) => old.clone(),
+            None if wanted.lock == Some(true) => {
+                let headers = vec![("x-amz-bucket-object-lock-enabled", "true")];
+                let call = Call { headers, ..Call::s3(Method::PUT, name, "") };
+                self.push(&path, "create with Object Lock and versioning", call);
+                let lock = Some(ObjectLock::default());
+                BucketState { versioning: Versioning::Enabled, lock, ..BucketState::default() }
+            }
+            None => {
+                self.push(&path, "create", Call::s3(Method::PUT, name, ""));
+                BucketState::default()
+            }
+        };
+        self.versioning(name, &path, wanted, &old)?;
+        self.lock(name, &path, wanted, &old)?;
+        self.quota(name, &path, wanted, old.quota);
+        self.rules(name, &path, wanted, &old);
+        // Last, because a policy can deny the other requests.
+        self.bucket_policy(name, &path, wanted, &old)
+    }
+
+    fn versioning(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) -> Result<()> {
+        let (description, status) = match (wanted.versioning, old.versioning == Versioning::Enabled) {
+            (Some(true), false) => ("enable", "Enabled"),
+            (Some(false), true) => {
+                ensure!(old.lock.is_none(), "{path}.versioning: the bucket has Object Lock, which needs versioning");
+                ("suspend", "Suspended")
+            }
+            _ => return Ok(()),
+        };
+        let mut document = Document::new("VersioningConfiguration");
+        document.text("Status", status);
+        let call = Call::s3(Method::PUT, name, "versioning").with_body(document.finish());
+        self.push(&format!("{path}.versioning"), description, call);
+        Ok(())
+    }
+
+    fn lock(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) -> Result<()> {
+        let call = |retention| Call::s3(Method::PUT, name, "object-lock").with_body(rules::lock_document(retention));
+        match (wanted.lock, &old.lock) {
+            (Some(false), Some(_)) => bail!("{path}.lock: the bucket has Object Lock, which cannot be disabled"),
+            // With the retention, so that a slower process does not undo the next step of a faster one.
+            (Some(true), None) => self.push(&format!("{path}.lock"), "enable", call(wanted.retention.flatten())),
+            _ => {}
+        }
+        let old = old.lock.as_ref().and_then(|lock| lock.default);
+        if let Some(new) = wanted.retention.filter(|new| *new != old) {
+            self.push(&format!("{path}.retention"), transition(old, new, rules::quote_retention), call(new));
+        }
+        Ok(())
+    }
+
+    fn quota(&mut self, name: &str, path: &str, wanted: &Bucket, old: Quota) {
+        let new = Quota {
+            bytes: wanted.quota_bytes.unwrap_or(old.bytes),
+            objects: wanted.quota_objects.unwrap_or(old.objects),
+        };
+        // A request sets both limits.
+        let call = || {
+            let limits = [("bytes", new.bytes), ("objects", new.objects)];
+            let limits: Vec<_> = limits.iter().filter_map(|(key, max)| Some(format!("{key}={}", (*max)?))).collect();
+            let method = if limits.is_empty() { Method::DELETE } else { Method::POST };
+            Call { query: limits.join("&"), ..Call::admin(method, &["quota", name]) }
+        };
+        if new.bytes != old.bytes {
+            self.push(&format!("{path}.quota"), transition(old.bytes, new.bytes, rules::quote_size), call());
+        }
+        if new.objects != old.objects {
+            let description = transition(old.objects, new.objects, |count| count.to_string());
+            self.push(&format!("{path}.quota_objects"), description, call());
+        }
+    }
+
+    fn rules(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) {
+        let call = |subresource, document: Option<String>| match document {
+            Some(document) => Call::s3(Method::PUT, name, subresource).with_body(document),
+            None => Call::s3(Method::DELETE, name, subresource),
+        };
+        if let Some(new) = wanted.cors.as_ref().filter(|new| **new != old.cors) {
+            let document = (!new.is_empty()).then(|| rules::cors_document(new));
+            let origins = |rule: &cairn_gateway_protocol::cors::Rule| rule.origins.join(" ");
+            self.push(&format!("{path}.cors"), list_changes(&old.cors, new, origins), call("cors", document));
+        }
+        let effective = |list: &[Rule]| list.iter().map(rules::effective).collect::<Vec<_>>();
+        let old = effective(&old.lifecycle);
+        if let Some(new) = wanted.lifecycle.as_deref().map(effective).filter(|new| *new != old) {
+            let document = (!new.is_empty()).then(|| write_lifecycle(&new).finish());
+            let mut description = list_changes(&old, &new, |rule| rule.id.clone());
+            let expires =
+                |rule: &Rule| rule.noncurrent.is_some() || matches!(rule.expiration, Some(Expiration::Days(_)));
+            if new.iter().any(|rule| rule.enabled && expires(rule) && !old.contains(rule)) {
+                description.push_str(" (objects will expire, including existing ones)");
+            }
+            self.push(&format!("{path}.lifecycle"), description, call("lifecycle", document));
+        }
+    }
+
+    fn bucket_policy(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) -> Result<()> {
+        let setting = format!("{path}.{}", if wanted.policy.is_some() { "policy" } else { "public_read" });
+        let mut new = wanted.policy.clone().or_else(|| old.policy.clone());
+        if let Some(is_wanted) = wanted.public_read {
+            new = bucket_policy::with_public_read(new.as_deref(), name, is_wanted)?;
+            ensure!(
+                is_wanted || !new.as_deref().is_some_and(bucket_policy::allows_public_reads),
+                "{path}.public_read: it is false, but another statement of the bucket's policy allows public reads; \
+                 remove that statement, or this setting"
+            );
+        }
+        let is_same = match (&old.policy, &new) {
+            (Some(old), Some(new)) => is_same_json(old, new),
+            (old, new) => old == new,
+        };
+        if is_same {
+            return Ok(());
+        }
+        let call = match new {
+            None => Call::s3(Method::DELETE, name, "policy"),
+            Some(text) => {
+                let policy = bucket_policy::validate(&text, name).map_err(|fault| anyhow!("{setting}: {fault}"))?;
+                let is_restricted = old.block.restrict_public_buckets && wanted.public_read == Some(true);
+                ensure!(
+                    !(is_restricted || old.block.block_public_policy && is_public(&policy)),
+                    "{setting}: the bucket's public access block forbids a public policy; remove the block first"
+                );
+                Call::s3(Method::PUT, name, "policy").with_body(text)
+            }
+        };
+        let description = match (&wanted.policy, wanted.public_read) {
+            (Some(_), Some(true)) => "set the bucket policy, and let everyone read objects",
+            (Some(_), _) => "set the bucket policy",
+            (None, Some(true)) => "let everyone read objects",
+            (None, _) => "stop public reads",
+        };
+        self.push(&setting, description, call);
+        Ok(())
+    }
+}
+
+/// Returns the names to add (true) and to remove (false). Additions come first, so that access that both sets give is
+/// not interrupted, unless the set would then exceed `max`.
+fn differences<'a>(old: &'a BTreeSet<String>, new: Option<&'a BTreeSet<String>>, max: usize) -> Vec<(&'a str, bool)> {
+    let Some(new) = new else { return Vec::new() };
+    let added = new.difference(old).map(|name| (name.as_str(), true));
+    let removed = old.difference(new).map(|name| (name.as_str(), false));
+    if old.union(new).count() <= max { added.chain(removed).collect() } else { removed.chain(added).collect() }
+}
+
+fn transition<T>(old: Option<T>, new: Option<T>, show: impl Fn(T) -> String) -> String {
+    match (old.map(&show), new.map(&show)) {
+        (Some(old), Some(new)) => format!("change {old} to {new}"),
+        (None, Some(new)) => format!("set to {new}"),
+        (_, None) => "remove".to_owned(),
+    }
+}
+
+/// Describes how two different lists of rules differ. `label` identifies a rule.
+fn list_changes<T: PartialEq>(old: &[T], new: &[T], label: impl Fn(&T) -> String) -> String {
+    let labels = |list: &[T]| list.iter().map(&label).collect::<BTreeSet<_>>();
+    let (old_labels, new_labels) = (labels(old), labels(new));
+    let differing = new.iter().filter(|rule| !old.contains(rule)).chain(old.iter().filter(|rule| !new.contains(rule)));
+    let steps = differing.map(&label).collect::<BTreeSet<_>>().into_iter().map(|label| {
+        match (old_labels.contains(&label), new_labels.contains(&label)) {
+            (true, true) => format!("change rule {label:?}"),
+            (true, false) => format!("remove rule {label:?}"),
+            (false, _) => format!("add rule {label:?}"),
+        }
+    });
+    let steps: Vec<_> = steps.collect();
+    if steps.is_empty() { "reorder the rules".to_owned() } else { steps.join(", ") }
+}

@@ -1,0 +1,216 @@
+//! Converts lifecycle, CORS and Object Lock settings between the file's form and S3's.
+//!
+//! Declared rules pass through the server's XML writer and parser. That validates them, and gives them the form that
+//! the server returns.
+
+use anyhow::{Result, anyhow, bail, ensure};
+use cairn_gateway_protocol::cors::{self, Cors};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::limits::check_setting;
+use cairn_gateway_protocol::lock::mode_name;
+use cairn_gateway_protocol::xml::{Document, can_carry, read_cors, read_lifecycle, write_cors, write_lifecycle};
+use cairn_storage_api::meta::lifecycle::{Expiration, Noncurrent, Rule};
+use cairn_storage_api::meta::record::{DefaultRetention, Period};
+use serde::Serialize;
+use toml::Value;
+
+use super::section::{Section, join, size};
+
+const LIFECYCLE_SETTINGS: &[&str] = &[
+    "id",
+    "enabled",
+    "prefix",
+    "tags",
+    "larger_than",
+    "smaller_than",
+    "expire_days",
+    "expire_delete_markers",
+    "expire_noncurrent_days",
+    "keep_noncurrent",
+    "abort_uploads_days",
+];
+
+const CORS_SETTINGS: &[&str] = &["id", "origins", "methods", "headers", "expose_headers", "max_age_seconds"];
+
+pub(super) fn parse_lifecycle(bucket: &mut Section) -> Result<Option<Vec<Rule>>> {
+    let normalize = |rules: &[Rule]| read_lifecycle(write_lifecycle(rules).finish().as_bytes());
+    parse_list(bucket, "lifecycle", LIFECYCLE_SETTINGS, lifecycle_rule, normalize)
+}
+
+pub(super) fn parse_cors(bucket: &mut Section) -> Result<Option<Vec<cors::Rule>>> {
+    let normalize = |rules: &[cors::Rule]| read_cors(cors_document(rules).as_bytes()).map(|cors| cors.0);
+    parse_list(bucket, "cors", CORS_SETTINGS, |table, _| cors_rule(table), normalize)
+}
+
+/// Parses a list of rules. Each is validated alone, so that an error can name it, and then with the others.
+fn parse_list<T: Serialize>(
+    bucket: &mut Section,
+    key: &str,
+    known: &[&str],
+    parse: impl Fn(&mut Section, usize) -> Result<T>,
+    normalize: impl Fn(&[T]) -> Result<Vec<T>, S3Error>,
+) -> Result<Option<Vec<T>>> {
+    let Some(tables) = bucket.sections(key, known)? else { return Ok(None) };
+    let mut rules = Vec::new();
+    for (index, mut table) in tables.into_iter().enumerate() {
+        let rule = parse(&mut table, index)?;
+        rules.extend(normalize(&[rule]).map_err(|error| anyhow!("{}: {}", table.path(), error.message()))?);
+    }
+    if !rules.is_empty() {
+        let stored = serde_json::to_vec(&rules)?;
+        let checked = normalize(&rules).and_then(|_| check_setting(Some(&stored)));
+        checked.map_err(|error| bucket.error(key, error.message()))?;
+    }
+    Ok(Some(rules))
+}
+
+fn lifecycle_rule(table: &mut Section, index: usize) -> Result<Rule> {
+    let expiration = match (table.positive("expire_days")?, table.boolean("expire_delete_markers")?) {
+        (Some(_), Some(true)) => bail!("{}: set either `expire_days` or `expire_delete_markers`", table.path()),
+        (None, Some(true)) => Some(Expiration::DeleteMarkers),
+        (days, _) => days.map(Expiration::Days),
+    };
+    let noncurrent = match (table.positive("expire_noncurrent_days")?, table.positive("keep_noncurrent")?) {
+        (None, None) => None,
+        (days, kept) => Some(Noncurrent { days: days.unwrap_or(0), kept: kept.unwrap_or(0) }),
+    };
+    let tags: Option<Vec<(String, String)>> = table.take("tags", "a table of strings", |value| {
+        value.as_table()?.iter().map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+    })?;
+    let rule = Rule {
+        // The server would pick a random id, which would differ in each run.
+        id: table.string("id")?.filter(|id| !id.is_empty()).unwrap_or_else(|| format!("rule-{}", index + 1)),
+        enabled: table.boolean("enabled")?.unwrap_or(true),
+        prefix: table.string("prefix")?.unwrap_or_default(),
+        larger_than: table.take("larger_than", "a size such as \"1MiB\"", |value| size(&value))?,
+        smaller_than: table.take("smaller_than", "a size such as \"1MiB\"", |value| size(&value))?,
+        tags: tags.unwrap_or_default(),
+        expiration,
+        noncurrent,
+        abort_after_days: table.positive("abort_uploads_days")?,
+        ..Rule::default()
+    };
+    let tags = rule.tags.iter().flat_map(|(key, value)| [key, value]);
+    check_text(table, [&rule.id, &rule.prefix].into_iter().chain(tags))?;
+    Ok(rule)
+}
+
+fn cors_rule(table: &mut Section) -> Result<cors::Rule> {
+    let mut required = |key: &str| {
+        let values = table.strings::<Vec<String>>(key)?.filter(|values| !values.is_empty());
+        values.ok_or_else(|| table.error(key, "at least one value is required"))
+    };
+    let (origins, methods) = (required("origins")?, required("methods")?);
+    let seconds = |value: Value| u32::try_from(value.as_integer()?).ok();
+    let rule = cors::Rule {
+        id: table.string("id")?,
+        origins,
+        methods,
+        headers: table.strings("headers")?.unwrap_or_default(),
+        exposed: table.strings("expose_headers")?.unwrap_or_default(),
+        max_age_seconds: table.take("max_age_seconds", "a number of seconds", seconds)?,
+    };
+    check_text(table, rule.id.iter().chain(&rule.origins).chain(&rule.headers))?;
+    Ok(rule)
+}
+
+fn check_text<'a>(table: &Section, mut texts: impl Iterator<Item = &'a String>) -> Result<()> {
+    ensure!(texts.all(|text| can_carry(text)), "{}: a string has a control character", table.path());
+    Ok(())
+}
+
+/// Returns a stored rule without the details that have no effect, for comparison with a declared one.
+pub(super) fn effective(rule: &Rule) -> Rule {
+    let mut tags = rule.tags.clone();
+    tags.sort();
+    Rule { tags, is_old_style: false, keeps_delete_markers: false, varies_by_storage_class: false, ..rule.clone() }
+}
+
+/// The settings of one table, as (key, TOML text of the value). `None` omits a setting.
+pub(super) type Settings = Vec<(&'static str, Option<String>)>;
+
+/// Returns a rule in the file's form, or `None` if the file cannot express it.
+pub(super) fn lifecycle_settings(rule: &Rule) -> Option<Settings> {
+    let (days, delete_markers) = match rule.expiration {
+        _ if !rule.transitions.is_empty() => return None,
+        None if rule.noncurrent.is_none() && rule.abort_after_days.is_none() => return None,
+        Some(Expiration::Date(_)) => return None,
+        Some(Expiration::Days(days)) => (Some(days), false),
+        Some(Expiration::DeleteMarkers) => (None, true),
+        None => (None, false),
+    };
+    let number = |number: Option<u32>| number.filter(|number| *number > 0).map(|number| number.to_string());
+    let tags = rule.tags.iter().map(|(key, value)| format!("{} = {}", join("", key), quote(value)));
+    let tags = tags.collect::<Vec<_>>().join(", ");
+    Some(vec![
+        ("id", Some(quote(&rule.id))),
+        ("enabled", (!rule.enabled).then(|| "false".to_owned())),
+        ("prefix", (!rule.prefix.is_empty()).then(|| quote(&rule.prefix))),
+        ("tags", (!tags.is_empty()).then(|| format!("{{ {tags} }}"))),
+        ("larger_than", rule.larger_than.map(quote_size)),
+        ("smaller_than", rule.smaller_than.map(quote_size)),
+        ("expire_days", number(days)),
+        ("expire_delete_markers", delete_markers.then(|| "true".to_owned())),
+        ("expire_noncurrent_days", number(rule.noncurrent.map(|noncurrent| noncurrent.days))),
+        ("keep_noncurrent", number(rule.noncurrent.map(|noncurrent| noncurrent.kept))),
+        ("abort_uploads_days", number(rule.abort_after_days)),
+    ])
+}
+
+pub(super) fn cors_settings(rule: &cors::Rule) -> Settings {
+    vec![
+        ("id", rule.id.as_deref().map(quote)),
+        ("origins", quote_list(&rule.origins)),
+        ("methods", quote_list(&rule.methods)),
+        ("headers", quote_list(&rule.headers)),
+        ("expose_headers", quote_list(&rule.exposed)),
+        ("max_age_seconds", rule.max_age_seconds.map(|seconds| seconds.to_string())),
+    ]
+}
+
+/// Returns a TOML string on one line.
+pub(super) fn quote(text: &str) -> String {
+    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+}
+
+/// Returns a TOML list of strings, or `None` if it would be empty.
+pub(super) fn quote_list<'a>(items: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let items: Vec<_> = items.into_iter().map(|item| quote(item)).collect();
+    (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
+}
+
+/// Returns a size as a TOML string, in the largest unit that keeps it exact.
+pub(super) fn quote_size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let unit = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.trailing_zeros() >= *shift);
+    let (shift, unit) = unit.unwrap_or((0, ""));
+    format!("\"{}{unit}\"", bytes >> shift)
+}
+
+pub(super) fn quote_retention(retention: DefaultRetention) -> String {
+    let mode = mode_name(retention.mode).to_ascii_lowercase();
+    match retention.period {
+        Period::Days(days) => format!("{{ mode = \"{mode}\", days = {days} }}"),
+        Period::Years(years) => format!("{{ mode = \"{mode}\", years = {years} }}"),
+    }
+}
+
+/// Returns the body of PutBucketCors.
+pub(super) fn cors_document(rules: &[cors::Rule]) -> String {
+    write_cors(&Cors(rules.to_vec())).finish()
+}
+
+/// Returns the body of PutObjectLockConfiguration.
+pub(super) fn lock_document(retention: Option<DefaultRetention>) -> String {
+    let mut document = Document::new("ObjectLockConfiguration");
+    document.text("ObjectLockEnabled", "Enabled");
+    if let Some(DefaultRetention { mode, period }) = retention {
+        document.open("Rule").open("DefaultRetention").text("Mode", mode_name(mode));
+        match period {
+            Period::Days(days) => document.display("Days", days),
+            Period::Years(years) => document.display("Years", years),
+        };
+        document.close().close();
+    }
+    document.finish()
+}
