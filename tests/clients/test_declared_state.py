@@ -34,7 +34,7 @@ class Site:
 
     def __init__(self, directory):
         self.directory = directory
-        self.cluster = Cluster(directory, disks=1, CAIRN_REGION="us-east-1", APP_SECRET=SECRET)
+        self.cluster = Cluster(directory, disks=1, CAIRN_ALLOW_FAULTS="true", APP_SECRET=SECRET)
         self.url = self.cluster.gateway.url
         self.s3 = self.client(self.cluster.root)
 
@@ -261,6 +261,32 @@ def test_public_read_keeps_the_other_statements(site):
         assert requests.get(f"{site.url}/shared/page").status_code == status
 
 
+def test_a_policy_that_locks_root_out_can_be_replaced(site):
+    def declare(action):
+        resources = ["arn:aws:s3:::closed", "arn:aws:s3:::closed/*"]
+        policy = {"Statement": [{"Effect": "Deny", "Principal": "*", "Action": action, "Resource": resources}]}
+        return f"[buckets.closed]\npolicy = '{json.dumps(policy)}'\n"
+
+    site.apply(declare("s3:*"))
+    assert "check the bucket's policy" in site.refuses("[buckets.closed]\nversioning = true")
+    assert site.apply(declare("s3:DeleteObject")) == ["buckets.closed.policy: set the bucket policy"]
+    assert error_code(site.s3.list_objects_v2, Bucket="closed") is None
+    site.s3.delete_bucket(Bucket="closed")
+
+
+def test_transient_failures_are_retried_and_others_are_reported(site):
+    def fail(operation, *fault):
+        site.cairn("fault", "add", *fault, "--operation", operation, "--bucket", "flaky")
+
+    fail("CreateBucket", "--drop-response", "--count", "1")
+    fail("PutBucketVersioning", "--error", "ServiceUnavailable", "--count", "2")
+    site.apply("[buckets.flaky]\nversioning = true")
+    assert site.s3.get_bucket_versioning(Bucket="flaky")["Status"] == "Enabled"
+    fail("PutBucketVersioning", "--error", "AccessDenied", "--count", "1")
+    error = site.cairn("apply", site.file("[buckets.flaky]\nversioning = false"), ok=False).stderr
+    assert "buckets.flaky.versioning: failed to suspend" in error
+
+
 BAD_POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::x/*"}}'
 
 
@@ -284,6 +310,7 @@ BAD_POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:
         ("[users.u]\ngroups = ['absent']", "users.u.groups: there is no group"),
         ("[users.root]", "users.root: the root user"),
         ("[keys.KEY]\nuser = 'absent'\nsecret_env = 'APP_SECRET'", "keys.KEY.user: there is no user"),
+        ("[keys.KEY]\nuser = ''\nsecret_env = 'APP_SECRET'", "keys.KEY.user: the name must"),
         ("[users.u]\n[keys.KEY]\nuser = 'u'", "keys.KEY: the key does not exist yet"),
         ("[users.u]\n[keys.ROOTROOTROOTROOTROOT]\nuser = 'u'\nsecret_env = 'APP_SECRET'", "belongs to the user"),
         ("[keys.KEY]\nuser = 'u'\nsecret_env = 'UNSET_SECRET'", "keys.KEY.secret_env: the environment variable UNSET"),

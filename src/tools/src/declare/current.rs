@@ -133,7 +133,11 @@ async fn read_bucket(client: &Client, name: &str, declared: Option<&Bucket>) -> 
     match read_settings(client, name, declared).await {
         Ok(state) => Ok(Some(state)),
         Err(error) if code_of(&error) == Some("NoSuchBucket") => Ok(None),
-        Err(error) => Err(error.context(format!("failed to read {}", join("buckets", name)))),
+        Err(error) => {
+            let is_denied = code_of(&error) == Some("AccessDenied");
+            let hint = if is_denied { " (check the bucket's policy and the caller's permissions)" } else { "" };
+            Err(error.context(format!("failed to read {}{hint}", join("buckets", name))))
+        }
     }
 }
 
@@ -154,10 +158,13 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
     {
         state.lock = Some(read_configuration(&document)?);
     }
-    if needs(|bucket| bucket.public_read.is_some() || bucket.policy.is_some())
-        && let Some(document) = get_setting(client, name, "publicAccessBlock").await?
-    {
-        state.block = read_public_access_block(&document)?;
+    if declared.is_some_and(|bucket| bucket.public_read.is_some() || bucket.policy.is_some()) {
+        match get_setting(client, name, "publicAccessBlock").await {
+            Ok(Some(document)) => state.block = read_public_access_block(&document)?,
+            // A policy that locks the caller out must remain replaceable. The server enforces the block anyway.
+            Err(error) if code_of(&error) != Some("AccessDenied") => return Err(error),
+            _ => {}
+        }
     }
     if needs(|bucket| bucket.lifecycle.is_some())
         && let Some(document) = get_setting(client, name, "lifecycle").await?

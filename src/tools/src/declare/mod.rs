@@ -108,7 +108,10 @@ pub async fn export(arguments: Export) -> Result<()> {
 pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnMut(&Change)) -> Result<usize> {
     let (mut applied, mut round, mut conflict) = (0, 0, None);
     loop {
-        let changes = plan::plan(declared, &current::read(client, declared).await?)?;
+        let changes = match current::read(client, declared).await.and_then(|current| plan::plan(declared, &current)) {
+            Err(error) if applied > 0 => return Err(error.context("changes were made, but checking the result failed")),
+            changes => changes?,
+        };
         let Some(first) = changes.first() else { return Ok(applied) };
         if round == MAX_ROUNDS {
             let setting = &first.setting;

@@ -205,6 +205,7 @@ fn document(
 
 fn key(mut table: Section, directory: &Path) -> Result<Key> {
     let user = table.string("user")?.ok_or_else(|| table.error("user", "missing; name the user who has this key"))?;
+    names::user(&user).map_err(|error| table.error("user", error))?;
     let (setting, secret) = match (table.string("secret_env")?, table.string("secret_file")?) {
         (None, None) => return Ok(Key { user, secret: None }),
         (Some(variable), None) => ("secret_env", read_variable(&variable)),
