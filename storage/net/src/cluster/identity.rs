@@ -20,6 +20,40 @@ const LEVEL_1_FORMAT: u32 = 2;
 const MAX_LEN: u64 = 1 << 20;
 const DESCRIPTION: &str =
     "a disk of a Cairn cluster: chunks/ holds object data, meta/ metadata; do not edit, do not copy";
+/// Entries that version control, file managers and file systems leave in an otherwise empty directory.
+const IGNORED_ENTRIES: &[&str] = &[
+    ".gitkeep",
+    ".keep",
+    ".gitignore",
+    ".placeholder",
+    "lost+found",
+    ".snapshot",
+    ".zfs",
+    ".directory",
+    ".DS_Store",
+    "._.DS_Store",
+    ".localized",
+    ".fseventsd",
+    ".Spotlight-V100",
+    ".TemporaryItems",
+    ".Trashes",
+    "Thumbs.db",
+    "desktop.ini",
+    "$RECYCLE.BIN",
+    "System Volume Information",
+];
+/// The directory in which MinIO keeps its own metadata on each of its drives.
+const MINIO_METADATA: &str = ".minio.sys";
+const MINIO_REFUSAL: &str = "\
+this directory holds MinIO's data (.minio.sys), which Cairn cannot read in place. Nothing was changed. To copy the data:
+  1. Keep MinIO running on this directory.
+  2. Start Cairn on an empty directory and another port:
+       cairn server NEW_DIRECTORY --listen 127.0.0.1:9100 --rpc 127.0.0.1:9101
+  3. Copy the buckets, users and policies, with the root keys of MinIO (the source) and of Cairn:
+       export CAIRN_SOURCE_ACCESS_KEY=... CAIRN_SOURCE_SECRET_KEY=...
+       export CAIRN_ENDPOINT=http://127.0.0.1:9100 CAIRN_ROOT_ACCESS_KEY=... CAIRN_ROOT_SECRET_KEY=...
+       cairn import minio http://MINIO_HOST:9000
+See docs/migrate/minio.md";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +143,8 @@ struct AnyFormat {
 pub enum Found {
     /// There is nothing at this path.
     Missing,
-    /// An empty directory, or one with only the leftovers of a first start that was interrupted early.
+    /// An empty directory, or one with only placeholders such as `.gitkeep` and the leftovers of a first start that was
+    /// interrupted early.
     Empty,
     Disk(Box<Identity>),
     /// The directory cannot be read, or its identity file is damaged. Holds the reason.
@@ -119,15 +154,15 @@ pub enum Found {
 /// Determines what a data directory contains, without changing anything.
 ///
 /// # Errors
-/// [`StartError::Foreign`], [`StartError::NewerFormat`] or [`StartError::NewerLevel`]. Such a directory must not be
-/// modified.
+/// [`StartError::Foreign`], [`StartError::NewerFormat`], [`StartError::NewerLevel`], or [`StartError::Directory`] for
+/// MinIO's data. Such a directory must not be modified.
 pub fn inspect(path: &Path) -> Result<Found, StartError> {
     let entries = match std::fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Found::Missing),
         Err(error) => return Ok(Found::Unreadable(error.to_string())),
     };
-    let mut others = false;
+    let (mut others, mut is_minio) = (false, false);
     for entry in entries {
         let name = match entry {
             Ok(entry) => entry.file_name(),
@@ -138,13 +173,19 @@ pub fn inspect(path: &Path) -> Result<Found, StartError> {
         }
         let name = name.to_string_lossy();
         others |= !is_harmless(&name);
+        is_minio |= name == MINIO_METADATA;
+    }
+    if is_minio {
+        return Err(StartError::Directory { path: path.to_owned(), message: MINIO_REFUSAL.to_owned() });
     }
     if others { Err(StartError::Foreign(path.to_owned())) } else { Ok(Found::Empty) }
 }
 
-/// Whether a directory with this entry still counts as empty: `lost+found`, and files written before `cairn.json`.
+/// Whether a directory with this entry still counts as empty: [`IGNORED_ENTRIES`], and files written before
+/// `cairn.json`.
 fn is_harmless(name: &str) -> bool {
-    matches!(name, "lost+found" | super::directory::LOCK_FILE) || (name.starts_with(FILE) || name.starts_with(".cairn"))
+    let is_own = name == super::directory::LOCK_FILE || name.starts_with(FILE) || name.starts_with(".cairn");
+    is_own || IGNORED_ENTRIES.iter().any(|ignored| ignored.eq_ignore_ascii_case(name))
 }
 
 /// Reads and parses a directory's `cairn.json`. A missing file counts as unreadable.
