@@ -13,7 +13,7 @@
 //!
 //! 1. After an append, a follower rejects votes for `election_max_ms`, and waits even longer before it campaigns.
 //!    `Replicas::new` rejects election timeouts below [`LEADER_LEASE`], so nodes may use different timeouts. Cairn
-//!    never triggers an election.
+//!    triggers an election only in case 7, and with a pre-vote, which honors that guarantee.
 //! 2. openraft forgets that guarantee on restart. So a restarted voter waits a full lease before it saves a vote for
 //!    another candidate ([`Leases::before_vote`]); no vote counts until it is saved. It campaigns after
 //!    `election_min_ms` at the earliest.
@@ -27,6 +27,9 @@
 //!    lease under a membership that is joint or excludes it (`read`). After a sole voter restarts, only its own key
 //!    leases can remain; writes and membership changes wait for those.
 //! 6. `cairn recover` waits a full lease before it creates a sole voter.
+//! 7. If all members of a group have restarted in one process, the replica that held the leader lease is among them and
+//!    has forgotten it. They skip the wait of case 2 (`restart`). Only key leases can remain, and every member waits
+//!    for those as in case 5.
 //!
 //! **A key lease** lets a gateway reuse a response about one object key. It never outlasts the leader lease, so no
 //! other leader commits while it is valid. This leader does not invalidate the response either. A command is registered
@@ -80,7 +83,10 @@ struct Tracked {
 /// until then.
 #[derive(Default)]
 struct Ledger {
+    /// When the replica restarted, unless no leader lease from before then can remain.
     restarted: Option<Instant>,
+    /// A time after the last grant of a key lease that preceded the restart.
+    stopped_by: Option<Instant>,
     /// When the last ReadIndex round that a majority confirmed began.
     confirmed: Option<Moment>,
     is_renewing: bool,
@@ -124,7 +130,7 @@ impl Ledger {
 
     /// Returns the time by which object key leases granted before the restart have expired.
     fn inherited(&self) -> Option<Instant> {
-        self.restarted.map(|at| at + KEY_LEASE * MAX_DRIFT)
+        self.stopped_by.map(|at| at + KEY_LEASE * MAX_DRIFT)
     }
 
     fn grant(&mut self, scopes: [u64; 2], now: Moment) -> Option<Duration> {
@@ -197,10 +203,24 @@ async fn wait(until: Option<Instant>) -> bool {
 }
 
 impl Leases {
-    /// Records that the replica has just restarted. Votes and writes then wait until any lease that it supported or
-    /// granted before the restart has expired.
-    pub(crate) fn note_restart(&self) {
-        self.ledger.lock().restarted = Some(Instant::now());
+    /// Records that the replica has just restarted, and has not run since `stopped_by`. Votes and writes then wait
+    /// until any lease that it supported or granted before the restart has expired.
+    pub(crate) fn note_restart(&self, stopped_by: Instant) {
+        let mut ledger = self.ledger.lock();
+        (ledger.restarted, ledger.stopped_by) = (Some(Instant::now()), Some(stopped_by));
+    }
+
+    /// Records that these replicas are all the members of a group, and that all have restarted. Their votes no longer
+    /// wait for an earlier leader lease. Their writes wait for the key leases of whichever member stopped last.
+    pub(crate) fn note_group_restart(members: &[&Self]) {
+        let stopped_by = members.iter().filter_map(|member| member.ledger.lock().stopped_by).max();
+        for member in members {
+            member.ledger.lock().stopped_by = stopped_by;
+        }
+        // Only now may any of them be elected early.
+        for member in members {
+            member.ledger.lock().restarted = None;
+        }
     }
 
     pub(crate) fn begin_round(&self) -> Round {

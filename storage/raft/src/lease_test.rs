@@ -168,9 +168,25 @@ fn leased_scopes_are_bounded_and_forgotten() {
 #[test]
 fn a_sole_voter_is_elected_at_once_after_a_restart_but_its_writes_wait() {
     let now = Instant::now();
-    let mut ledger = Ledger { restarted: Some(now), ..Ledger::default() };
+    let mut ledger = Ledger { restarted: Some(now), stopped_by: Some(now), ..Ledger::default() };
     assert_eq!((ledger.vote(false), ledger.begin_write(&[])), (None, None));
     assert_eq!(ledger.begin_write(&[1]), Some(now + 2 * KEY_LEASE));
+}
+
+#[test]
+fn after_a_group_restart_votes_do_not_wait_but_writes_wait_for_the_last_member_to_stop() {
+    let (first, last) = (Instant::now(), Instant::now() + 50 * MS);
+    let members = [first, last, first].map(|stopped_by| {
+        let leases = Leases::default();
+        leases.note_restart(stopped_by);
+        assert!(leases.ledger.lock().vote(true).is_some());
+        leases
+    });
+    Leases::note_group_restart(&members.each_ref());
+    for member in &members {
+        let mut ledger = member.ledger.lock();
+        assert_eq!((ledger.vote(true), ledger.begin_write(&[1])), (None, Some(last + 2 * KEY_LEASE)));
+    }
 }
 
 #[test]

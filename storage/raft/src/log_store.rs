@@ -167,6 +167,11 @@ impl Log {
         self.shared.state.lock().vote
     }
 
+    /// Whether a vote was saved since the replica started.
+    pub(crate) fn has_new_vote(&self) -> bool {
+        self.shared.state.lock().vote_is_new
+    }
+
     /// The id of the last entry that was appended or purged, durable or not.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.shared.state.lock().last

@@ -1,6 +1,7 @@
 //! Background tasks that keep a node in contact: heartbeats to all nodes every second, saving the cluster state for the
 //! next start, and refreshing the cluster map.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,9 +11,10 @@ use cairn_storage_base::timer;
 use cairn_storage_base::types::Relation;
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::remote::{CallError, resolve};
-use cairn_storage_net::wire::Stale;
 use cairn_storage_net::wire::context::OLDER;
+use cairn_storage_net::wire::{Hello, Stale};
 use futures::future::join_all;
+use tokio::net::TcpStream;
 
 use super::inner::{Inner, View};
 use super::{control, form};
@@ -35,6 +37,24 @@ const LOG_REJECTION_ROUNDS: u32 = 60;
 
 /// Timeout of the initial heartbeat round, which precedes any local vote.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for connecting to a node's previous address. Well within the timeout of the heartbeat that waits for it.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Lets a node that restarted on another port rejoin immediately. Its heartbeats are rejected while its previous
+/// process counts as up, because one of the two may be a clone. If the previous address refuses connections, that
+/// process cannot respond to heartbeats. Any other result leaves the decision to the liveness timeout.
+pub async fn check_previous_address(inner: &Inner, hello: &Hello) {
+    if hello.cluster != inner.cluster {
+        return;
+    }
+    let Some((address, session)) = inner.peers.lock().conflicting_process(hello) else { return };
+    // A node listens on its TCP port with every protocol.
+    let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await;
+    if matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
+        inner.peers.lock().note_exit(hello.node.id, session);
+        inner.greet.notify_one();
+    }
+}
 
 /// Sends one heartbeat to all known nodes, whose responses may reveal that local disks are stale copies. A node that
 /// does not respond now still rejects a stale disk's messages, if it remembers a newer incarnation of that disk.
@@ -56,7 +76,10 @@ async fn send_heartbeats(inner: &Inner, joins: &[String], log_rejections: bool) 
         let answer = inner.remote.hello(address, &hello).await;
         let failure = answer.as_ref().err().map(|error| (address.clone(), error.clone()));
         let heard = match answer {
-            Ok(answer) => inner.hear(&answer, true).map_err(|(_, why)| why),
+            Ok(answer) => {
+                check_previous_address(inner, &answer).await;
+                inner.hear(&answer, true).map_err(|(_, why)| why)
+            }
             Err(CallError::NotSent(_) | CallError::Unreachable(_)) => Ok(()),
             Err(error) => {
                 if matches!(&error, CallError::Typed { code, .. } if code == OLDER) {

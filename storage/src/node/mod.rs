@@ -96,7 +96,7 @@ impl Node {
         let sockets = Sockets::bind(&options.rpc, options.protocol).await?;
         let address = sockets.address;
         let reached_at = match &options.advertise {
-            Some(address) => address.clone(),
+            Some(advertised) => with_bound_port(advertised, address.port()),
             None if address.ip().is_unspecified() => join::own_address(&options.join, address.port()).await,
             None => address.to_string(),
         };
@@ -114,10 +114,13 @@ impl Node {
         let secrets = Secrets::load(&present, &options, forming).await?;
         let keyring = options.master_keys.with_that_of_cluster(&secrets.cluster);
         options.master_keys = keyring.map_err(|error| StartError::Settings(error.to_string()))?;
-        let credentials = Credentials::new(&secrets.cluster, options.certificates.as_ref())?;
         let memory = Memory::new(&options);
         let unopened = present.first().map(|directory| directory.identity.clone());
-        let (disks, failed) = open_disks(present, &options, &memory).await?;
+        // Deriving the internal CA's key is slow by design, so open the disks meanwhile.
+        let (secret, certificates) = (secrets.cluster.clone(), options.certificates.clone());
+        let deriving = blocking(move || Credentials::new(&secret, certificates.as_ref()));
+        let (credentials, opened) = tokio::join!(deriving, open_disks(present, &options, &memory));
+        let (credentials, (disks, failed)) = (credentials??, opened?);
         // Start even if no disk opened, as long as one of the damaged disks can be repaired.
         let unopened = unopened.filter(|_| failed.iter().any(|(_, why)| is_repairable(why, &options)));
         let failed: Vec<_> = failed.into_iter().map(|(path, why)| (path, why.to_string())).collect();
@@ -162,6 +165,10 @@ impl Node {
         if forming && let Err(error) = self.form(&started, expected).await {
             self.shutdown().await;
             return Err(error);
+        }
+        if !forming {
+            let replicas = view.inner.replicas.clone();
+            self.spawn(async move { replicas.elect_local_groups().await });
         }
         for path in view.inner.options.directories.clone() {
             let disk = started.iter().find(|disk| disk.path() == path).cloned();
@@ -335,6 +342,11 @@ async fn introduce(options: &NodeOptions, sockets: &Sockets) -> Result<(Founding
         Some(cluster) => join::check_cluster(options, &credentials, cluster).await.map(|()| (alone, None)),
         None => join::found(options, &credentials, sockets).await,
     }
+}
+
+/// Replaces port 0 in an advertised address with the port that was bound.
+fn with_bound_port(advertised: &str, port: u16) -> String {
+    advertised.strip_suffix(":0").map_or_else(|| advertised.to_owned(), |host| format!("{host}:{port}"))
 }
 
 /// Announces the node over mDNS. A failure does not prevent the start.

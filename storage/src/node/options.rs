@@ -18,7 +18,7 @@ pub struct NodeOptions {
     pub directories: Vec<PathBuf>,
     /// The `host:port` on which the internal HTTP server listens. Port 0 selects any free port.
     pub rpc: String,
-    /// The address that other processes use, if it differs from `rpc`.
+    /// The address that other processes use, if it differs from `rpc`. Port 0 stands for the port that was bound.
     pub advertise: Option<String>,
     /// Addresses of other nodes, as `host:port`. If any are given, a node with new directories joins their cluster, and
     /// forms one only through `bootstrap_expect`.

@@ -258,6 +258,22 @@ impl Peers {
         lately.map(|(_, refused)| refused.clone()).collect()
     }
 
+    /// Returns the address and session of another process that recently responded as the node that sent `hello`.
+    pub fn conflicting_process(&self, hello: &Hello) -> Option<(String, u64)> {
+        let peer = self.nodes.get(&hello.node.id)?;
+        let is_other = peer.session != hello.session && peer.address != hello.node.address;
+        let is_up = peer.answered.is_some_and(|at| at.elapsed() < LIVENESS_TIMEOUT);
+        (is_other && is_up).then(|| (peer.address.clone(), peer.session))
+    }
+
+    /// Records that the process with this session has exited, so that the node may return at another address without
+    /// waiting for the liveness timeout.
+    pub fn note_exit(&mut self, node: NodeId, session: u64) {
+        if let Some(peer) = self.nodes.get_mut(&node).filter(|peer| peer.session == session) {
+            peer.answered = None;
+        }
+    }
+
     /// Processes a heartbeat from another node. `answers` means that it is the response to this node's heartbeat; only
     /// a response proves that the other node is reachable.
     ///
@@ -270,13 +286,10 @@ impl Peers {
             }
             return Err(Conflict::SameNode(self.own));
         }
-        let now = Instant::now();
-        let known = self.nodes.get(&hello.node.id);
-        if let Some(peer) = known.filter(|peer| peer.session != hello.session && peer.address != hello.node.address)
-            && peer.answered.is_some_and(|at| now.duration_since(at) < LIVENESS_TIMEOUT)
-        {
+        if self.conflicting_process(hello).is_some() {
             return Err(Conflict::SameNode(hello.node.id));
         }
+        let now = Instant::now();
         let place_of = |news: &DiskNews| Place {
             disk: news.id,
             node: hello.node.id,

@@ -87,6 +87,19 @@ fn a_copy_of_a_disk_and_a_node_that_runs_twice_are_refused() {
 }
 
 #[test]
+fn a_node_may_change_its_address_as_soon_as_its_previous_process_has_exited() {
+    let mut peers = Peers::new(NodeId(1), 1, Vec::new());
+    peers.hear(&hello(2, 1, &[(7, 3)]), true).unwrap();
+    let moved = hello(2, 9, &[(7, 4)]);
+    assert_eq!(peers.conflicting_process(&moved), Some(("node2:1".to_owned(), 1)));
+    peers.note_exit(NodeId(2), 5);
+    assert_eq!(peers.hear(&moved, false), Err(Conflict::SameNode(NodeId(2))), "another session has exited");
+    peers.note_exit(NodeId(2), 1);
+    assert_eq!(peers.hear(&moved, false), Ok(()));
+    assert_eq!(peers.addresses()[&disk(7)], moved.node.address);
+}
+
+#[test]
 fn a_disk_of_this_node_is_silent_since_it_was_last_up_and_not_since_it_was_opened() {
     let mut peers = Peers::new(NodeId(1), 1, Vec::new());
     peers.place_own(place(&lives(1)));

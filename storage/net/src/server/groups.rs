@@ -96,6 +96,7 @@ pub(super) async fn raise_level(State(state): Shared, body: Bytes) -> Reply {
 
 pub(super) async fn hello(State(state): Shared, body: Bytes) -> Reply {
     let hello: Hello = decode(&body)?;
+    state.backend.before_hello(&hello).await;
     encode_response(&state.backend.hello(hello).map_err(|(code, why)| Refusal::new(StatusCode::CONFLICT, code, why))?)
 }
 

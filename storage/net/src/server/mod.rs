@@ -87,6 +87,11 @@ pub trait Backend: Send + Sync + 'static {
     /// The error code and message with which the sender is rejected.
     fn hello(&self, hello: Hello) -> Result<Hello, (&'static str, String)>;
 
+    /// Runs before [`Backend::hello`], for checks of the sender that need the network.
+    fn before_hello<'a>(&'a self, _hello: &'a Hello) -> BoxFuture<'a, ()> {
+        std::future::ready(()).boxed()
+    }
+
     /// Delivers a Raft message to its replica. Both the message and the reply are opaque here.
     fn raft(&self, message: Bytes) -> BoxFuture<'_, Bytes>;
 

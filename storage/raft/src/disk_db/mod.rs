@@ -17,14 +17,16 @@ pub(crate) mod damage;
 pub(crate) mod keys;
 pub(crate) mod writer;
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 use std::{fs, io};
 
 use cairn_storage_base::durable;
-use cairn_storage_base::types::{ClusterId, DiskId};
+use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
@@ -101,6 +103,10 @@ pub struct DiskDb {
     /// Held while a column family's compactions are turned on or off.
     switching: Mutex<()>,
     began: u64,
+    /// When this instance had acquired RocksDB's lock.
+    opened: Instant,
+    /// The groups of which a replica was started on this instance.
+    started_groups: Mutex<HashSet<GroupId>>,
     pub(crate) damage: Damage,
 }
 
@@ -134,7 +140,7 @@ impl DiskDb {
         });
         let db = DB::open_cf_descriptors(&database_options(write_buffers, reserve), path.join("db"), families)
             .map_err(|source| OpenError::Database { path: path.to_owned(), source })?;
-        let found = db.latest_sequence_number();
+        let (opened, found) = (Instant::now(), db.latest_sequence_number());
         if found < promised {
             return Err(OpenError::LostWrites { path: path.to_owned(), promised, found });
         }
@@ -161,6 +167,8 @@ impl DiskDb {
             compacting,
             switching: Mutex::default(),
             began: found,
+            opened,
+            started_groups: Mutex::default(),
             damage,
         }))
     }
@@ -190,6 +198,12 @@ impl DiskDb {
     /// Returns the sequence number of the last write at the time of opening; 0 for a new database.
     pub fn began(&self) -> u64 {
         self.began
+    }
+
+    /// Records that a replica of `group` is starting, and returns a time since which none has run on this disk. For the
+    /// first start that is when the database was opened, because a running replica keeps its database locked.
+    pub(crate) fn note_replica_start(&self, group: GroupId) -> Instant {
+        if self.started_groups.lock().insert(group) { self.opened } else { Instant::now() }
     }
 
     /// Returns the sequence number of the last fsynced write; 0 before the first one.

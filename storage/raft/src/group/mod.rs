@@ -7,6 +7,7 @@ mod read;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod replicas;
+mod restart;
 mod service;
 pub(crate) mod space;
 mod upkeep;

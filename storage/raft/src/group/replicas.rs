@@ -216,8 +216,9 @@ impl Replicas {
         };
         let prepared = tokio::task::spawn_blocking(move || preparation.run()).await;
         let (log, machine, store) = prepared.map_err(|error| failed(error.to_string()))??;
+        let stopped_by = db.note_replica_start(group);
         if !log.is_empty() {
-            log.leases().note_restart();
+            log.leases().note_restart(stopped_by);
         }
         let (next, installed, broken) = (machine.next(), machine.installed(), machine.broken());
         let (gate, unrepeatable) = (machine.gate(), machine.unrepeatable());

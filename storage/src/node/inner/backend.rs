@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::View;
-use crate::node::level;
+use crate::node::{heartbeat, level};
 
 impl Backend for View {
     fn meta(&self) -> Arc<dyn MetaService> {
@@ -56,6 +56,10 @@ impl Backend for View {
 
     fn own_levels(&self, raise_to: Option<Levels>) -> BoxFuture<'_, Result<LevelReport, ServiceError>> {
         level::report(&self.inner, raise_to).boxed()
+    }
+
+    fn before_hello<'a>(&'a self, hello: &'a Hello) -> BoxFuture<'a, ()> {
+        heartbeat::check_previous_address(&self.inner, hello).boxed()
     }
 
     fn hello(&self, hello: Hello) -> Result<Hello, (&'static str, String)> {

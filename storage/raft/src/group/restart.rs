@@ -1,0 +1,62 @@
+//! Elects a leader right after a restart in groups whose members all run in this process. Election timeouts and the
+//! wait for an earlier leader lease protect a leader in another process, which such a group cannot have. See case 7 in
+//! `lease`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use super::replica::Replica;
+use super::replicas::Replicas;
+use crate::lease::Leases;
+
+impl Replicas {
+    /// Starts an election in each group whose members have all just restarted in this process. Call it once the
+    /// replicas of all disks are started. Other groups are left to their election timeouts, as is any group in which
+    /// this election fails. Does not return while a replica hangs.
+    pub async fn elect_local_groups(&self) {
+        let groups: BTreeSet<_> = self.inner.all().iter().map(|replica| replica.group).collect();
+        join_all(groups.into_iter().map(|group| elect(self.inner.replicas(group)))).await;
+    }
+}
+
+async fn elect(replicas: Arc<[Arc<Replica>]>) {
+    if !is_whole_restarted_group(&replicas).await {
+        return;
+    }
+    let leases: Vec<&Leases> = replicas.iter().map(|replica| &**replica.log.leases()).collect();
+    Leases::note_group_restart(&leases);
+    // The replica with the newest log and term gets every vote. Among equals, prefer the previous leader.
+    let candidate = replicas.iter().max_by_key(|replica| {
+        let vote = replica.log.vote().map(|vote| (vote.leader_id.term, vote.leader_id.node_id == replica.id));
+        (replica.log.last(), vote)
+    });
+    if let Some(candidate) = candidate {
+        let with_pre_vote = true;
+        // This fails only if the replica has stopped, which `upkeep` reports.
+        let _ = candidate.raft.trigger().elect(with_pre_vote).await;
+    }
+}
+
+/// Whether `replicas` are exactly the members of their group, all voters, and none has voted since it started.
+///
+/// Every log must end in this membership. A later one would have needed a joint membership in a majority of these logs,
+/// and the leader of an earlier one gave up its lease before it proposed the change.
+async fn is_whole_restarted_group(replicas: &[Arc<Replica>]) -> bool {
+    let local: BTreeSet<_> = replicas.iter().map(|replica| replica.id).collect();
+    for replica in replicas {
+        // Ask openraft itself: its metrics are empty just after a start.
+        let newest = replica.raft.with_raft_state(|state| state.membership_state.effective().membership().clone());
+        let Ok(membership) = newest.await else { return false };
+        let has_local_voters = matches!(&membership.get_joint_config()[..], [voters] if *voters == local);
+        if !has_local_voters || membership.learner_ids().next().is_some() {
+            return false;
+        }
+    }
+    replicas.iter().all(|replica| !replica.is_stopped() && !replica.log.has_new_vote())
+}
+
+#[cfg(test)]
+#[path = "restart_test.rs"]
+mod tests;
