@@ -11,9 +11,8 @@ import uuid
 import botocore.exceptions
 import pytest
 import requests
-from pki import Authority, SecureServer
-
 from conftest import BINARY, Cluster, Keys, Process, Service, free_port
+from pki import Authority, SecureServer
 from tools import run
 
 SECRET = "the-secret-of-app"
@@ -240,7 +239,13 @@ def test_a_secret_comes_from_a_world_readable_file_and_can_be_rotated(site):
     secret = site.directory / "secret"
     secret.write_text("first-secret\n")
     secret.chmod(0o644)
-    text = "[users.rotating]\npolicies = ['readwrite']\n[keys.'rotating.key']\nuser = 'rotating'\nsecret_file = 'secret'"
+    text = """
+        [users.rotating]
+        policies = ["readwrite"]
+        [keys."rotating.key"]
+        user = "rotating"
+        secret_file = "secret"
+    """
     site.apply(text)
     old, new = (site.client(Keys("rotating.key", secret)) for secret in ("first-secret", "second-secret"))
     assert error_code(old.list_buckets) is None
