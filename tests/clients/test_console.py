@@ -62,7 +62,7 @@ def test_from_the_login_to_a_shared_picture_on_a_phone(chromium, site, page):
     page.look("new-bucket")
     press(page, "Create bucket")
     page.locator("#files").set_input_files({"name": "stones.png", "mimeType": "image/png", "buffer": stones("PNG")})
-    page.get_by_role("link", name="stones.png").click()
+    page.get_by_role("link", name="stones.png", exact=True).click()
     width = "image => image.decode().then(() => image.naturalWidth)"
     assert page.get_by_role("img", name="Preview of stones.png").evaluate(width) == 640
     page.get_by_label("Valid for").select_option("an hour")
@@ -80,7 +80,7 @@ def test_from_the_login_to_a_shared_picture_on_a_phone(chromium, site, page):
 
     # Nothing is kept at the one server that another gateway would miss.
     page.goto(f"{site.cluster.gateway.url}/_cairn/console/objects?bucket=holidays")
-    expect(page.get_by_role("link", name="stones.png")).to_be_visible()
+    expect(page.get_by_role("link", name="stones.png", exact=True)).to_be_visible()
     press(page, "Log out")
     go(page, "objects", bucket="holidays")
     expect(page.get_by_label("Secret key")).to_be_visible()
@@ -92,7 +92,7 @@ def test_the_first_page_is_below_100_kib_and_asks_no_other_host(site, page, name
     go(page, "")
     assert len(answers) > 3 and all(answer.url.startswith(site.url) for answer in answers)
     assert sum(len(page.request.get(answer.url).body()) for answer in list(answers)) < 100 << 10
-    page.look("buckets")
+    page.look("buckets-plain", None)
 
 
 def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, site, s3, name):
@@ -176,7 +176,7 @@ def test_a_dropped_folder_keeps_its_paths(page, s3, name, tmp_path):
         browser.send("Input.dispatchDragEvent", {"type": step, "x": 20, "y": 300, "data": dragged})
     page.get_by_label("Select folder alps/").check()
     assert keys(s3, name) == [f"trips/{path}" for path in paths]
-    page.look("objects")
+    page.look("objects-plain", None)
 
 
 # Notes the parts that a page sends, and holds the second back while session storage says so.
@@ -235,7 +235,7 @@ def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, n
         with page.expect_file_chooser() as chooser:
             page.get_by_role("button", name="Resume").click()
         chooser.value.set_files(file)
-    page.get_by_role("link", name="film.bin").click()
+    page.get_by_role("link", name="film.bin", exact=True).click()
     with page.expect_download() as download:
         page.get_by_role("link", name="Download", exact=True).click()
     assert download.value.suggested_filename == "film.bin" and sha256(download.value.path()) == sha256(file)

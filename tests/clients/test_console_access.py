@@ -176,7 +176,7 @@ def test_a_user_sees_and_does_what_policies_allow_and_no_more(chromium, store):
     anna, ben = add_user(store, "anna"), add_user(store, "ben", own, document("Allow", ["iam:ListUsers", "iam:GetUser"]))
     with window(chromium, store.url) as page:
         log_in(page, anna)
-        expect(page.locator("header nav a")).to_have_text(["Buckets", "Grants"])
+        expect(page.locator("header nav a")).to_have_text(["Overview", "Buckets", "Grants"])
         policy = "managed-policy?arn=arn:aws:iam::aws:policy/readonly"
         pages = "users user?name=ben keys groups group?name=g policies cluster change audit explain?bucket=photos&key=k"
         for path in [policy, *pages.split()]:
@@ -189,7 +189,7 @@ def test_a_user_sees_and_does_what_policies_allow_and_no_more(chromium, store):
             assert answer.status == 403 and "Log out" in answer.text(), path
     with window(chromium, store.url) as page:
         log_in(page, ben)
-        expect(page.locator("header nav a")).to_have_text(["Buckets", "Grants", "My keys", "Users"])
+        expect(page.locator("header nav a")).to_have_text(["Overview", "Buckets", "Grants", "My keys", "Users"])
         follow(page, "My keys")
         assert [user["UserName"] for user in client_of(store, "iam", new_key(page)).list_users()["Users"]] == ["anna", "ben"]
         look(page, "keys")

@@ -1,6 +1,6 @@
-//! Streams a folder as an uncompressed zip archive, with ZIP64 where needed.
+//! Streams a folder or a selection as an uncompressed zip archive, with ZIP64 where needed.
 //!
-//! The folder is listed first. If an object has changed since the listing or cannot be read, the response body ends
+//! The objects are listed first. If an object has changed since the listing or cannot be read, the response body ends
 //! with an error before the central directory, so an incomplete archive never looks complete.
 
 use std::collections::{BTreeMap, HashSet};
@@ -26,6 +26,7 @@ use super::ConsoleRequest;
 use super::call::{Call, Detached};
 use super::language::t;
 use super::listing::{Entry, list};
+use super::selection::Selection;
 
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_LEN`] plus five copies of its object key.
@@ -48,12 +49,37 @@ fn take_share(arn: &str, len: u32) -> Result<OwnedSemaphorePermit, Code> {
 /// # Errors
 /// The errors of ListObjectsV2 and of the first GetObject; `InvalidRequest` for too many objects; `SlowDown`.
 pub(crate) async fn download(visit: &ConsoleRequest<'_>) -> Reply {
-    let (bucket, folder) = (visit.bucket()?, visit.param("folder"));
+    let folder = visit.param("folder");
+    respond(visit, (visit.bucket()?, folder), &[folder.to_owned()], &[]).await
+}
+
+/// Like [`download`], for the posted selection.
+///
+/// # Errors
+/// Also `NoSuchKey` if a selected object no longer exists.
+pub(crate) async fn download_selection(visit: &ConsoleRequest<'_>) -> Reply {
+    let Selection { bucket, folder, keys, prefixes, .. } = Selection::posted(visit)?;
+    respond(visit, (&bucket, &folder), &prefixes, &keys).await
+}
+
+/// Streams the objects below `prefixes` and those named by `keys`, with paths relative to `folder`.
+async fn respond(
+    visit: &ConsoleRequest<'_>,
+    (bucket, folder): (&str, &str),
+    prefixes: &[String],
+    keys: &[String],
+) -> Reply {
     let mut room = MEMORY_BUDGET.try_acquire().map_err(|_| Code::SlowDown)?;
     let mut share = take_share(visit.caller.arn(), 1)?;
     let (mut entries, mut next) = (Vec::new(), String::new());
-    loop {
-        let listed = list(visit, bucket, folder, (&next, 1_000, true)).await?;
+    let mut position = 0;
+    while let Some(name) = prefixes.iter().chain(keys).nth(position) {
+        // A key sorts before all others that start with it, so a listing of one entry finds it.
+        let is_key = position >= prefixes.len();
+        let listed = list(visit, bucket, name, (&next, if is_key { 1 } else { 1_000 }, true)).await?;
+        if is_key && listed.objects.first().is_none_or(|entry| entry.key != *name) {
+            return Err(S3Error::new(Code::NoSuchKey).detail("Key", name.as_str()));
+        }
         let len: usize = listed.objects.iter().map(|entry| ENTRY_LEN + 5 * entry.key.len()).sum();
         if room.num_permits() + len > USER_MEMORY_BUDGET {
             return Err(S3Error::with(
@@ -64,11 +90,13 @@ pub(crate) async fn download(visit: &ConsoleRequest<'_>) -> Reply {
         share.merge(take_share(visit.caller.arn(), len as u32)?);
         room.merge(MEMORY_BUDGET.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
         entries.extend(listed.objects);
-        next = listed.next;
+        next = if is_key { String::new() } else { listed.next };
         if next.is_empty() {
-            break;
+            position += 1;
         }
     }
+    entries.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+    entries.dedup_by(|left, right| left.key == right.key);
     // A user who may list but not read gets an error page instead of a broken download.
     if let Some(first) = entries.first() {
         visit.call(Call::new(http::Method::HEAD, bucket, &first.key)).await?;

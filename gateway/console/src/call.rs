@@ -18,7 +18,7 @@ use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Target, Version, parse_query};
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::router::route;
 use cairn_gateway_protocol::xml::Element;
@@ -58,7 +58,7 @@ pub struct ConsoleRequest<'a> {
     trail: Trail,
     peer: Option<Peer>,
     headers: HeaderMap,
-    /// The scheme and host at which the browser reaches S3. Set only for POST requests.
+    /// The scheme and host at which the browser reaches S3. May be empty except in POST requests.
     pub origin: String,
     pub query: Params,
     /// The posted form fields.
@@ -185,6 +185,17 @@ impl<'a> ConsoleRequest<'a> {
         self.origin.split_once("://").and_then(|(_, host)| host.parse().ok()).unwrap_or(HeaderValue::from_static(""))
     }
 
+    /// Returns the scheme and host of the S3 API, for display. Unlike [`Self::origin`], it is set for any request.
+    pub(crate) fn s3_url(&self) -> String {
+        if !self.origin.is_empty() {
+            return self.origin.clone();
+        }
+        let proxies = &self.gateway.settings().trusted_proxies;
+        let is_secure = self.peer.is_some_and(|peer| Origin::of(peer, &self.headers, proxies).secure);
+        let host = self.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        format!("{}://{host}", if is_secure { "https" } else { "http" })
+    }
+
     /// Authorizes and executes an S3 call.
     ///
     /// # Errors
@@ -254,6 +265,15 @@ impl<'a> ConsoleRequest<'a> {
     /// Executes a call and parses its XML response. Returns an empty element if there is no body.
     pub async fn read(&self, call: Call) -> Result<Element, S3Error> {
         self.document(final_reply(self.call(call).await?).await).await
+    }
+
+    /// Like [`Self::read`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
+    /// the audit log does not record them: the page's entry reports its main operation.
+    pub(crate) async fn read_unrecorded(&self, call: Call) -> Result<Element, S3Error> {
+        let row = route(&call.method, &call.target, &call.headers)?;
+        let request = Request { trail: Trail::default(), ..self.request(call) };
+        let reply = dispatch(self.gateway, row, request).boxed().await;
+        self.document(reply).await
     }
 
     /// Like [`Self::read`], but returns `None` if the resource does not exist. A missing bucket is still an error.

@@ -1,4 +1,4 @@
-//! Forms that change state. All are built by [`post`], which adds the CSRF token.
+//! Forms that change state. All are built by [`post`] or [`detached`], which add the CSRF token.
 
 use maud::{Markup, html};
 
@@ -9,8 +9,16 @@ tokio::task_local! {
 
 /// Renders a form that posts to a console URL. `class` may be empty.
 pub(crate) fn post(action: &str, class: &str, fields: Markup) -> Markup {
-    let token = CSRF_TOKEN.try_with(|token| hidden("csrf", token)).unwrap_or_default();
-    html! { form method="post" action=(action) class=[(!class.is_empty()).then_some(class)] { (token) (fields) } }
+    html! { form method="post" action=(action) class=[(!class.is_empty()).then_some(class)] { (token()) (fields) } }
+}
+
+/// Renders a form for buttons elsewhere on the page, which name its `id` and their own `formaction`.
+pub(crate) fn detached(id: &str, fields: Markup) -> Markup {
+    html! { form method="post" id=(id) { (token()) (fields) } }
+}
+
+fn token() -> Markup {
+    CSRF_TOKEN.try_with(|token| hidden("csrf", token)).unwrap_or_default()
 }
 
 /// Renders a hidden field.

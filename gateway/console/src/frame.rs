@@ -23,7 +23,10 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("administration.js", "text/javascript; charset=utf-8", include_str!("assets/administration.js")),
     ("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    ("lists.css", "text/css; charset=utf-8", include_str!("assets/lists.css")),
+    ("lists.js", "text/javascript; charset=utf-8", include_str!("assets/lists.js")),
     ("multipart.js", "text/javascript; charset=utf-8", include_str!("assets/multipart.js")),
+    ("progress.js", "text/javascript; charset=utf-8", include_str!("assets/progress.js")),
     ("send.js", "text/javascript; charset=utf-8", include_str!("assets/send.js")),
     ("upload.js", "text/javascript; charset=utf-8", include_str!("assets/upload.js")),
     ("logo.svg", "image/svg+xml", LOGO),
@@ -169,6 +172,8 @@ fn layout(title: &str, around: &Markup, content: &Markup) -> Response<Body> {
                 script type="module" src=(asset("console.js")) nonce=(nonce) {}
                 link rel="stylesheet" href=(asset("administration.css")) nonce=(nonce);
                 script type="module" src=(asset("administration.js")) nonce=(nonce) {}
+                link rel="stylesheet" href=(asset("lists.css")) nonce=(nonce);
+                script type="module" src=(asset("lists.js")) nonce=(nonce) {}
             }
             body data-copied=(t("Copied.")) data-copy-by-hand=(t("Press Ctrl+C")) {
                 a.skip href="#main" { (t("Skip to content")) }

@@ -11,14 +11,18 @@ mod buckets;
 mod call;
 mod delete;
 mod editor;
+mod exposure;
 mod form;
 mod formatting;
 mod frame;
+mod icons;
 pub mod language;
 mod listing;
+mod menu;
 mod object;
 mod objects;
 mod page;
+mod quick_start;
 mod selection;
 mod settings;
 mod transfer;
@@ -50,6 +54,7 @@ pub async fn respond(
         (&Method::GET | &Method::HEAD, "download") => transfer::download(&visit, &head.headers).await,
         (&Method::GET | &Method::HEAD, "preview") => transfer::preview(&visit, &head.headers).await,
         (&Method::GET, "zip") => Box::pin(archive::download(&visit)).await,
+        (&Method::POST, "zip") => zip_selection(&mut visit, head, body).boxed().await,
         (_, "upload") => transfer::upload(&visit, head, body).await,
         (&Method::GET | &Method::HEAD, _) => Ok(show(&visit, path).await),
         (&Method::POST, _) => post(&mut visit, head, path, body).boxed().await,
@@ -85,11 +90,21 @@ async fn show(visit: &ConsoleRequest<'_>, path: &str) -> Response<Body> {
     response
 }
 
-async fn post(visit: &mut ConsoleRequest<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {
-    // A form that carries the CSRF token has already been read for that check.
+/// Reads the posted form. One that carries the CSRF token has already been read for that check.
+async fn load_form(visit: &mut ConsoleRequest<'_>, head: &request::Parts, body: Body) -> Result<(), S3Error> {
     if visit.form.0.is_empty() {
         visit.form = read_form(visit.gateway, &visit.caller, &head.headers, body, MAX_FORM_LEN).await?;
     }
+    Ok(())
+}
+
+async fn zip_selection(visit: &mut ConsoleRequest<'_>, head: &request::Parts, body: Body) -> Reply {
+    load_form(visit, head, body).await?;
+    archive::download_selection(visit).await
+}
+
+async fn post(visit: &mut ConsoleRequest<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {
+    load_form(visit, head, body).await?;
     let done = match path {
         "" | "buckets" => buckets::act(visit).await,
         "settings" => settings::act(visit).await,

@@ -1,4 +1,4 @@
-//! The selection of objects and folders to delete, copy or move, and its size.
+//! The selection of objects and folders to download, delete, copy or move, and its size.
 
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub(crate) struct Selection {
     pub folder: String,
     pub keys: Vec<String>,
     pub prefixes: Vec<String>,
+    /// The view of the folder to return to.
+    pub view: String,
 }
 
 impl Selection {
@@ -38,8 +40,8 @@ impl Selection {
     /// `InvalidArgument` if the bucket or a name is empty, or if nothing or too much is selected.
     pub fn posted(visit: &ConsoleRequest<'_>) -> Result<Self, S3Error> {
         let [keys, prefixes] = ["key", "prefix"].map(|name| values(&visit.form, name).map(decoded).collect());
-        let choice =
-            Self { bucket: visit.field("bucket").to_owned(), folder: decoded(visit.field("folder")), keys, prefixes };
+        let [bucket, view] = ["bucket", "view"].map(|name| visit.field(name).to_owned());
+        let choice = Self { bucket, folder: decoded(visit.field("folder")), keys, prefixes, view };
         let names = choice.names();
         if choice.bucket.is_empty() || !(1..=MAX_SELECTED).contains(&names.len()) || names.contains(&"") {
             return Err(S3Error::with(Code::InvalidArgument, t("Nothing is selected.")));
@@ -54,7 +56,7 @@ impl Selection {
     /// Renders the selection as hidden fields. Keys are percent-encoded, because browsers normalize line endings.
     pub fn fields(&self) -> Markup {
         html! {
-            (hidden("bucket", &self.bucket)) (hidden("folder", &uri_encode(&self.folder)))
+            (hidden("bucket", &self.bucket)) (hidden("folder", &uri_encode(&self.folder))) (hidden("view", &self.view))
             @for key in &self.keys { (hidden("key", &uri_encode(key))) }
             @for prefix in &self.prefixes { (hidden("prefix", &uri_encode(prefix))) }
         }
@@ -62,7 +64,7 @@ impl Selection {
 
     /// Returns the URL of the folder, with the confirmation message named by `done`.
     pub fn back(&self, done: &str) -> String {
-        link("objects", &[("bucket", &self.bucket), ("folder", &self.folder), ("done", done)])
+        link("objects", &[("bucket", &self.bucket), ("folder", &self.folder), ("view", &self.view), ("done", done)])
     }
 
     /// Returns the number of objects as text, and a rendered list of the selection.

@@ -117,7 +117,8 @@ pub(crate) async fn preview(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> 
 #[derive(Clone)]
 struct DeclaredType(String);
 
-/// Fetches the object, keeping only the headers that a browser needs to assemble the bytes.
+/// Fetches the object, keeping only the headers that a browser needs to assemble the bytes. The query parameter
+/// `etag` makes the read conditional.
 async fn bytes(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
     let mut call = Call::get(visit.param("bucket"), visit.param("key")).of_version(visit.param("version"));
     if visit.param("bucket").is_empty() || visit.param("key").is_empty() {
@@ -125,6 +126,9 @@ async fn bytes(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
     }
     if let Some(range) = headers.get(RANGE) {
         call = call.header(RANGE, range.clone());
+    }
+    if let Some(etag) = visit.query.get("etag") {
+        call = call.text("if-match", etag)?;
     }
     let (head, body) = visit.call(call).await?.into_parts();
     let mut response = Response::new(body);

@@ -15,7 +15,7 @@ use crate::language::{grouped, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};
 
 /// Timeout for the cluster status, after which the page reports that the cluster is not responding.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// With more disks than this, the disk lists of healthy nodes are collapsed.
 const UNFOLDED_DISKS: usize = 12;
@@ -40,6 +40,17 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 
 /// Renders the page. A script refreshes the elements marked `data-live`.
 fn page(status: Option<&Value>, allowed: Allowed) -> Markup {
+    html! {
+        (live_heading(t("Cluster"), status))
+        div id="advice" data-live { @if let Some(status) = status { (advice(status, allowed)) (figures(status)) } }
+        div id="traffic" data-live { (plots::show()) }
+        div id="nodes" data-live { @if let Some(status) = status { (racks(status, allowed)) } }
+        div id="groups" data-live { @if let Some(status) = status { (groups(status)) } }
+    }
+}
+
+/// Renders the heading of a page that refreshes itself, and the summary of the cluster's health.
+pub(super) fn live_heading(title: &str, status: Option<&Value>) -> Markup {
     let silent = || {
         let advice = t(
             "Start the nodes that are down, and check the network. A majority of the nodes must be able to reach each other.",
@@ -48,13 +59,9 @@ fn page(status: Option<&Value>, allowed: Allowed) -> Markup {
     };
     let (severity, headline, more) = status.map_or_else(silent, summarize);
     html! {
-        div.head { h1 { (t("Cluster")) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
+        div.head { h1 { (title) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
         p.notice.bad id="stale" role="alert" hidden { (t("This page is out of date: the gateway is not responding.")) }
         div id="glance" data-live role="status" { section class={ "card glance " (severity) } { h2 { (headline) } @for line in &more { p { (line) } } } }
-        div id="advice" data-live { @if let Some(status) = status { (advice(status, allowed)) (figures(status)) } }
-        div id="traffic" data-live { (plots::show()) }
-        div id="nodes" data-live { @if let Some(status) = status { (racks(status, allowed)) } }
-        div id="groups" data-live { @if let Some(status) = status { (groups(status)) } }
     }
 }
 
@@ -112,7 +119,7 @@ impl<'a> Unit<'a> {
         }
     }
 
-    fn badge(&self) -> Markup {
+    pub fn badge(&self) -> Markup {
         html! {
             @if self.is("out") { span.badge.bad { (t("marked out")) } }
             @else if !self.is_up { span.badge.bad { (t("not responding")) } }
@@ -132,6 +139,11 @@ impl<'a> Unit<'a> {
             a.button.compact href=(self.link(action)) aria-label={ (label) " " (self.title()) } { (label) }
         } } }
     }
+}
+
+/// Renders the cluster's problems and their remedies, without buttons.
+pub(super) fn problems(status: &Value) -> Markup {
+    advice(status, Allowed { drain: false, remove: false })
 }
 
 fn advice(status: &Value, allowed: Allowed) -> Markup {
@@ -166,7 +178,7 @@ fn advice(status: &Value, allowed: Allowed) -> Markup {
 }
 
 /// Renders the cluster totals. A total is omitted if a Raft group has not reported its part.
-fn figures(status: &Value) -> Markup {
+pub(super) fn figures(status: &Value) -> Markup {
     let sum = |name: &str| items(&status["groups"]).iter().map(|group| group[name].as_u64()).sum::<Option<u64>>();
     let figures = [
         (t("Buckets"), sum("buckets").map(grouped)),
@@ -223,7 +235,7 @@ fn node_card(status: &Value, node: &Value, allowed: Allowed) -> Markup {
     }
 }
 
-fn fill(disk: &Value) -> Markup {
+pub(super) fn fill(disk: &Value) -> Markup {
     let (used, capacity) = (number(disk, "used"), number(disk, "capacity"));
     html! { @if capacity > 0 {
         progress.full[is_nearly_full(disk)] max=(capacity) value=(used) aria-label=(Unit::disk(disk).title()) {}

@@ -7,6 +7,7 @@ mod explain;
 mod grants;
 mod groups;
 mod keys;
+mod overview;
 mod plots;
 mod policies;
 mod policy_cards;
@@ -37,6 +38,7 @@ const ROOT_ONLY: Option<&str> = None;
 
 pub(crate) async fn page(visit: &ConsoleRequest<'_>, path: &str) -> Result<Page, S3Error> {
     match path {
+        "overview" => Box::pin(overview::show(visit)).await,
         "cluster" => cluster::show(visit).await,
         "change" => change::show(visit).await,
         "explain" => explain::show(visit).await,
@@ -81,9 +83,10 @@ pub(crate) fn menu(visit: &ConsoleRequest<'_>, path: &str) -> Markup {
         (&["cluster", "change"], t("Cluster"), is_allowed(visit, SERVER_INFO)),
         (&["audit"], t("Audit log"), is_allowed(visit, AUDIT_LOG)),
     ];
-    let is_elsewhere = places.iter().any(|(pages, ..)| pages.contains(&path));
+    let is_elsewhere = path == "overview" || places.iter().any(|(pages, ..)| pages.contains(&path));
     html! {
         nav aria-label=(t("Main menu")) {
+            a href=(link("overview", &[])) aria-current=[(path == "overview").then_some("page")] { (t("Overview")) }
             a href=(super::HOME) aria-current=[(!is_elsewhere).then_some("page")] { (t("Buckets")) }
             @for (pages, name, _) in places.iter().filter(|(.., is_open)| *is_open) {
                 a href=(link(pages[0], &[])) aria-current=[pages.contains(&path).then_some("page")] { (name) }

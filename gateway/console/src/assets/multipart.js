@@ -73,6 +73,11 @@ export class Upload {
     return this.record ? Math.min(1, (Object.keys(this.record.parts).length * this.record.partSize) / this.record.size) : 0;
   }
 
+  /** Like `arrived`, but 0 if the record is of another file. */
+  arrivedOf(file) {
+    return this.record?.size === file.size && this.record.modified === file.lastModified ? this.arrived : 0;
+  }
+
   #keep(record) {
     this.record = record;
     attempt(() => (record ? localStorage.setItem(this.name, JSON.stringify(record)) : localStorage.removeItem(this.name)));

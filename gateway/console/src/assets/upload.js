@@ -1,5 +1,6 @@
 // Uploads on a page: files and folders, chosen or dropped, each with a line on which it is paused, resumed or cancelled.
 import { Upload, interrupted } from "./multipart.js";
+import { TotalProgress } from "./progress.js";
 
 const make = (kind, properties) => Object.assign(document.createElement(kind), properties);
 
@@ -9,6 +10,7 @@ const lines = new Map();
 let unread = 0;
 const isBusy = () => unread > 0 || [...lines.values()].some((line) => line.file);
 let hasUploaded = false;
+let total;
 
 class Line {
   constructor(section, key) {
@@ -30,11 +32,12 @@ class Line {
     this.running?.abort();
     const { signal } = (this.running = new AbortController());
     this.file = file;
+    total.start(this, file.size, this.upload.arrivedOf(file));
     this.state.textContent = "";
     this.toggle.textContent = this.place.pause;
     // A run begins when the one before has ended, as they share the record.
     this.work = this.work
-      .then(() => this.upload.run(file, (share) => (this.bar.value = share), signal))
+      .then(() => this.upload.run(file, (share) => total.advance(this, (this.bar.value = share)), signal))
       .then(() => signal.aborted || this.#done(), (error) => signal.aborted || this.#rest(error.message, "failed"));
   }
 
@@ -62,12 +65,14 @@ class Line {
       await this.upload.discard();
       if (this.running) return;
       this.row.remove();
+      total.remove(this);
       this.#leave();
     });
   }
 
   #done() {
     hasUploaded = true;
+    total.finish(this);
     Object.assign(this.state, { textContent: this.place.done, className: "hint" });
     this.row.replaceChildren(this.row.firstChild, this.state);
     this.#leave();
@@ -80,8 +85,8 @@ class Line {
 }
 
 /** Shows the folder anew, unless something is running, is paused or has failed. */
-function refresh({ bucket, folder }) {
-  if (hasUploaded && !isBusy()) location.assign(`?${new URLSearchParams({ bucket, folder, done: "uploaded" })}`);
+function refresh({ bucket, folder, view }) {
+  if (hasUploaded && !isBusy()) location.assign(`?${new URLSearchParams({ bucket, folder, view, done: "uploaded" })}`);
 }
 
 function take(section, files) {
@@ -105,6 +110,7 @@ async function below(entry, path = "") {
 
 /** Takes files that are chosen in a place, or dropped on the page. */
 export function offerUploads(section) {
+  total = new TotalProgress(section.querySelector("#total"));
   for (const key of interrupted(section.dataset)) new Line(section, key);
   for (const input of section.querySelectorAll("input[type=file]")) {
     input.addEventListener("change", () => {

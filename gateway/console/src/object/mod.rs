@@ -152,6 +152,7 @@ async fn existing_object(
         folder: folder_of(key).to_owned(),
         keys: vec![key.to_owned()],
         prefixes: Vec::new(),
+        view: String::new(),
     };
     let (here, nothing) = (link("object", place), Params::default());
     let draft = |what| if visit.field("do") == what { &visit.form } else { &nothing };
@@ -186,7 +187,7 @@ async fn existing_object(
                 }
             }
             div {
-                section.card {
+                section.card id="share" {
                     h2 { (t("Share")) }
                     (form::post(&here, "row", html! {
                         label for="seconds" { (t("Valid for")) }

@@ -3,6 +3,7 @@
 mod forecast;
 mod lifecycle;
 mod policy;
+mod public_read;
 pub(crate) mod quota;
 pub(crate) mod table;
 
@@ -26,6 +27,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let (title, help, content) = match visit.param("of") {
         "" => return Box::pin(overview(visit, bucket)).await,
         "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::show(visit, bucket)).await?),
+        "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::show(visit, bucket)).await?),
         "quota" => (quota::TITLE, quota::HELP, Box::pin(quota::show(visit, bucket)).await?),
         name => {
             let setting = Setting::named(name)?;
@@ -46,6 +48,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
             return Ok(Done::Next(link("buckets", &[("done", "removed")])));
         }
         ("policy", "save") => policy::save(visit, bucket).await?,
+        ("public", "save") => Box::pin(public_read::save(visit, bucket)).await?,
         ("quota", "save") => Box::pin(quota::set(visit, bucket, quota::wanted(visit)?)).await?,
         (_, "save") => id = Box::pin(Setting::named(name)?.save(visit, bucket)).await?,
         (_, "remove") if Setting::named(name)?.kept != SettingKind::Permanent => {
@@ -77,6 +80,7 @@ fn buttons(has_preview: bool) -> Markup {
 
 async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Error> {
     let mut all = vec![
+        ("public", public_read::TITLE, public_read::HELP, public_read::is_on(visit, bucket).await),
         ("policy", policy::TITLE, policy::HELP, policy::stored(visit, bucket).await.map(|text| !text.is_empty())),
         ("quota", quota::TITLE, quota::HELP, quota::get(visit, bucket).await.map(|usage| usage.is_some())),
     ];

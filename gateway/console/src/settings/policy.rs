@@ -35,7 +35,7 @@ const ACTIONS: [(&str, &str); 5] = [
     ("s3:PutBucketPolicy", msg("Change policy")),
 ];
 
-fn call(method: Method, bucket: &str) -> Call {
+pub(super) fn call(method: Method, bucket: &str) -> Call {
     Call::new(method, bucket, "").with("policy", "")
 }
 

@@ -1,20 +1,22 @@
 //! The list of buckets, and the form that creates one.
 
+mod facts;
+mod table;
+
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 use http::{HeaderName, HeaderValue, Method};
 use maud::html;
 
 use super::call::Call;
-use super::formatting::time;
 use super::language::{t, tf};
 use super::settings::quota;
-use super::{ConsoleRequest, Done, Page, form, link};
+use super::{ConsoleRequest, Done, Page, form, link, quick_start};
 
 const LOCK: HeaderName = HeaderName::from_static("x-amz-bucket-object-lock-enabled");
 
-/// Buckets per page.
-const BUCKETS: &str = "500";
+/// The number of buckets that search and sorting cover: the limit of one ListBuckets request.
+const BUCKETS: &str = "10000";
 
 pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let call = Call::get("", "").with("max-buckets", BUCKETS);
@@ -23,12 +25,13 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     // A user who may not list buckets may still have access to some.
     let may_list = !list.as_ref().is_err_and(|error| error.code == Code::AccessDenied);
     let list = if may_list { list? } else { Default::default() };
-    let buckets: Vec<_> = list.find("Buckets").iter().flat_map(|buckets| buckets.all("Bucket")).cloned().collect();
-    let next = list.get("ContinuationToken");
+    let buckets: Vec<_> = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).collect();
+    let is_empty = buckets.is_empty();
+    let table = Box::pin(table::show(visit, buckets, list.get("ContinuationToken"))).await;
     let content = html! {
         div.head {
             h1 { (t("Buckets")) }
-            details.new open[visit.problem.is_some() || (may_list && buckets.is_empty() && after.is_empty())] {
+            details.new open[visit.problem.is_some() || (may_list && is_empty && after.is_empty())] {
                 summary.button.main { (t("New bucket")) }
                 (form::post(&link("buckets", &[]), "card", html! {
                     input type="hidden" name="do" value="make";
@@ -47,23 +50,11 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         }
         @if !may_list {
             div.empty { p { (t("You do not have permission to list buckets. You can open a bucket by name.")) } }
-        } @else if buckets.is_empty() {
+        } @else if is_empty {
             div.empty { p { (t("There are no buckets yet.")) } p.hint { (t("A bucket holds your objects. Create your first bucket, then drop files into it.")) } }
+            (quick_start::show(visit))
         } @else {
-            table {
-                thead { tr { th { (t("Name")) } th.wide { (t("Created")) } th { span.unseen { (t("Settings")) } } } }
-                tbody {
-                    @for bucket in &buckets {
-                        @let name = bucket.get("Name");
-                        tr {
-                            td.name { a.bucket href=(link("objects", &[("bucket", name)])) { (name) } }
-                            td.wide { (time(bucket.get("CreationDate"))) }
-                            td.end { a.button.quiet.wide href=(link("usage", &[("bucket", name)])) { (t("Usage")) } a.button.quiet href=(link("settings", &[("bucket", name)])) aria-label=(tf("Settings of {bucket}", &[("bucket", &name)])) { (t("Settings")) } }
-                        }
-                    }
-                }
-            }
-            @if !next.is_empty() { p.pages { a.button href=(link("buckets", &[("after", next)])) { (t("Next page")) } } }
+            (table)
         }
         form.other method="get" action=(link("objects", &[])) {
             label for="other" { (t("Open a bucket that is shared with you")) }

@@ -1,18 +1,24 @@
 //! Object browser: shows a bucket as folders, split at the slashes in keys. Each page is one indexed listing, so a
 //! million keys are no slower than ten.
 
-use cairn_gateway_protocol::auth::sign::uri_encode;
+mod entries;
+
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
 
-use super::formatting::{size, time};
+use self::entries::Location;
+use super::formatting::time;
+use super::icons::{self, Icon};
 use super::language::{t, tf};
-use super::listing::{Entry, list, versions};
+use super::listing::{list, versions};
 use super::{ConsoleRequest, HOME, Page, form, link};
 
 /// The number of entries per page. It is small enough that selecting all of them fits into one form.
 const ENTRIES: usize = 200;
+
+/// The number of entries per page in the grid view.
+const GRID_ENTRIES: usize = 60;
 
 pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let (bucket, filter, is_deleted) = (visit.bucket()?, visit.param("filter"), visit.query.has("deleted"));
@@ -26,10 +32,14 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     }
     let folder = folder.as_str();
     let prefix = format!("{folder}{filter}");
+    let (view, page_len) = if visit.param("view") == "grid" { ("grid", GRID_ENTRIES) } else { ("", ENTRIES) };
+    let page = |view: &str, after: &str| {
+        link("objects", &[("bucket", bucket), ("folder", folder), ("filter", filter), ("view", view), ("after", after)])
+    };
     let list = if is_deleted {
         deleted(visit, bucket, folder, &prefix).await?
     } else {
-        let listed = list(visit, bucket, &prefix, (visit.param("after"), ENTRIES, false)).await?;
+        let listed = list(visit, bucket, &prefix, (visit.param("after"), page_len, false)).await?;
         let is_empty = listed.folders.is_empty() && listed.objects.is_empty();
         html! {
             @if is_empty {
@@ -39,12 +49,11 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                     @else { p { (t("No objects yet.")) } p.hint { (t("Drop files or folders anywhere on this page.")) } }
                 }
             } @else {
-                (table(bucket, folder, &listed.folders, &listed.objects))
+                (entries::show(Location { bucket, folder, view }, &listed))
             }
-            @let page = |after| link("objects", &[("bucket", bucket), ("folder", folder), ("filter", filter), ("after", after)]);
             p.pages {
-                @if !visit.param("after").is_empty() { a.button href=(page("")) { (t("First page")) } " " }
-                @if !listed.next.is_empty() { a.button href=(page(listed.next.as_str())) { (t("Next page")) } }
+                @if !visit.param("after").is_empty() { a.button href=(page(view, "")) { (t("First page")) } " " }
+                @if !listed.next.is_empty() { a.button href=(page(view, &listed.next)) { (t("Next page")) } }
             }
         }
     };
@@ -59,6 +68,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                     summary.button { (t("New folder")) }
                     form.card method="get" action=(link("objects", &[])) {
                         @for (name, value) in here { (form::hidden(name, value)) }
+                        (form::hidden("view", view))
                         label { (t("Folder name")) input name="new" required; }
                         p.hint { (t("A folder exists only while it contains at least one object.")) }
                         button { (t("Open")) }
@@ -66,13 +76,20 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                 }
             }
         }
-        @if !is_deleted { (uploads(visit, bucket, folder)) }
+        @if !is_deleted { (uploads(visit, Location { bucket, folder, view })) }
         form.filter method="get" action=(link("objects", &[])) role="search" {
             @for (name, value) in here { input type="hidden" name=(name) value=(value); }
-            @if is_deleted { input type="hidden" name="deleted" value="1"; }
+            @if is_deleted { input type="hidden" name="deleted" value="1"; } @else { (form::hidden("view", view)) }
             label.unseen for="filter" { (t("Filter by prefix")) }
             input id="filter" name="filter" type="search" value=(filter) placeholder=(t("Filter by prefix")) autocapitalize="none" spellcheck="false";
             button { (t("Filter")) }
+            @if !is_deleted {
+                div.views {
+                    @for (name, label, icon) in [("", t("List view"), icons::LIST), ("grid", t("Grid view"), icons::GRID)] {
+                        a.tool href=(page(name, visit.param("after"))) aria-label=(label) title=(label) aria-current=[(name == view).then_some("true")] { (icon.svg()) }
+                    }
+                }
+            }
         }
         (list)
     };
@@ -80,9 +97,9 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 }
 
 /// Renders the upload section that `upload.js` drives, including its texts.
-fn uploads(visit: &ConsoleRequest<'_>, bucket: &str, folder: &str) -> Markup {
+fn uploads(visit: &ConsoleRequest<'_>, Location { bucket, folder, view }: Location<'_>) -> Markup {
     html! {
-        section.upload id="upload" aria-label=(t("Upload")) data-bucket=(bucket) data-folder=(folder) data-to=(link("upload", &[]))
+        section.upload id="upload" aria-label=(t("Upload")) data-bucket=(bucket) data-folder=(folder) data-view=(view) data-to=(link("upload", &[]))
             data-who=(visit.caller.arn()) data-pause=(t("Pause")) data-resume=(t("Resume")) data-paused=(t("Paused"))
             data-cancel=(t("Cancel")) data-done=(t("Uploaded.")) data-broken=(t("The connection was lost."))
             data-interrupted=(t("Interrupted. Choose the file again to resume.")) {
@@ -90,6 +107,10 @@ fn uploads(visit: &ConsoleRequest<'_>, bucket: &str, folder: &str) -> Markup {
                 label.button.main { (t("Upload files")) input.unseen type="file" id="files" multiple; }
                 label.button { (t("Upload a folder")) input.unseen type="file" id="folders" webkitdirectory; }
                 span.hint.wide { (t("or drop them anywhere on this page")) }
+            }
+            div id="total" hidden data-amount=(t("Files: {done} of {count} · {sent} of {size}")) data-rate=(t("{speed}/s · {time} left")) {
+                div.row { span {} span.hint {} }
+                progress aria-label=(t("Total progress")) {}
             }
             div id="transfers" {}
             noscript { p.notice.bad { (t("Uploading from here needs JavaScript. Everything else works without it.")) } }
@@ -151,43 +172,6 @@ fn named(name: &str) -> &str {
     if name.is_empty() { t("(no name)") } else { name }
 }
 
-fn table(bucket: &str, folder: &str, folders: &[String], objects: &[Entry]) -> Markup {
-    let short = |key: &str| key.strip_prefix(folder).unwrap_or(key).to_owned();
-    html! {
-        (form::post(&link("delete", &[]), "choice", html! {
-            input type="hidden" name="bucket" value=(bucket);
-            input type="hidden" name="folder" value=(uri_encode(folder));
-            table {
-                thead {
-                    tr {
-                        td.tick { input type="checkbox" id="all" aria-label=(t("Select all on this page")); }
-                        th { (t("Name")) } th.number { (t("Size")) } th.wide { (t("Last modified")) }
-                    }
-                }
-                tbody {
-                    @for folder in folders {
-                        @let name = short(folder);
-                        tr {
-                            td.tick { input type="checkbox" name="prefix" value=(uri_encode(folder)) aria-label=(tf("Select folder {name}", &[("name", &name)])); }
-                            td.name colspan="3" { a.folder href=(link("objects", &[("bucket", bucket), ("folder", folder)])) { (named(name.trim_end_matches('/'))) } }
-                        }
-                    }
-                    @for object in objects {
-                        @let name = short(&object.key);
-                        tr {
-                            td.tick { input type="checkbox" name="key" value=(uri_encode(&object.key)) aria-label=(tf("Select {name}", &[("name", &name)])); }
-                            td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &object.key)])) { (named(&name)) } }
-                            td.number { (size(object.size)) }
-                            td.wide { (time(&object.modified)) }
-                        }
-                    }
-                }
-            }
-            div.chosen { (choice_buttons()) span id="count" data-text=(t("{count} selected")) aria-live="polite" {} }
-        }))
-    }
-}
-
 /// Lists deleted objects that have earlier versions, and the folders that may contain more of them. The objects are
 /// filtered from a listing of all versions, so a page may be empty.
 async fn deleted(visit: &ConsoleRequest<'_>, bucket: &str, folder: &str, prefix: &str) -> Result<Markup, S3Error> {
@@ -204,11 +188,11 @@ async fn deleted(visit: &ConsoleRequest<'_>, bucket: &str, folder: &str, prefix:
                 thead { tr { th { (t("Name")) } th.wide { (t("Deleted")) } th { span.unseen { (t("Actions")) } } } }
                 tbody {
                     @for folder in &found.folders {
-                        tr { td.name colspan="3" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (short(folder)) } } }
+                        tr { td.name colspan="3" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (icons::FOLDER.svg()) span { (short(folder)) } } } }
                     }
                     @for past in gone {
                         tr {
-                            td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &past.key)])) { (short(&past.key)) } }
+                            td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &past.key)])) { (Icon::for_key(&past.key).svg()) span { (short(&past.key)) } } }
                             td.wide { (time(&past.modified)) }
                             td.end { (undelete_button(bucket, &past.key)) }
                         }

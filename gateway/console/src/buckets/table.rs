@@ -1,0 +1,175 @@
+//! The table of buckets: search, sorting and pagination.
+
+use std::cmp::Ordering;
+
+use cairn_gateway_protocol::xml::Element;
+use maud::{Markup, html};
+
+use super::facts::{self, Count, Facts};
+use crate::exposure::exposure_badge;
+use crate::formatting::{size, time};
+use crate::language::{grouped, t, tf, tn};
+use crate::menu::row_menu;
+use crate::{ConsoleRequest, form, icons, link};
+
+/// Buckets per page. This bounds the S3 calls that a page makes.
+const PAGE_LEN: usize = 50;
+
+/// The sort order, from the query parameters `sort` and `order`.
+#[derive(Clone, Copy)]
+struct Order<'a> {
+    column: &'a str,
+    is_descending: bool,
+}
+
+impl<'a> Order<'a> {
+    fn requested(visit: &'a ConsoleRequest<'_>) -> Self {
+        let column = Some(visit.param("sort")).filter(|name| ["size", "objects", "owner", "created"].contains(name));
+        Self { column: column.unwrap_or("name"), is_descending: visit.param("order") == "desc" }
+    }
+
+    fn direction(self) -> &'static str {
+        if self.is_descending { "desc" } else { "asc" }
+    }
+
+    /// Compares two values of the column. Unknown values come last in both directions.
+    fn compare<T: Ord>(self, left: Option<T>, right: Option<T>) -> Ordering {
+        match (left, right) {
+            (Some(left), Some(right)) if self.is_descending => right.cmp(&left),
+            (Some(left), Some(right)) => left.cmp(&right),
+            (left, right) => left.is_none().cmp(&right.is_none()),
+        }
+    }
+
+    /// Whether ListBuckets reports the column. Other columns are known only for the buckets on the page.
+    fn covers_all_pages(self) -> bool {
+        matches!(self.column, "name" | "created")
+    }
+}
+
+/// Renders one page of `buckets`, which are the entries of one ListBuckets response with the continuation token `next`.
+pub(super) async fn show(visit: &ConsoleRequest<'_>, mut buckets: Vec<&Element>, next: &str) -> Markup {
+    let (search, after, order) = (visit.param("search").trim(), visit.param("after"), Order::requested(visit));
+    let (listed, wanted) = (buckets.len(), search.to_lowercase());
+    buckets.retain(|bucket| bucket.get("Name").contains(&wanted));
+    if order.covers_all_pages() {
+        let field = if order.column == "name" { "Name" } else { "CreationDate" };
+        buckets.sort_by(|left, right| order.compare(Some(left.get(field)), Some(right.get(field))));
+    }
+    let pages = buckets.len().div_ceil(PAGE_LEN).max(1);
+    let page = visit.param("page").parse().unwrap_or(1_usize).clamp(1, pages);
+    let shown = buckets.chunks(PAGE_LEN).nth(page - 1).unwrap_or_default();
+    let names: Vec<&str> = shown.iter().map(|bucket| bucket.get("Name")).collect();
+    let facts = facts::collect(visit, &names).await;
+    let mut rows: Vec<(&Element, Facts)> = shown.iter().copied().zip(facts).collect();
+    rows.sort_by(|(_, left), (_, right)| {
+        let by = |of: fn(&Count) -> u64| order.compare(left.count.as_ref().map(of), right.count.as_ref().map(of));
+        match order.column {
+            "size" => by(|count| count.bytes),
+            "objects" => by(|count| count.objects),
+            "owner" => order.compare(left.owner.as_ref(), right.owner.as_ref()),
+            _ => Ordering::Equal,
+        }
+    });
+
+    let url = |order: Order<'_>, after: &str, page: usize| {
+        let page = page.to_string();
+        let (sort, direction) = (order.column, order.direction());
+        link("buckets", &[("search", search), ("sort", sort), ("order", direction), ("after", after), ("page", &page)])
+    };
+    let heading = |column: &'static str, class: &str, label: &str| {
+        let is_current = column == order.column;
+        let starts_descending = matches!(column, "size" | "objects" | "created");
+        let new = Order { column, is_descending: if is_current { !order.is_descending } else { starts_descending } };
+        let state = is_current.then_some(if order.is_descending { "descending" } else { "ascending" });
+        let page = if new.covers_all_pages() || order.column == "created" { 1 } else { page };
+        html! { th class=(class) aria-sort=[state] { a href=(url(new, after, page)) { (label) } } }
+    };
+    html! {
+        form.filter method="get" action=(link("buckets", &[])) role="search" {
+            (form::hidden("sort", order.column)) (form::hidden("order", order.direction())) (form::hidden("after", after))
+            input name="search" type="search" value=(search) aria-label=(t("Search buckets")) placeholder=(t("Search buckets")) autocapitalize="none" spellcheck="false";
+            button { (t("Search")) }
+        }
+        @if rows.is_empty() {
+            div.empty { p { (tf("No bucket name contains “{text}”.", &[("text", &search)])) } }
+        } @else {
+            table.listing.buckets {
+                thead { tr {
+                    (heading("name", "", t("Name")))
+                    (heading("size", "number", t("Size")))
+                    (heading("objects", "number wide", t("Objects")))
+                    (heading("owner", "wide", t("Owner")))
+                    (heading("created", "wide wider", t("Created")))
+                    th { span.unseen { (t("Actions")) } }
+                } }
+                tbody { @for (bucket, facts) in &rows { (row(bucket, facts)) } }
+            }
+            p.hint {
+                (tn("{count} bucket", "{count} buckets", buckets.len() as u64)) ". "
+                (t("Sizes cover current objects, without earlier versions."))
+                @if rows.iter().any(|(_, facts)| facts.count.as_ref().is_some_and(Count::is_partial)) {
+                    " " (t("≥ marks a partial count. Click it to count the whole bucket."))
+                }
+                @if pages > 1 && !order.covers_all_pages() { " " (t("This column sorts only the buckets on this page.")) }
+            }
+        }
+        @if !next.is_empty() || !after.is_empty() {
+            p.hint { (tf("Search and sorting cover {count} buckets at a time. Other pages have more.", &[("count", &grouped(listed as u64))])) }
+        }
+        p.pages {
+            @if page > 1 { a.button href=(url(order, after, page - 1)) { (t("Previous page")) } " " }
+            @else if !after.is_empty() { a.button href=(url(order, "", 1)) { (t("First page")) } " " }
+            @if page < pages { a.button href=(url(order, after, page + 1)) { (t("Next page")) } }
+            @else if !next.is_empty() { a.button href=(url(order, next, 1)) { (t("Next page")) } }
+        }
+    }
+}
+
+fn row(bucket: &Element, facts: &Facts) -> Markup {
+    let name = bucket.get("Name");
+    let here = [("bucket", name)];
+    let unknown = html! { span.unknown title=(t("You lack the permission to read this, or it is not available right now.")) { (t("unknown")) } };
+    let figure = |text: fn(&Count) -> String| match &facts.count {
+        Some(count) if count.is_partial() => html! { a href=(link("usage", &here)) { "≥ " (text(count)) } },
+        Some(count) => html! { (text(count)) },
+        None => unknown.clone(),
+    };
+    // A phone has no room for these two columns.
+    let objects = facts.count.as_ref().map(|count| {
+        let bound = if count.is_partial() { "≥ " } else { "" };
+        format!("{bound}{}", tn("{count} object", "{count} objects", count.objects))
+    });
+    let summary: Vec<String> = objects.into_iter().chain(facts.owner.clone()).collect();
+    let actions = html! {
+        a href=(link("settings", &[here[0], ("of", "public")])) { (t("Public read access")) }
+        a href=(link("usage", &here)) { (t("Usage")) }
+        a href=(link("settings", &here)) { (t("Settings")) }
+    };
+    html! {
+        tr {
+            td.name { div.labelled {
+                a.bucket href=(link("objects", &here)) { (icons::BUCKET.svg()) span { (name) } }
+                span.badges { (exposure_badge(facts.exposure)) (setting_badges(facts)) }
+            } span.hint.phone-only { (summary.join(" · ")) } }
+            td.number { (figure(|count| size(count.bytes))) }
+            td.number.wide { (figure(|count| grouped(count.objects))) }
+            td.wide.owner { @if let Some(owner) = &facts.owner { (owner) } @else { (unknown) } }
+            td.wide.wider { (time(bucket.get("CreationDate"))) }
+            td.tools { div { (row_menu(name, &actions)) } }
+        }
+    }
+}
+
+fn setting_badges(facts: &Facts) -> Markup {
+    let settings = [
+        (facts.is_versioned, t("versioned"), t("Versioning")),
+        (facts.is_locked, t("locked"), t("Object Lock")),
+        (facts.is_encrypted, t("encrypted"), t("Encryption")),
+    ];
+    let unknown: Vec<_> = settings.iter().filter(|(state, ..)| state.is_none()).map(|(.., name)| *name).collect();
+    html! {
+        @for (state, badge, _) in settings { @if state == Some(true) { span.badge { (badge) } } }
+        @if !unknown.is_empty() { span.badge.unknown title=(unknown.join(", ")) { (t("settings unknown")) } }
+    }
+}
