@@ -6,14 +6,19 @@
 # elsewhere, for Debian 12 or newer, copy it to ./cairn and add `--target prebuilt`.
 
 FROM debian:bookworm-slim AS runtime
-RUN mkdir /data && chmod 1777 /data
+# The certificates are for event targets, identity providers and LDAP servers. curl is for health checks.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl && rm -rf /var/lib/apt/lists/*
+# A new volume takes the mode of its mount point, so any user can write to a volume at one of these usual places.
+RUN mkdir -m 1777 /data /data1 /data2 /data3 /data4 /data5 /data6 /data7 /data8 /export
 VOLUME /data
 USER 10001:10001
+# Only a default: a flag, CAIRN_LISTEN, MINIO_ADDRESS and the configuration file all override it.
+ENV CAIRN_DEFAULT_LISTEN=0.0.0.0:9000
 EXPOSE 9000 9001
 # For a gateway or a server without TLS (with it, https and --ca); a storage node is asked at http://127.0.0.1:9001/v1/health.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["cairn", "health", "http://127.0.0.1:9000/_cairn/health/ready"]
 ENTRYPOINT ["cairn"]
-CMD ["server", "/data", "--listen", "0.0.0.0:9000"]
+CMD ["server", "/data"]
 
 FROM runtime AS prebuilt
 COPY cairn /usr/local/bin/cairn
@@ -39,5 +44,3 @@ RUN scripts/cargo build --release --locked && strip --strip-debug -o /cairn targ
 
 FROM runtime
 COPY --from=build /cairn /usr/local/bin/cairn
-# For targets of events, identity providers and directories with certificates.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -6,6 +6,8 @@
 #     docker compose up -d
 #
 # S3 is at http://127.0.0.1:9000, Prometheus at http://127.0.0.1:9090, Grafana at http://127.0.0.1:3000.
+#
+# The gateways create the buckets, users and policies of state.toml when they start. CAIRN_STATE_FILE names another file.
 
 x-cairn: &cairn
   image: cairn
@@ -13,7 +15,7 @@ x-cairn: &cairn
     context: ..
     dockerfile: docker/Dockerfile
   restart: unless-stopped
-  environment:
+  environment: &environment
     CAIRN_CLUSTER_SECRET: ${CAIRN_CLUSTER_SECRET:?}
     CAIRN_ROOT_ACCESS_KEY: ${CAIRN_ROOT_ACCESS_KEY:?}
     CAIRN_ROOT_SECRET_KEY: ${CAIRN_ROOT_SECRET_KEY:?}
@@ -49,6 +51,12 @@ services:
   gateway1: &gateway
     <<: *cairn
     command: ["gateway", "--listen", "0.0.0.0:9000", "--join", "storage1:9001,storage2:9001,storage3:9001"]
+    environment:
+      <<: *environment
+      CAIRN_APPLY: /etc/cairn/state.toml
+      # One line for each `secret_env` of that file.
+      APP_SECRET_KEY: ${APP_SECRET_KEY:-}
+    volumes: ["${CAIRN_STATE_FILE:-./state.toml}:/etc/cairn/state.toml:ro"]
     depends_on: [storage1, storage2, storage3]
   gateway2: *gateway
 

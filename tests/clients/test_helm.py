@@ -13,6 +13,7 @@ import yaml
 
 from conftest import BINARY, Keys, Service, free_port
 from pages import TOP, answers, program, running
+from state_example import check_example, example
 from tools import eventually, run
 
 pytestmark = pytest.mark.full
@@ -20,7 +21,7 @@ pytestmark = pytest.mark.full
 CHART = TOP / "docker/helm/cairn"
 REQUIRED = "image.repository=example.org/cairn,existingSecret=keys"
 NAMES = ["CAIRN_CLUSTER_SECRET", "CAIRN_MASTER_KEY", "CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY"]
-SECRET = {name: secrets.token_hex(20) for name in NAMES}
+SECRET = {name: secrets.token_hex(20) for name in [*NAMES, "APP_SECRET_KEY"]}
 
 
 def render(*values, flags=()):
@@ -37,6 +38,10 @@ class Pod:
         self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         rpc = things["Service/c-storage"]["spec"]["ports"][0]["port"]
         words = {"0.0.0.0": address, f"c-storage:{rpc}": ",".join(f"{node}:{rpc}" for node in nodes)}
+        for volume in things[workload]["spec"]["template"]["spec"].get("volumes", []):
+            (directory / volume["name"]).mkdir(exist_ok=True)
+            for name, text in things[f"ConfigMap/{volume['configMap']['name']}"]["data"].items():
+                (directory / volume["name"] / name).write_text(text)
         for mount in self.container.get("volumeMounts", []):
             (directory / mount["name"] / "lost+found").mkdir(parents=True, exist_ok=True)
             words[mount["mountPath"]] = str(directory / mount["name"])
@@ -56,7 +61,8 @@ class Pod:
                     return address
             return here(variable["value"])
 
-        self.variables = {variable["name"]: value(variable) for variable in self.container["env"]}
+        assert self.container["envFrom"] == [{"secretRef": {"name": "keys"}}]
+        self.variables = SECRET | {variable["name"]: value(variable) for variable in self.container["env"]}
         words |= {f"$({name})": text for name, text in self.variables.items()}
         self.arguments = [here(argument) for argument in self.container["args"]]
 
@@ -101,7 +107,7 @@ def deployed(things, network, directory):
         yield [Service(pod.url("s3"), pod.ports["s3"], keys, None).client() for pod in gateways], storage
 
 
-@pytest.mark.parametrize("values", ["", ",gateway.tlsSecret=tls,storage.disks=2,storage.storageClass=fast,storage.topologyKey="])
+@pytest.mark.parametrize("values", ["", ",state=#", ",state=#,gateway.tlsSecret=tls,storage.disks=2,storage.storageClass=fast,storage.topologyKey="])
 def test_helm_finds_no_fault(values):
     run(program("helm"), "lint", "--strict", CHART, "--set", REQUIRED + values)
 
@@ -156,6 +162,25 @@ def test_unquoted_values_reach_cairn_as_settings_that_it_accepts(tmp_path):
 def test_adding_a_node_restarts_no_other():
     three, four = (render(f"storage.replicas={count}")["StatefulSet/c-storage"]["spec"] for count in (3, 4))
     assert three["template"] == four["template"]
+
+
+def test_new_declared_state_restarts_only_the_gateways():
+    none, one, other = render(), render("state=# one"), render("state=# other", "gateway.tlsSecret=tls")
+    assert "ConfigMap/c-state" not in none and none["StatefulSet/c-storage"] == one["StatefulSet/c-storage"]
+    one, other = (things["Deployment/c-gateway"]["spec"]["template"] for things in (one, other))
+    assert one["metadata"]["annotations"] != other["metadata"]["annotations"]
+    mounts = other["spec"]["containers"][0]["volumeMounts"]
+    assert [mount["name"] for mount in mounts] == [volume["name"] for volume in other["spec"]["volumes"]] == ["tls", "state"]
+    assert "--set-file" in run(program("helm"), "template", CHART, "--set", f"{REQUIRED},state.buckets=a", ok=False).stderr
+
+
+def test_the_gateways_apply_the_declared_state_before_they_are_ready(tmp_path):
+    (tmp_path / "state.toml").write_text(example("docker/state.toml"))
+    ports = [f"ports.{name}={free_port()}" for name in ("s3", "rpc", "metrics")]
+    things = render("env.CAIRN_RESERVE=64MiB", *ports, flags=["--set-file", f"state={tmp_path}/state.toml"])
+    with deployed(things, "127.77.4", tmp_path) as (gateways, _):
+        for gateway in gateways:
+            check_example(gateway.meta.endpoint_url, SECRET["APP_SECRET_KEY"])
 
 
 class Relay(socketserver.ThreadingTCPServer):

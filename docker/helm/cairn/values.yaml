@@ -13,6 +13,10 @@ existingSecret: ""
 env:
   CAIRN_LOG_FORMAT: json
 
+# Buckets, users, groups, keys and policies that the gateways create when they start, as the text of a declared-state
+# file: --set-file state=state.toml. A `secret_env` in it names a key of existingSecret. A change restarts the gateways.
+state: ""
+
 ports:
   s3: 9000
   rpc: 9001

@@ -1,5 +1,7 @@
 {{- $labels := include "cairn.labels" (list . "gateway") }}
 {{- $tls := .Values.gateway.tlsSecret }}
+{{- $state := .Values.state | default "" }}
+{{- if not (kindIs "string" $state) }}{{ fail "state must be the text of a TOML file: use --set-file state=FILE" }}{{ end }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" -}}
 apiVersion: v1
 kind: Service
@@ -11,6 +13,16 @@ spec:
   selector: {{- $labels | nindent 4 }}
   ports:
     - {name: s3, port: {{ .Values.ports.s3 }}}
+{{- if $state }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "cairn.name" . }}-state
+  labels: {{- $labels | nindent 4 }}
+data:
+  state.toml: {{ toJson $state }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -24,6 +36,11 @@ spec:
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
+      {{- if $state }}
+      annotations:
+        # The file is applied only at startup, so a change must replace the pods.
+        checksum/state: {{ sha256sum $state | quote }}
+      {{- end }}
     spec:
       {{- include "cairn.pod" (list . "gateway") | nindent 6 }}
       topologySpreadConstraints:
@@ -41,6 +58,9 @@ spec:
             {{- if $tls }}
             - --tls-certificate=/tls/tls.crt
             - --tls-key=/tls/tls.key
+            {{- end }}
+            {{- if $state }}
+            - --apply=/etc/cairn/state.toml
             {{- end }}
           ports:
             - {name: s3, containerPort: {{ .Values.ports.s3 }}}
@@ -61,10 +81,21 @@ spec:
             preStop:
               exec: {command: [sleep, "5"]}
           resources: {{ toJson .Values.gateway.resources }}
-      {{- if $tls }}
+      {{- if or $tls $state }}
           volumeMounts:
+            {{- if $tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+            {{- if $state }}
+            - {name: state, mountPath: /etc/cairn, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $tls }}
         - name: tls
           secret: {secretName: {{ quote $tls }}, defaultMode: 0440}
+        {{- end }}
+        {{- if $state }}
+        - name: state
+          configMap: {name: {{ include "cairn.name" . }}-state}
+        {{- end }}
       {{- end }}
