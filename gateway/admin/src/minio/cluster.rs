@@ -1,88 +1,159 @@
-//! Cluster status for `mc admin info`. MinIO groups drives into sets, in which some drives hold parity. In the
-//! response, a set has as many drives as each chunk has copies, so that capacity and fault tolerance come out right.
+//! Cluster status for `mc admin info`.
+//!
+//! `mc` derives a pool's capacity from the drives that come first in their erasure set. Cairn places copies on any of
+//! its disks, so no choice of sets gives the right sum. The response therefore has one set in which every drive comes
+//! first, and `mc` shows the raw capacity. The stripe size is the number of copies.
 
+use std::collections::HashMap;
+use std::path::Path;
+use std::time::Duration;
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::client::Client;
+use cairn_storage_base::text_file;
+use futures::future::join_all;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
-/// Builds the `info` response from the admin API's status.
-pub(super) fn info(status: &Value) -> Value {
+use super::versions::{self, History};
+use crate::api;
+
+/// How long a disk may take to report its file system.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The unit of times in `/proc/self/stat`.
+const TICKS_PER_SECOND: u64 = 100;
+
+/// The figures that the admin API's status lacks.
+#[derive(Default)]
+struct Details {
+    region: String,
+    history: History,
+    /// The node and device number of each disk's file system, by disk ID.
+    file_systems: HashMap<String, (u64, u64)>,
+    /// The node that runs in this process, and its uptime in seconds. Nodes do not report their uptime to each other.
+    uptime: Option<(u64, u64)>,
+}
+
+/// Handles `info`.
+pub(super) async fn info(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
+    let client = gateway.client(pass);
+    let (status, history, file_systems) =
+        tokio::join!(api::status(gateway, pass), versions::scan(client), file_systems(client));
+    let own_node = client.map().disks.iter().find(|disk| client.is_local(disk.id)).map(|disk| disk.node.0);
+    let region = gateway.settings().region.clone();
+    Ok(render(&status?, &Details { region, history, file_systems, uptime: own_node.zip(process_uptime()) }))
+}
+
+async fn file_systems(client: &Client) -> HashMap<String, (u64, u64)> {
+    let map = client.map();
+    let queries = map.disks.iter().filter(|disk| client.is_up(disk.id)).map(|disk| async move {
+        let service = client.repair_disk(disk.id)?;
+        let condition = timeout(DISK_TIMEOUT, service.condition()).await.ok()?.ok()??;
+        Some((disk.id.to_string(), (disk.node.0, condition.file_system)))
+    });
+    join_all(queries).await.into_iter().flatten().collect()
+}
+
+/// Returns the seconds since this process started.
+fn process_uptime() -> Option<u64> {
+    let [stat, uptime] = ["/proc/self/stat", "/proc/uptime"].map(|path| text_file::read(Path::new(path)).ok());
+    // The start time is the 20th field after the program's name, which may contain spaces.
+    let started: u64 = stat?.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+    let now: u64 = uptime?.split_once('.')?.0.parse().ok()?;
+    now.checked_sub(started / TICKS_PER_SECOND)
+}
+
+fn render(status: &Value, details: &Details) -> Value {
     let list = |field: &str| status[field].as_array().map(Vec::as_slice).unwrap_or_default();
     let (nodes, disks) = (list("nodes"), list("disks"));
     let sum = |field: &str| list("groups").iter().filter_map(|group| group[field].as_u64()).sum::<u64>();
     let copies = status["copies"].as_u64().unwrap_or(1).max(1);
-    let online = disks.iter().filter(|disk| disk["up"] == json!(true)).count();
-    let drive = |(number, disk): (u64, &Value)| {
-        let [capacity, used] = ["capacity", "used"].map(|field| disk[field].as_u64().unwrap_or(0));
-        json!({
-            "endpoint": disk["id"],
-            "uuid": disk["id"],
-            "state": if disk["up"] == json!(true) { "ok" } else { "offline" },
-            "totalspace": capacity,
-            "usedspace": used,
-            "availspace": capacity.saturating_sub(used),
-            "pool_index": 0,
-            "set_index": number / copies,
-            "disk_index": number % copies,
-        })
-    };
-    let drives: Vec<Value> = (0..).zip(disks).map(drive).collect();
+    let online = disks.iter().filter(|disk| disk["up"] == true).count();
     let servers = nodes.iter().map(|node| {
-        let own = drives.iter().zip(disks).filter(|(_, disk)| disk["node"] == node["id"]);
+        let own = disks.iter().filter(|disk| disk["node"] == node["id"]);
         json!({
-            "state": if node["up"] == json!(true) { "online" } else { "offline" },
+            "state": if node["up"] == true { "online" } else { "offline" },
             "endpoint": node["address"],
+            "uptime": details.uptime.filter(|(id, _)| node["id"] == *id).map(|(_, seconds)| seconds),
             "version": node["version"],
-            "drives": own.map(|(drive, _)| drive).collect::<Vec<_>>(),
+            "drives": own.map(|disk| drive(disk, details)).collect::<Vec<_>>(),
             "poolNumber": 1,
         })
     });
+    let History { noncurrent, delete_markers, is_complete } = details.history;
+    let is_partial = list("groups").iter().any(|group| group["objects"].is_null());
+    let error = is_partial.then_some("some metadata groups did not respond, and are not counted");
+    let scan_error = error.or((!is_complete).then_some("not all versions were scanned, so this count is approximate"));
     json!({
-        "mode": if status["health"] == json!("unavailable") { "offline" } else { "online" },
+        "mode": if status["health"] == "unavailable" { "offline" } else { "online" },
+        "region": details.region,
         "deploymentID": status["cluster"],
-        "buckets": { "count": sum("buckets") },
-        "objects": { "count": sum("objects") },
-        "usage": { "size": sum("object_bytes") },
+        "buckets": { "count": sum("buckets"), "error": error },
+        // A Raft group's counter of objects includes noncurrent versions.
+        "objects": { "count": sum("objects").saturating_sub(noncurrent), "error": scan_error },
+        "versions": { "count": sum("objects"), "error": error },
+        "deletemarkers": { "count": delete_markers, "error": scan_error },
+        "usage": { "size": sum("object_bytes"), "error": error },
         "backend": {
             "backendType": "Erasure",
             "onlineDisks": online,
             "offlineDisks": disks.len() - online,
             "standardSCParity": copies - 1,
-            "totalSets": [(disks.len() as u64).div_ceil(copies)],
+            "rrSCParity": copies - 1,
+            "totalSets": [1],
             "totalDrivesPerSet": [copies],
         },
         "servers": servers.collect::<Vec<_>>(),
     })
 }
 
+/// Describes a disk. Disks that share a file system each get an equal part of it, so that sums count it once. A disk
+/// that is down has no space.
+fn drive(disk: &Value, details: &Details) -> Value {
+    let is_up = disk["up"] == true;
+    let file_system = disk["id"].as_str().and_then(|id| details.file_systems.get(id));
+    let sharing = details.file_systems.values().filter(|other| Some(*other) == file_system).count().max(1) as u64;
+    let [capacity, used] =
+        ["capacity", "used"].map(|field| disk[field].as_u64().filter(|_| is_up).unwrap_or(0) / sharing);
+    json!({
+        "endpoint": disk["id"],
+        "uuid": disk["id"],
+        "path": disk["path"],
+        "state": if is_up { "ok" } else { "offline" },
+        "totalspace": capacity,
+        "usedspace": used,
+        "availspace": capacity.saturating_sub(used),
+        "pool_index": 0,
+        "set_index": 0,
+        "disk_index": 0,
+    })
+}
+
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]
-    fn a_set_has_as_many_drives_as_there_are_copies() {
+    fn a_shared_file_system_counts_once_and_partial_counts_are_marked() {
         let disk = |id: &str, up| json!({ "id": id, "node": 7, "up": up, "capacity": 100, "used": 30 });
         let status = json!({
-            "health": "degraded",
-            "cluster": "c",
             "copies": 3,
-            "nodes": [{ "id": 7, "address": "127.0.0.1:9001", "up": true, "version": "1" }],
+            "nodes": [{ "id": 7, "up": true }],
             "disks": [disk("a", true), disk("b", true), disk("c", true), disk("d", false)],
-            "groups": [{ "buckets": 1, "objects": 2, "object_bytes": 3 }, { "buckets": null }, { "buckets": 4, "objects": 5 }],
+            "groups": [{ "buckets": 1, "objects": 2 }, { "buckets": null }, { "buckets": 4, "objects": 5 }],
         });
-        let info = info(&status);
-        assert_eq!([&info["buckets"]["count"], &info["objects"]["count"], &info["usage"]["size"]], [5, 7, 3]);
-        let backend = &info["backend"];
-        assert_eq!([&backend["onlineDisks"], &backend["offlineDisks"], &backend["standardSCParity"]], [3, 1, 2]);
-        assert_eq!((&backend["totalSets"], &backend["totalDrivesPerSet"]), (&json!([2]), &json!([3])));
+        let file_systems = [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), (7, device))).into();
+        let info = render(&status, &Details { file_systems, ..Details::default() });
         let drives = info["servers"][0]["drives"].as_array().unwrap();
-        let places: Vec<_> =
-            drives.iter().map(|drive| (drive["set_index"].as_u64(), drive["disk_index"].as_u64())).collect();
-        assert_eq!(places, [(Some(0), Some(0)), (Some(0), Some(1)), (Some(0), Some(2)), (Some(1), Some(0))]);
-        assert_eq!((&drives[3]["state"], &drives[3]["availspace"]), (&json!("offline"), &json!(70)));
+        assert_eq!(drives.iter().map(|drive| &drive["totalspace"]).collect::<Vec<_>>(), [50, 50, 100, 0]);
+        assert_eq!([&info["buckets"]["count"], &info["versions"]["count"]], [5, 7]);
+        assert!(info["buckets"]["error"].is_string());
     }
 
     #[test]
-    fn a_status_without_anything_is_shown() {
-        assert_eq!(info(&Value::Null)["backend"]["totalSets"], json!([0]));
+    fn an_empty_status_is_rendered() {
+        assert_eq!(render(&Value::Null, &Details::default())["servers"], json!([]));
     }
 }

@@ -17,7 +17,9 @@ mod policies;
 mod quota;
 mod reads;
 mod table;
+pub mod unsupported;
 mod users;
+mod versions;
 
 use std::time::Duration;
 
@@ -36,7 +38,6 @@ pub use self::error::error;
 use self::input::CallInput;
 pub use self::table::Payload;
 use self::table::{Handle, ROWS, Row};
-use crate::api;
 use crate::iam::{self, AdminCall};
 
 /// How long a request waits for [`SELF_SERVICE_PERMIT`].
@@ -118,12 +119,7 @@ impl Call {
 pub fn find(method: &Method, path: &str, params: &Params) -> Result<Call, S3Error> {
     let name = path.strip_prefix("admin/v3/").or_else(|| path.strip_prefix("admin/v4/"));
     let row = name.and_then(|name| ROWS.iter().find(|row| row.path == name && row.method == method.as_str()));
-    let Some(row) = row else {
-        return Err(not_implemented(&format!(
-            "this call of MinIO's admin API ({method} /minio/{})",
-            input::start(path)
-        )));
-    };
+    let row = row.ok_or_else(|| unsupported::error(method, path))?;
     match params.0.iter().find(|(name, _)| !row.takes.contains(&name.as_str())) {
         Some((name, _)) => Err(not_implemented(&format!("the parameter {} of {}", input::start(name), row.path))),
         None => Ok(Call(row)),
@@ -143,7 +139,7 @@ pub async fn respond(
     body: &[u8],
 ) -> Result<CallResponse, S3Error> {
     let handle = match call.0.handle {
-        Handle::Cluster(show) => return Ok(CallResponse::Plain(show(&api::status(gateway, pass).await?).to_string())),
+        Handle::Info => return Ok(CallResponse::Plain(cluster::info(gateway, pass).await?.to_string())),
         Handle::Quota => return quota::respond(gateway, pass, request, body).await,
         Handle::Users(handle) => handle,
     };

@@ -1,10 +1,9 @@
 //! The table of supported MinIO admin calls, with one row each.
 
 use cairn_gateway_protocol::error::S3Error;
-use serde_json::Value;
 
 use super::input::CallInput;
-use super::{Plan, cluster, groups, keys, policies, users};
+use super::{Plan, groups, keys, policies, users};
 
 /// How the body of a call is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,8 +17,8 @@ pub enum Payload {
 #[derive(Clone, Copy)]
 pub(super) enum Handle {
     Users(fn(&CallInput<'_>) -> Result<Plan, S3Error>),
-    /// Derives the response from the admin API's cluster status.
-    Cluster(fn(&Value) -> Value),
+    /// Reports the cluster status.
+    Info,
     /// Reads or sets a bucket's quota, which is stored in the bucket's Raft group.
     Quota,
 }
@@ -65,10 +64,10 @@ enum CallScope {
     Others,
 }
 
-use Handle::{Cluster, Users};
+use Handle::Users;
 
 rows! {
-    GET "info" Plain Others [ServerInfo] ("metrics") Cluster(cluster::info);
+    GET "info" Plain Others [ServerInfo] ("metrics") Handle::Info;
 
     GET "get-bucket-quota" Plain Others [GetBucketQuota] ("bucket") Handle::Quota;
     PUT "set-bucket-quota" Plain Others [SetBucketQuota] ("bucket") Handle::Quota;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use cairn_gateway_admin::api;
-use cairn_gateway_admin::minio::{self, CallResponse, Payload};
+use cairn_gateway_admin::minio::{self, CallResponse, Payload, unsupported};
 use cairn_gateway_core::gate::Reach;
 use cairn_gateway_core::request::{Content, Reply, Request, Unread};
 use cairn_gateway_protocol::auth::Rules;
@@ -54,7 +54,15 @@ pub(super) fn health(target: &Target, headers: &HeaderMap) -> Option<&'static st
 
 /// Returns whether a request is for MinIO's admin API.
 pub(super) fn handles(target: &Target, headers: &HeaderMap) -> bool {
-    target.bucket == PATH_SEGMENT && !target.virtual_host && authenticate::scope_part(headers, 2) == Some("")
+    target.bucket == PATH_SEGMENT
+        && !target.virtual_host
+        && (authenticate::scope_part(headers, 2) == Some("") || is_scrape(target, headers))
+}
+
+/// Returns whether a request is for MinIO's metrics. Those take a bearer token, which no S3 client sends.
+fn is_scrape(target: &Target, headers: &HeaderMap) -> bool {
+    let has_token = headers.get(header::AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"Bearer "));
+    has_token && unsupported::is_metrics(&target.key)
 }
 
 /// Handles an admin call. It must have a Signature Version 4 header that also covers the body.
@@ -68,6 +76,9 @@ pub(super) async fn respond(
     let gateway = &service.gateway;
     progress.form = Form::Minio;
     progress.operation = "Minio";
+    if is_scrape(&target, &head.headers) {
+        return Err(unsupported::error(&head.method, &target.key));
+    }
     let signed = authenticate::authenticate(gateway, &Rules::s3(""), &mut head, &target, &progress.trail).await?;
     authenticate::count(gateway, (&signed.caller, &signed.access_key), &head)?;
     // As in IAM, temporary credentials are denied: anything they created would outlive them.
@@ -79,6 +90,9 @@ pub(super) async fn respond(
             Code::XAmzContentSHA256Mismatch,
             "The signature must cover the SHA-256 hash of the entire request body.",
         ));
+    }
+    if let Some(refusal) = unsupported::trace_refusal(&head.method, &target.key, &target.query) {
+        return Ok(json_response(StatusCode::OK, refusal.into_bytes()));
     }
     let call = minio::find(&head.method, &target.key, &target.query)?;
     progress.operation = call.name();
@@ -121,10 +135,14 @@ pub(super) async fn respond(
             (StatusCode::OK, with_derivation_permit((reach, SEAL_TIMEOUT), seal).await?.ok_or(Code::InternalError)?)
         }
     };
+    Ok(json_response(status, body))
+}
+
+fn json_response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    response
 }
 
 /// Runs `work`, which derives an encryption key, on a blocking thread. Fails with `SlowDown` if no permit is free
