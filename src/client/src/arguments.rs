@@ -24,8 +24,8 @@ pub enum Command {
     Get(WithCommon<Cp>),
     /// Copy new and changed files or objects from one folder to another. Never removes anything.
     Sync(WithCommon<Synchronize>),
-    /// Sync, then remove everything from the target that is not in the source.
-    Mirror(WithCommon<Synchronize>),
+    /// Sync, then delete everything in the target that is not in the source, even without --remove.
+    Mirror(WithCommon<Mirror>),
     /// Print a presigned URL, or add a recipient to encrypted objects.
     Share(WithCommon<Share>),
     /// Show the metadata of an object or bucket.
@@ -265,6 +265,27 @@ pub struct Synchronize {
     pub checksum: bool,
     #[command(flatten)]
     pub writing: WriteOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct Mirror {
+    #[command(flatten)]
+    pub sync: Synchronize,
+    /// Has no effect, because mirror always deletes. `cairn sync` never does.
+    #[arg(long)]
+    pub remove: bool,
+    /// Show what would be deleted, and ask first.
+    #[arg(long, conflicts_with = "watch")]
+    pub interactive: bool,
+    /// Keep mirroring until interrupted, and retry after errors.
+    #[arg(long, short, conflicts_with = "dry_run")]
+    pub watch: bool,
+    /// With --watch, the pause between two comparisons of the folders.
+    #[arg(long, value_name = "TIME", default_value = "2s", requires = "watch")]
+    pub interval: Duration,
+    /// With --watch, how long a file or object must be absent from the source before it is deleted.
+    #[arg(long, value_name = "TIME", default_value = "10s", requires = "watch")]
+    pub remove_after: Duration,
 }
 
 #[derive(Debug, Args)]

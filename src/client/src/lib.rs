@@ -22,6 +22,7 @@ mod s3;
 mod session;
 mod transfer;
 mod upload;
+mod watch;
 
 use anyhow::Result;
 use cairn_cli_common::shutdown::Shutdown;
@@ -32,7 +33,7 @@ use tokio::runtime::Runtime;
 pub use self::arguments::Command;
 use self::arguments::{Common, WithCommon};
 use self::commands::copy::Verb;
-use self::commands::{buckets, copy, inspect, remove, share, sync};
+use self::commands::{buckets, copy, inspect, mirror, remove, share, sync};
 pub use self::output::Output;
 use self::output::status;
 use self::session::Session;
@@ -54,8 +55,8 @@ pub fn run(runtime: &Runtime, command: Command) -> u8 {
         Command::Cat(with) => in_session!(with, copy::cat),
         Command::Rm(with) => in_session!(with, remove::rm),
         Command::Undo(with) => in_session!(with, remove::undo),
-        Command::Sync(with) => in_session!(with, sync::run, sync::Extra::Keep),
-        Command::Mirror(with) => in_session!(with, sync::run, sync::Extra::Remove),
+        Command::Sync(with) => in_session!(with, sync::run),
+        Command::Mirror(with) => in_session!(with, mirror::run),
         Command::Diff(with) => match in_session!(with, sync::diff) {
             // Use the exit statuses of diff(1).
             status::DIFFERENT => 1,

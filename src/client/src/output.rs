@@ -1,6 +1,7 @@
 //! Client output: results on standard output, errors and progress on standard error, and the exit status.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::HashSet;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +19,9 @@ use crate::error::{ErrorResponse, Missing};
 
 /// How long to wait for a blocked write to standard output after a signal.
 const STDOUT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of errors and warnings that are remembered, so that the next pass does not repeat them.
+const MAX_REMEMBERED: usize = 10_000;
 
 /// Exit statuses. clap uses 2 for an invalid command line.
 pub mod status {
@@ -39,6 +43,8 @@ pub struct Output {
     status: Cell<u8>,
     closed: CancellationToken,
     is_writing: Arc<AtomicBool>,
+    /// The errors and warnings of the previous pass and of this one; `None` unless the command repeats its work.
+    reported: RefCell<Option<(HashSet<String>, HashSet<String>)>>,
 }
 
 impl Output {
@@ -132,6 +138,19 @@ impl Output {
         })
     }
 
+    /// Removes the progress bar, or keeps it from appearing.
+    pub fn hide_progress(&self) {
+        self.bar.get_or_init(ProgressBar::hidden).finish_and_clear();
+    }
+
+    /// Starts a pass of a command that repeats its work. Resets the exit status, and suppresses the errors and warnings
+    /// that the previous pass has reported.
+    pub fn next_pass(&self) {
+        self.set_status(0);
+        let previous = self.reported.take().unwrap_or_default().1;
+        self.reported.replace(Some((previous, HashSet::new())));
+    }
+
     /// Reports the command's result and returns the exit status.
     pub fn end(&self, result: Result<()>) -> u8 {
         if let Some(bar) = self.bar.get() {
@@ -155,6 +174,15 @@ impl Output {
     }
 
     fn print_error(&self, text: &str, json: &Value) {
+        if let Some((previous, current)) = &mut *self.reported.borrow_mut() {
+            let is_repeated = previous.contains(text) || current.contains(text);
+            if current.len() < MAX_REMEMBERED {
+                current.insert(text.to_owned());
+            }
+            if is_repeated {
+                return;
+            }
+        }
         // There is nowhere left to report a failure of this write.
         let _ = io::stderr().write_all(self.render(&format!("cairn: {text}"), json).as_bytes());
     }

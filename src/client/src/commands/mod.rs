@@ -4,6 +4,7 @@ pub mod alias;
 pub mod buckets;
 pub mod copy;
 pub mod inspect;
+pub mod mirror;
 pub mod remove;
 pub mod share;
 pub mod sync;

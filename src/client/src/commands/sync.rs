@@ -1,5 +1,6 @@
 //! `sync`, `mirror` and `diff`: compare two folders by joining their listings on name.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Seek};
 
@@ -14,12 +15,13 @@ use crate::arguments::{Diff, Folders, Synchronize, WriteOptions};
 use crate::checksum::Checksum;
 use crate::entry::Entry;
 use crate::filter::Filter;
-use crate::listing::{Pair, Query, Shape, list, pair, select};
+use crate::listing::{Entries, Pair, Query, Shape, list, pair, select};
 use crate::local;
 use crate::output::{seconds, status};
 use crate::place::Place;
 use crate::session::Session;
 use crate::transfer::{Job, Opened, Transfer};
+use crate::watch::{Change, Mirrored};
 
 /// What to do with entries that only the target has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,10 +38,13 @@ enum CompareBy {
     Content,
 }
 
-struct Comparison<'a> {
+/// A temporary file with the entries that only the target has.
+pub struct Spool(File);
+
+pub struct Comparison<'a> {
     session: &'a Session,
-    source: Place,
-    target: Place,
+    pub source: Place,
+    pub target: Place,
     transfer: Transfer<'a>,
     by: CompareBy,
     /// Whether the user gave neither an encryption key nor `--raw`, and so expects no object to be encrypted.
@@ -68,8 +73,17 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Prepares a `sync` or `mirror`, and checks that the source may be copied to the target.
+    pub async fn for_copying(session: &'a Session, args: &'a Synchronize) -> Result<Self> {
+        let by = if args.checksum { CompareBy::Content } else { CompareBy::Time };
+        let both = Self::new(session, &args.folders, &args.writing, by, true).await?;
+        both.transfer.check_route(&both.source, &both.target)?;
+        check_no_overlap(session, &both.source, &both.target).await?;
+        Ok(both)
+    }
+
     /// Joins the listings of both folders. The source must exist; a missing target counts as empty.
-    async fn pairs(&self, folders: &Folders) -> Result<LocalBoxStream<'a, Result<Pair>>> {
+    pub async fn pairs(&self, folders: &Folders) -> Result<LocalBoxStream<'a, Result<Pair>>> {
         let query = Query { deep: true, filter: Filter::new(&folders.patterns)?, ..Query::default() };
         let source = select(self.session, &self.session.place(&folders.source).await?, &query).await?;
         ensure!(
@@ -157,26 +171,97 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    async fn update(&self, entry: Entry, old: Option<Entry>) -> Result<()> {
+    /// Like [`Self::differ`], but uses what earlier passes of `mirror --watch` know.
+    async fn needs_copy(&self, source: &Entry, target: &Entry, mirrored: Option<&RefCell<Mirrored>>) -> Result<bool> {
+        let may_be_copy = source.size == target.size || !self.expects_plain;
+        match mirrored.map(|mirrored| mirrored.borrow().change(source, target, may_be_copy)) {
+            Some(Change::None) => Ok(false),
+            Some(Change::Source) if self.by == CompareBy::Time => Ok(true),
+            _ => self.differ(source, target).await,
+        }
+    }
+
+    async fn update(&self, entry: Entry, old: Option<Entry>, mirrored: Option<&RefCell<Mirrored>>) -> Result<()> {
         let name = entry.name.clone();
+        let record = |source: &Entry, target: Option<&Entry>| {
+            if let Some(mirrored) = mirrored {
+                mirrored.borrow_mut().record(source, target);
+            }
+        };
         if let Some(old) = old {
             let target = || self.target.join(&name).to_string();
-            if !self.differ(&entry, &old).await.with_context(target)? {
+            if !self.needs_copy(&entry, &old, mirrored).await.with_context(target)? {
                 self.session.out.progress().dec_length(entry.size);
+                record(&entry, Some(&old));
                 return Ok(());
             }
             self.check_stays_encrypted(&name).await.with_context(target)?;
         }
-        self.transfer.run(&Job { from: self.source.clone(), entry, to: self.target.clone(), name }, false).await
+        let job = Job { from: self.source.clone(), entry, to: self.target.clone(), name };
+        self.transfer.run(&job, false).await?;
+        record(&job.entry, None);
+        Ok(())
     }
 
-    async fn remove(&self, extra: BufWriter<File>) -> Result<()> {
-        let mut extra = extra.into_inner()?;
-        extra.rewind()?;
-        let entries = serde_json::Deserializer::from_reader(BufReader::new(extra)).into_iter::<Entry>();
-        let is_gone = |name: &str| self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name);
-        let mut entries =
-            stream::iter(entries).err_into().try_filter(|entry| future::ready(is_gone(&entry.name))).boxed_local();
+    /// Copies the new and changed entries. With [`Extra::Remove`], returns the entries that only the target has, if any.
+    ///
+    /// # Errors
+    /// A folder cannot be listed, a store is unreachable, or it is not safe to remove those entries.
+    pub async fn copy(
+        &self,
+        folders: &Folders,
+        extra: Extra,
+        mirrored: Option<&RefCell<Mirrored>>,
+    ) -> Result<Option<Spool>> {
+        let session = self.session;
+        // Entries to remove are spooled to disk until all copies have succeeded.
+        let spool = (extra == Extra::Remove)
+            .then(tempfile::tempfile)
+            .transpose()
+            .context("cannot create a temporary file; set TMPDIR")?;
+        let (mut spool, mut has_source, mut has_extra) = (spool.map(BufWriter::new), false, false);
+        let mut sort = |pair| {
+            let (entry, old) = match pair {
+                Pair::Source(entry) => (entry, None),
+                Pair::Both(entry, old) => (entry, Some(old)),
+                Pair::Target(entry) => {
+                    has_extra = true;
+                    spool.as_mut().map(|spool| serde_json::to_writer(spool, &entry)).transpose()?;
+                    return Ok(None);
+                }
+            };
+            has_source = true;
+            session.out.progress().inc_length(entry.size);
+            Ok(Some((entry, old)))
+        };
+        let updates = self.pairs(folders).await?.try_filter_map(|pair| future::ready(sort(pair)));
+        each(session, updates.boxed_local(), &|(entry, old)| self.update(entry, old, mirrored).boxed_local()).await?;
+        let Some(spool) = spool.filter(|_| has_extra) else { return Ok(None) };
+        ensure!(!session.out.has_failed(), "nothing was removed from {}, because of the errors above", self.target);
+        // An object that seems to be missing from the source may exist under a name that could not be decrypted.
+        let passed_over = self.source.remote().is_some() && session.names.saw_foreign_name();
+        ensure!(
+            !passed_over,
+            "nothing was removed from {}, because some names were not encrypted with this --names-key",
+            self.target
+        );
+        // An empty source may be an unmounted disk, which must not cause the whole target to be removed.
+        ensure!(has_source, "{} is empty, so nothing was removed; to empty the target, use rm", self.source);
+        Ok(Some(Spool(spool.into_inner()?)))
+    }
+
+    /// Streams the spooled entries, except those that a local source may have after all.
+    pub fn removable<'b>(&'b self, extra: &'b Spool) -> Result<Entries<'b>> {
+        let mut file = &extra.0;
+        file.rewind()?;
+        let entries = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<Entry>();
+        let is_gone =
+            move |name: &str| self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name);
+        Ok(stream::iter(entries).err_into().try_filter(move |entry| future::ready(is_gone(&entry.name))).boxed_local())
+    }
+
+    /// Removes entries from the target, unless they have changed since they were listed.
+    pub async fn remove(&self, mut entries: Entries<'_>) -> Result<()> {
         if let Some(folder) = self.target.remote() {
             return remove_all(self.session, folder, entries, Guard::Unchanged, "remove").await;
         }
@@ -194,49 +279,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-pub async fn run(session: &Session, args: Synchronize, extra: Extra) -> Result<()> {
-    ensure!(
-        extra == Extra::Keep || !args.writing.no_clobber,
-        "mirror removes files, so it does not accept --no-clobber; use `cairn sync`, or --dry-run to change nothing"
-    );
-    let by = if args.checksum { CompareBy::Content } else { CompareBy::Time };
-    let both = Comparison::new(session, &args.folders, &args.writing, by, true).await?;
-    both.transfer.check_route(&both.source, &both.target)?;
-    check_no_overlap(session, &both.source, &both.target).await?;
-    // Entries to remove are spooled to disk until all copies have succeeded.
-    let spool = (extra == Extra::Remove)
-        .then(tempfile::tempfile)
-        .transpose()
-        .context("cannot create a temporary file; set TMPDIR")?;
-    let (mut spool, mut has_source, mut has_extra) = (spool.map(BufWriter::new), false, false);
-    let mut sort = |pair| {
-        let (entry, old) = match pair {
-            Pair::Source(entry) => (entry, None),
-            Pair::Both(entry, old) => (entry, Some(old)),
-            Pair::Target(entry) => {
-                has_extra = true;
-                spool.as_mut().map(|spool| serde_json::to_writer(spool, &entry)).transpose()?;
-                return Ok(None);
-            }
-        };
-        has_source = true;
-        session.out.progress().inc_length(entry.size);
-        Ok(Some((entry, old)))
-    };
-    let updates = both.pairs(&args.folders).await?.try_filter_map(|pair| future::ready(sort(pair)));
-    each(session, updates.boxed_local(), &|(entry, old)| both.update(entry, old).boxed_local()).await?;
-    let Some(spool) = spool.filter(|_| has_extra) else { return Ok(()) };
-    ensure!(!session.out.has_failed(), "nothing was removed from {}, because of the errors above", both.target);
-    // An object that seems to be missing from the source may exist under a name that could not be decrypted.
-    let passed_over = both.source.remote().is_some() && session.names.saw_foreign_name();
-    ensure!(
-        !passed_over,
-        "nothing was removed from {}, because some names were not encrypted with this --names-key",
-        both.target
-    );
-    // An empty source may be an unmounted disk, which must not cause the whole target to be removed.
-    ensure!(has_source, "{} is empty, so nothing was removed; to empty the target, use rm", both.source);
-    both.remove(spool).await
+pub async fn run(session: &Session, args: Synchronize) -> Result<()> {
+    Comparison::for_copying(session, &args).await?.copy(&args.folders, Extra::Keep, None).await.map(drop)
 }
 
 pub async fn diff(session: &Session, args: Diff) -> Result<()> {
