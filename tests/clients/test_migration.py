@@ -14,6 +14,7 @@ from botocore.exceptions import ClientError
 
 from conftest import BINARY, Keys, Service, free_port
 from pages import answers, follow, program, running, section
+from test_import_dry_run import plan_then_import
 from test_secrets import store
 from tools import eventually, run
 
@@ -265,6 +266,18 @@ def test_the_keys_of_minio_open_here_what_they_opened_there(minio, mc, policy, n
     assert rights(new, "cyd") == "b"
     assert take_over(minio, new, "--overwrite")["problems"][1:] == ["service account roots: it is in the target, but not in the source"]
     assert [rights(new, "cyd"), rights(new, "cyd", "other-secret"), rights(new, "bobs"), rights(new, "narrow")] == ["", "b", "ab", ""]
+
+
+def test_a_dry_run_imports_no_identity(minio, mc, policy, new):
+    policy("limited", "Allow", "*")
+    mc("admin user add old ann ann-secret")
+    mc("admin policy attach old limited --user ann")
+    mc("admin group add old staff ann")
+    mc("admin user svcacct add old ann --access-key backup --secret-key backup-secret")
+    planned = plan_then_import(minio, new, kind="minio")
+    assert {"import group staff", "import policy limited", "import service account backup", "import user ann"} <= set(planned)
+    mc("admin user svcacct edit old backup --secret-key another-secret")
+    assert plan_then_import(minio, new, "--overwrite", kind="minio") == ["import service account backup"]
 
 
 def test_minio_forms_are_imported_and_lost_rights_are_reported(minio, mc, new, tmp_path):

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::{Endpoint, uses_aws_keys};
 use clap::Args;
 use http::Method;
 use indicatif::ProgressBar;
@@ -66,7 +66,7 @@ pub async fn run(args: Bench) -> Result<()> {
     let Endpoint { endpoint, connection, region, .. } = &args.endpoint;
     let region = region.clone().unwrap_or_else(|| "us-east-1".to_owned());
     let store = Store::new(endpoint, connection, cairn_cli_common::endpoint::credentials()?, region)?;
-    let store = Arc::new(store.with_session_token(crate::store::session_token()));
+    let store = Arc::new(store.with_session_token(crate::store::session_token().filter(|_| uses_aws_keys())));
     // List the buckets to learn the region. Ignore errors, because a user who may not list buckets may still use one.
     drop(store.list_bucket_names().await);
     let name = format!("cairn-bench-{:016x}", rand::random::<u64>());

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use cairn_cli_common::endpoint::Endpoint;
-use clap::{Args, Subcommand};
+use cairn_cli_common::endpoint::{Endpoint, LOCAL_URL};
+use clap::{Arg, Args, Subcommand};
 
 /// The source kind defaults to `s3`.
 #[derive(Debug, Args)]
@@ -24,6 +24,7 @@ pub enum Kind {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("endpoint", target_endpoint))]
 pub struct Options {
     /// URL of the source store. Set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
     /// temporary credentials also CAIRN_SOURCE_SESSION_TOKEN.
@@ -61,6 +62,9 @@ pub struct Options {
     /// Read every version already in the target, and copy it again if it is damaged. Use this to restore from a backup.
     #[arg(long)]
     pub repair: bool,
+    /// Show what would be imported and deleted, without changing either store.
+    #[arg(long, conflicts_with = "report")]
+    pub dry_run: bool,
     /// After importing, compare every version in both stores. Write the result to FILE and its signature to FILE.sig.
     #[arg(long, value_name = "FILE", requires = "signing_key")]
     pub report: Option<PathBuf>,
@@ -72,6 +76,14 @@ pub struct Options {
     pub read_all: bool,
     #[command(flatten)]
     pub endpoint: Endpoint,
+}
+
+/// Keeps `--endpoint` from defaulting to `AWS_ENDPOINT_URL` or `MINIO_ADDRESS`, which may name the source.
+fn target_endpoint(argument: Arg) -> Arg {
+    argument
+        .default_value(LOCAL_URL)
+        .hide_default_value(false)
+        .help("URL of the Cairn server or gateway to import into")
 }
 
 impl Options {

@@ -59,6 +59,8 @@ pub struct BucketPair {
     pub source: Arc<Store>,
     pub target: Arc<Store>,
     pub bucket: String,
+    /// False if a dry run has not created the target bucket.
+    pub target_exists: bool,
     /// Whether the source store is SeaweedFS.
     pub is_seaweedfs: bool,
     /// Whether the target bucket has Object Lock.

@@ -17,22 +17,28 @@ use time::format_description::well_known::Rfc3339;
 
 use super::Counts;
 use super::arguments::Options;
+use super::dry_run::Action;
 use super::export::{Export, Group, Mapping, ServiceAccount, User, normalize_policy};
 use super::policy::{lost_rights, translate};
 use crate::store::{S3Request, Store, code_of};
 
 /// Client for a store's MinIO admin API.
-struct Admin(Store);
+struct Admin {
+    store: Store,
+    /// Whether to skip the calls that change something.
+    is_dry_run: bool,
+}
 
 impl Admin {
-    fn of(store: &Store) -> Self {
-        Self(store.signing_as(store.credentials().access_key, store.credentials().secret_key, Some("")))
+    fn of(store: &Store, is_dry_run: bool) -> Self {
+        let store = store.signing_as(store.credentials().access_key, store.credentials().secret_key, Some(""));
+        Self { store, is_dry_run }
     }
 
     async fn call(&self, method: Method, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<reqwest::Response> {
         let key = format!("admin/v3/{call}");
         let query = query.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        self.0.send(&S3Request { method, bucket: "minio", key: &key, query, ..S3Request::default() }, body).await
+        self.store.send(&S3Request { method, bucket: "minio", key: &key, query, ..S3Request::default() }, body).await
     }
 
     /// Fetches a policy, IAM group, user or service account, or a list of them. Returns `None` if it does not exist.
@@ -42,16 +48,24 @@ impl Admin {
             Err(error) if code_of(&error).is_some_and(is_missing) => return Ok(None),
             response => response?.bytes().await?,
         };
-        let opened = || serde_json::from_slice(&sealed::open(self.0.credentials().secret_key, &body)?).ok();
+        let opened = || serde_json::from_slice(&sealed::open(self.store.credentials().secret_key, &body)?).ok();
         serde_json::from_slice(&body).ok().or_else(opened).map(Some).context("cannot parse the admin API's response")
     }
 
     async fn put(&self, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
-        self.call(Method::PUT, call, query, body).await.map(drop)
+        self.change(Method::PUT, call, query, body).await
+    }
+
+    async fn change(&self, method: Method, call: &str, query: &[(&str, &str)], body: &[u8]) -> Result<()> {
+        if self.is_dry_run { Ok(()) } else { self.call(method, call, query, body).await.map(drop) }
     }
 
     async fn put_sealed(&self, call: &str, query: &[(&str, &str)], body: Value) -> Result<()> {
-        let body = sealed::seal(self.0.credentials().secret_key, body.to_string().as_bytes());
+        // Skip the slow key derivation.
+        if self.is_dry_run {
+            return Ok(());
+        }
+        let body = sealed::seal(self.store.credentials().secret_key, body.to_string().as_bytes());
         self.put(call, query, &body.context("failed to encrypt the request")?).await
     }
 
@@ -86,7 +100,7 @@ struct Identities<'a> {
 /// The source does not provide an IAM export, or the target does not list its users and access keys.
 pub(super) async fn import(source: &Store, target: &Store, options: &Options, counts: &Counts) -> Result<()> {
     let overwrite = options.overwrite;
-    let response = Admin::of(source).call(Method::GET, "export-iam", &[], b"").await;
+    let response = Admin::of(source, options.dry_run).call(Method::GET, "export-iam", &[], b"").await;
     let mut export =
         Export::read(response.context("the export needs MinIO as the source, and its root user's keys")?).await?;
     // MinIO denies everything to the members of a disabled group; Cairn only ignores the group's policies.
@@ -100,7 +114,8 @@ pub(super) async fn import(source: &Store, target: &Store, options: &Options, co
     }
     let export = &export;
     let (policies, groups, users) = Default::default();
-    let mut all = Identities { export, target, admin: Admin::of(target), overwrite, counts, policies, groups, users };
+    let admin = Admin::of(target, options.dry_run);
+    let mut all = Identities { export, target, admin, overwrite, counts, policies, groups, users };
     for (name, policy) in &export.policies {
         // Built-in policies cannot be replaced, so a different policy of the same name gets the prefix `minio-`.
         let built_in = builtin::find(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
@@ -144,8 +159,10 @@ impl Identities<'_> {
     /// Counts the outcome of importing one identity, and returns whether it succeeded.
     fn count(&self, kind: &str, name: &str, done: Result<bool>) -> bool {
         match &done {
-            Ok(is_changed) => {
-                self.counts.identities.fetch_add(u64::from(*is_changed), Relaxed);
+            Ok(false) => {}
+            Ok(true) => {
+                self.counts.identities.fetch_add(1, Relaxed);
+                self.counts.plan(Action::ImportIdentity, || format!("{kind} {name}"));
             }
             Err(error) => self.counts.failed(format!("{kind} {name}: {error:#}")),
         }
@@ -237,6 +254,7 @@ impl Identities<'_> {
     /// accounts do not keep rights that the source has revoked.
     async fn disable(&self, name: &str) -> Result<()> {
         if self.admin.get("user-info", &[("accessKey", name)]).await?.is_some() {
+            self.counts.plan(Action::DisableUser, || name.to_owned());
             self.admin.put("set-user-status", &[("accessKey", name), ("status", "disabled")], b"").await?;
         }
         Ok(())
@@ -275,7 +293,7 @@ impl Identities<'_> {
                 name != self.target.credentials().access_key,
                 "the access key cannot be replaced, because the import is using it; run the import with other keys"
             );
-            self.admin.call(Method::DELETE, "delete-service-account", &[("accessKey", name)], b"").await?;
+            self.admin.change(Method::DELETE, "delete-service-account", &[("accessKey", name)], b"").await?;
         }
         if !has_expired {
             let wanted = json!({

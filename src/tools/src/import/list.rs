@@ -224,7 +224,11 @@ pub async fn list_both(way: &BucketPair) -> Result<impl Stream<Item = Result<(St
         true => Source::Seaweedfs(Box::pin(seaweedfs::Keys::list(way)).await?),
         false => Source::Ordered(Box::new(Checked::new(&way.source, &way.bucket))),
     };
-    let start = (source, Lister::new(&way.target, &way.bucket), None::<Listed>, None::<Listed>);
+    let mut target = Lister::new(&way.target, &way.bucket);
+    if !way.target_exists {
+        target.next = None;
+    }
+    let start = (source, target, None::<Listed>, None::<Listed>);
     Ok(futures::stream::try_unfold(start, |(mut source, mut target, mut from, mut to)| async move {
         if from.is_none() {
             from = match &mut source {

@@ -4,6 +4,7 @@
 mod arguments;
 mod attributes;
 mod copy;
+mod dry_run;
 mod export;
 mod extras;
 mod identities;
@@ -17,6 +18,7 @@ mod report;
 mod seaweedfs;
 mod settings;
 mod sort;
+mod summary;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,11 +38,12 @@ use tokio::task::{JoinError, JoinSet};
 pub use self::arguments::Import;
 use self::arguments::{Kind, Options};
 use self::copy::{BucketPair, Guard};
+use self::dry_run::{Action, Planned};
 use self::list::{Version, list_both};
 use self::omissions::Omissions;
 use self::plan::{Plan, copies, is_same, plan};
 use self::repair::Damage;
-use self::report::{Report, Totals};
+use self::report::Report;
 use self::settings::Settings;
 use crate::store::{Product, S3Request, Store, code_of, is_throttled, session_token, status_of};
 
@@ -73,9 +76,16 @@ struct Counts {
     capped: AtomicUsize,
     problems: Mutex<Vec<String>>,
     omissions: Arc<Omissions>,
+    /// The changes that were skipped; `None` unless this is a dry run.
+    planned: Option<Planned>,
 }
 
 impl Counts {
+    /// In a dry run, records a change and returns true: the caller must then skip it.
+    fn plan(&self, action: Action, subject: impl FnOnce() -> String) -> bool {
+        self.planned.as_ref().map(|planned| planned.add(action, subject())).is_some()
+    }
+
     fn problem(&self, what: String) {
         let mut problems = self.problems.lock();
         match self.capped.fetch_add(1, Relaxed) {
@@ -138,15 +148,19 @@ pub async fn run(args: Import) -> Result<()> {
     let source = Store::new(url, &endpoint.connection, keys, source_region.clone())?;
     let source = Arc::new(source.with_session_token(std::env::var("CAIRN_SOURCE_SESSION_TOKEN").ok()));
     let region = endpoint.region.clone().unwrap_or_else(|| "us-east-1".to_owned());
-    let target =
-        Store::new(&endpoint.endpoint, &endpoint.connection, cairn_cli_common::endpoint::credentials()?, region)?;
+    let target = Store::new(
+        &endpoint.endpoint,
+        &endpoint.connection,
+        cairn_cli_common::endpoint::import_credentials()?,
+        region,
+    )?;
     let target = Arc::new(target.with_session_token(session_token()));
     let buckets = &select_buckets(&source, buckets).await?;
     match target.list_bucket_names().await {
         Err(error) if code_of(&error) != Some("AccessDenied") => return Err(error.context(target.name())),
         _ => {}
     }
-    let counts = Arc::new(Counts::default());
+    let counts = Arc::new(Counts { planned: options.dry_run.then(Planned::default), ..Counts::default() });
     counts.omissions.add(NEVER_COPIED);
     if !is_minio {
         counts.omissions.add("users, their keys and their policies");
@@ -183,9 +197,14 @@ pub async fn run(args: Import) -> Result<()> {
     bar.finish_and_clear();
     let mut output = counts.to_json();
     output["compared"] = json!(compared);
-    show(endpoint, &output, || print_summary(&counts, is_minio, options.repair, compared.as_ref()));
+    output["dry_run"] = json!(options.dry_run);
+    if let Some(planned) = &counts.planned {
+        output["planned"] = json!(planned.lines());
+    }
+    show(endpoint, &output, || summary::print(&counts, is_minio, options.repair, compared.as_ref()));
     let failed = counts.failed.load(Relaxed);
-    ensure!(failed == 0, "{failed} keys, settings, buckets or identities could not be imported");
+    let verb = if options.dry_run { "would" } else { "could" };
+    ensure!(failed == 0, "{failed} keys, settings, buckets or identities {verb} not be imported");
     ensure!(compared.is_none_or(|compared| compared.differences == 0), "the stores differ; see the report");
     Ok(())
 }
@@ -228,10 +247,14 @@ async fn import(
         counts.omissions.add(HIDDEN_BY_MINIO);
     }
     let mut settings = Settings::new(source, target, bucket, overwrite, is_minio);
+    settings.planned = counts.planned.as_ref();
     if !without_settings {
         settings.begin(options.any_owner).await?;
     }
-    let has_locks = settings::has_locks(target, bucket).await?;
+    let target_exists = settings.target_exists;
+    // A bucket that a dry run has not created would have the settings of the source's.
+    let configured = if target_exists { target } else { source };
+    let has_locks = settings::has_locks(configured, bucket).await?;
     let source_has_locks = match settings::has_locks(source, bucket).await {
         // This happens only with `--without-settings`. Assume Object Lock: each version's locks are then requested, and
         // the version fails if that is denied too.
@@ -242,17 +265,18 @@ async fn import(
         source: source.clone(),
         target: target.clone(),
         bucket: bucket.to_owned(),
+        target_exists,
         is_seaweedfs: options.seaweedfs || product == Product::Seaweedfs,
         has_locks,
         source_has_locks,
         avoids_default: !without_settings
-            && settings::has_default_retention(target, bucket).await?
+            && settings::has_default_retention(configured, bucket).await?
             && settings::has_default_retention(source, bucket).await?,
-        encrypts: settings::encrypts(target, bucket).await?,
+        encrypts: settings::encrypts(configured, bucket).await?,
         rejected_classes: Arc::default(),
         omissions: counts.omissions.clone(),
     };
-    let is_hidden = settings::hides_etags(source, bucket).await? || settings::hides_etags(target, bucket).await?;
+    let is_hidden = settings::hides_etags(source, bucket).await? || settings::hides_etags(configured, bucket).await?;
     let turns = Arc::new(Semaphore::new(workers.into()));
     let run = Run { way, counts: counts.clone(), overwrite, delete, quick, repair, is_hidden, turns };
     let copied = run.objects(bar).await;
@@ -269,38 +293,6 @@ async fn import(
         );
     }
     copied.map(|()| run.way)
-}
-
-fn print_summary(counts: &Counts, is_minio: bool, has_read: bool, compared: Option<&Totals>) {
-    let count = |count: &AtomicU64| HumanCount(count.load(Relaxed));
-    if is_minio {
-        println!("Identities       {} copied", count(&counts.identities));
-    }
-    println!("Buckets          {}", count(&counts.buckets));
-    println!("Keys             {}", count(&counts.keys));
-    println!("Already present  {}", count(&counts.same));
-    println!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
-    println!("Updated          {} versions", count(&counts.updated));
-    if has_read {
-        println!("Repaired         {} versions", count(&counts.repaired));
-    }
-    println!("Newer in target  {}", count(&counts.newer));
-    println!("Deleted          {}", count(&counts.deleted));
-    println!("Failed           {}", count(&counts.failed));
-    if let Some(compared) = compared {
-        println!("Compared         {} versions, {}", HumanCount(compared.versions), HumanBytes(compared.bytes));
-        println!("Differences      {}", HumanCount(compared.differences));
-    }
-    for problem in &*counts.problems.lock() {
-        println!("  {problem}");
-    }
-    println!("Not copied");
-    for omission in counts.omissions.lines() {
-        println!("  {omission}");
-    }
-    if !has_read && counts.same.load(Relaxed) > 0 {
-        println!("Objects that were already present were not checked for damage; --repair does that.");
-    }
 }
 
 /// The import of one bucket's objects.
@@ -326,6 +318,11 @@ impl Run {
             self.note(ended);
         }
         walked
+    }
+
+    /// Calls [`Counts::plan`] for an object of this bucket.
+    fn plan(&self, action: Action, key: &str) -> bool {
+        self.counts.plan(action, || format!("{}/{key}", self.way.bucket))
     }
 
     /// Counts a copy task that panicked as a failure.
@@ -395,9 +392,16 @@ impl Run {
                 counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
             }
         }
+        if first < versions.len() {
+            self.plan(Action::Copy, key);
+        }
         let mut guard = if self.overwrite { None } else { Guard::of(known) };
         for version in versions.iter().skip(first) {
-            match self.version(key, version, &mut guard).await {
+            let copied = match counts.planned {
+                Some(_) => Ok(Some(version.size)),
+                None => self.version(key, version, &mut guard).await,
+            };
+            match copied {
                 Ok(None) => {}
                 Ok(Some(size)) => {
                     counts.copied.fetch_add(1, Relaxed);
@@ -416,7 +420,9 @@ impl Run {
     async fn remove(&self, key: &str, known: &[Version]) -> Result<()> {
         ensure!(!self.way.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
         let marker = Version { is_marker: true, ..Version::default() };
-        self.way.copy(key, &marker, Guard::of(known).as_ref()).await?;
+        if !self.plan(Action::Delete, key) {
+            self.way.copy(key, &marker, Guard::of(known).as_ref()).await?;
+        }
         self.counts.deleted.fetch_add(1, Relaxed);
         Ok(())
     }
@@ -446,11 +452,12 @@ impl Run {
             self.counts.problem(format!("{}/{key}: {difference}; see --overwrite", self.way.bucket));
             return Ok(());
         }
-        if wanted.has_metadata_of(&present) {
-            place.update(&present, &wanted).await?;
-        } else {
-            ensure!(is_newest, "the metadata of an earlier version differs, and cannot be changed");
-            self.version(key, version, &mut None).await?;
+        let has_metadata = wanted.has_metadata_of(&present);
+        ensure!(has_metadata || is_newest, "the metadata of an earlier version differs, and cannot be changed");
+        match (self.plan(Action::Update, key), has_metadata) {
+            (true, _) => {}
+            (false, true) => place.update(&present, &wanted).await?,
+            (false, false) => drop(self.version(key, version, &mut None).await?),
         }
         self.counts.updated.fetch_add(1, Relaxed);
         Ok(())

@@ -64,6 +64,10 @@ impl Run {
         if damage.replaceable.is_empty() {
             return Ok(());
         }
+        if self.counts.planned.is_some() {
+            self.counts.repaired.fetch_add(damage.replaceable.len() as u64, Relaxed);
+            return Ok(());
+        }
         let bucket = &self.way.bucket;
         let listed = Lister::below(&self.way.target, bucket, key.to_owned()).next().await?;
         let known = listed.filter(|(first, _)| first == key).unwrap_or_default().1;

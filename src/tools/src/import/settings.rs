@@ -7,6 +7,7 @@ use cairn_gateway_protocol::acl::EXACT_OWNER;
 use cairn_gateway_protocol::xml::event_name;
 use http::{HeaderMap, HeaderValue, Method};
 
+use super::dry_run::{self, Action, Planned};
 use super::policy::translate;
 use crate::store::{S3Request, Store, code_of, with_md5};
 
@@ -37,6 +38,8 @@ const LAST: &[Setting] = &[
     ("logging", "<LoggingEnabled>"),
 ];
 
+const OTHER_OWNER: &str = "the target bucket belongs to another user; pass --any-owner to write to it anyway";
+
 const ENABLED: &[u8] = b"<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Status>Enabled</Status></VersioningConfiguration>";
 
 /// The import of one bucket's settings.
@@ -52,6 +55,10 @@ pub struct Settings<'a> {
     pub notes: Vec<String>,
     /// Subresources that are set only in the target. Collected only with `overwrite`.
     pub leftovers: Vec<&'static str>,
+    /// False if a dry run has not created the target bucket.
+    pub target_exists: bool,
+    /// In a dry run, receives the changes in place of the target.
+    pub planned: Option<&'a Planned>,
     is_minio: bool,
     /// The versioning configuration to apply after all versions have been copied.
     versioning: Option<Bytes>,
@@ -60,7 +67,20 @@ pub struct Settings<'a> {
 impl<'a> Settings<'a> {
     pub fn new(source: &'a Store, target: &'a Store, bucket: &'a str, overwrite: bool, is_minio: bool) -> Self {
         let (problems, notes, leftovers) = Default::default();
-        Self { source, target, bucket, overwrite, problems, notes, leftovers, is_minio, versioning: None }
+        let (target_exists, planned, versioning) = (true, None, None);
+        Self {
+            source,
+            target,
+            bucket,
+            overwrite,
+            problems,
+            notes,
+            leftovers,
+            target_exists,
+            planned,
+            is_minio,
+            versioning,
+        }
     }
 
     /// Creates the bucket if necessary, and applies the settings that must precede its objects.
@@ -70,23 +90,11 @@ impl<'a> Settings<'a> {
     /// unknown; or it would be more open or less encrypted than in the source.
     pub async fn begin(&mut self, any_owner: bool) -> Result<()> {
         let has_locks = has_locks(self.source, self.bucket).await?;
-        let mut headers = HeaderMap::new();
-        headers.insert(EXACT_OWNER, HeaderValue::from_static("true"));
-        if has_locks {
-            headers.insert("x-amz-bucket-object-lock-enabled", HeaderValue::from_static("true"));
+        match self.planned {
+            Some(planned) => self.plan_bucket(planned, any_owner).await?,
+            None => self.create_bucket(has_locks, any_owner).await?,
         }
-        let create = S3Request { method: Method::PUT, bucket: self.bucket, headers, ..S3Request::default() };
-        match self.target.send(&create, b"").await {
-            Err(error) if code_of(&error) == Some("BucketAlreadyOwnedByYou") => {}
-            Err(error) if code_of(&error) == Some("BucketAlreadyExists") => {
-                ensure!(
-                    any_owner,
-                    "the target bucket belongs to another user; pass --any-owner to write to it anyway ({error})"
-                );
-            }
-            made => drop(made?),
-        }
-        if has_locks && !self::has_locks(self.target, self.bucket).await? {
+        if has_locks && self.target_exists && !self::has_locks(self.target, self.bucket).await? {
             self.problems
                 .push("the target bucket already exists without Object Lock: nothing will be locked".to_owned());
         }
@@ -97,6 +105,42 @@ impl<'a> Settings<'a> {
         }
         self.import(FIRST).await;
         Ok(())
+    }
+
+    async fn create_bucket(&self, has_locks: bool, any_owner: bool) -> Result<()> {
+        let mut headers = HeaderMap::new();
+        headers.insert(EXACT_OWNER, HeaderValue::from_static("true"));
+        if has_locks {
+            headers.insert("x-amz-bucket-object-lock-enabled", HeaderValue::from_static("true"));
+        }
+        let create = S3Request { method: Method::PUT, bucket: self.bucket, headers, ..S3Request::default() };
+        match self.target.send(&create, b"").await {
+            Err(error) if code_of(&error) == Some("BucketAlreadyOwnedByYou") => {}
+            Err(error) if code_of(&error) == Some("BucketAlreadyExists") => {
+                ensure!(any_owner, "{OTHER_OWNER} ({error})");
+            }
+            made => drop(made?),
+        }
+        Ok(())
+    }
+
+    /// Does the part of [`Self::create_bucket`] that changes nothing.
+    async fn plan_bucket(&mut self, planned: &Planned, any_owner: bool) -> Result<()> {
+        match self.target.probe(self.bucket).await {
+            Err(error) if code_of(&error) == Some("NoSuchBucket") => {
+                self.target_exists = false;
+                planned.add(Action::CreateBucket, self.bucket.to_owned());
+            }
+            probed => {
+                probed.context("cannot list the bucket in the target")?;
+                ensure!(any_owner || !dry_run::belongs_to_other(self.target, self.bucket).await, OTHER_OWNER);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_target(&self, setting: Setting) -> Result<Option<Bytes>> {
+        if self.target_exists { read(self.target, self.bucket, setting).await } else { Ok(None) }
     }
 
     /// Applies the settings that must follow the objects.
@@ -111,17 +155,9 @@ impl<'a> Settings<'a> {
     /// versioning suspended, each copied version would replace the previous one.
     async fn keep_versions(&mut self) -> Result<()> {
         let Some(wanted) = read(self.source, self.bucket, VERSIONING).await? else { return Ok(()) };
-        let there = read(self.target, self.bucket, VERSIONING).await?;
+        let there = self.read_target(VERSIONING).await?;
         if !there.as_ref().is_some_and(|there| contains(there, ">Enabled<")) {
-            let query = vec![(VERSIONING.0, String::new())];
-            let ask = S3Request {
-                method: Method::PUT,
-                bucket: self.bucket,
-                query,
-                headers: with_md5(ENABLED)?,
-                ..S3Request::default()
-            };
-            self.target.send(&ask, ENABLED).await.context("versioning")?;
+            self.put(VERSIONING.0, ENABLED).await.context("versioning")?;
             let then = if self.overwrite { wanted } else { there.unwrap_or(wanted) };
             self.versioning = Some(then).filter(|then| !contains(then, ">Enabled<"));
         } else if !contains(&wanted, ">Enabled<") {
@@ -138,7 +174,7 @@ impl<'a> Settings<'a> {
     async fn import(&mut self, settings: &[Setting]) -> bool {
         let mut is_done = true;
         for setting in settings {
-            match (read(self.target, self.bucket, *setting).await, self.wanted(*setting).await) {
+            match (self.read_target(*setting).await, self.wanted(*setting).await) {
                 (Ok(there), Ok(Some(document))) if there.is_none() || self.overwrite => {
                     let document = match (setting.0, document.strip_prefix(b"{\"ID\":")) {
                         ("notification", _) => self.known_events(&document),
@@ -147,7 +183,9 @@ impl<'a> Settings<'a> {
                         ("policy", Some(rest)) => [b"{\"Id\":".as_slice(), rest].concat().into(),
                         _ => document,
                     };
-                    is_done &= self.set(setting.0, &document).await;
+                    if self.planned.is_none() || changes(there.as_ref(), &document) {
+                        is_done &= self.set(setting.0, &document).await;
+                    }
                 }
                 (Ok(Some(_)), Ok(None)) if self.overwrite && !GUARDS.contains(setting) => {
                     self.leftovers.push(setting.0);
@@ -198,11 +236,18 @@ impl<'a> Settings<'a> {
         kept.into()
     }
 
+    async fn put(&self, subresource: &'static str, document: &[u8]) -> Result<()> {
+        if let Some(planned) = self.planned {
+            planned.add(Action::Configure, format!("{}: {subresource}", self.bucket));
+            return Ok(());
+        }
+        let (query, headers) = (vec![(subresource, String::new())], with_md5(document)?);
+        let request = S3Request { method: Method::PUT, bucket: self.bucket, query, headers, ..S3Request::default() };
+        self.target.send(&request, document).await.map(drop)
+    }
+
     async fn set(&mut self, subresource: &'static str, document: &[u8]) -> bool {
-        let query = vec![(subresource, String::new())];
-        let headers = with_md5(document).unwrap_or_default();
-        let ask = S3Request { method: Method::PUT, bucket: self.bucket, query, headers, ..S3Request::default() };
-        let set = self.target.send(&ask, document).await;
+        let set = self.put(subresource, document).await;
         if let Err(error) = &set {
             self.problems.push(format!("{subresource}: {error}"));
         }
@@ -265,6 +310,15 @@ pub async fn read(store: &Store, bucket: &str, (subresource, sign): Setting) -> 
             Ok(None)
         }
         Err(error) => Err(error.context(format!("{subresource} cannot be read"))),
+    }
+}
+
+/// Whether writing `document` would change a setting that is now `present`.
+fn changes(present: Option<&Bytes>, document: &Bytes) -> bool {
+    match present {
+        Some(present) => present != document,
+        // MinIO reports a logging configuration without a target for every bucket.
+        None => !contains(document, "<TargetBucket></TargetBucket>"),
     }
 }
 

@@ -1,5 +1,7 @@
 //! HTTP client of the admin commands: TLS trust, timeouts, request signing and error messages.
 
+mod environment;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +17,9 @@ use clap::Args;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use reqwest::{Certificate, Client, Url};
 use serde_json::Value;
+
+use self::environment::default_url;
+pub use self::environment::{LOCAL_URL, credentials, import_credentials, uses_aws_keys};
 
 /// Timeout for connecting, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,11 +44,12 @@ pub struct ConnectOptions {
     pub timeout: Option<humantime::Duration>,
 }
 
-/// Connection to the admin API. Credentials come from `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`.
+/// Connection to the admin API. Credentials come from `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`, or else
+/// from AWS's or MinIO's variables.
 #[derive(Debug, Clone, Args)]
 pub struct Endpoint {
-    /// URL of a Cairn server or gateway.
-    #[arg(long, env = "CAIRN_ENDPOINT", value_name = "URL", default_value = "http://127.0.0.1:9000")]
+    /// URL of a Cairn server or gateway [default: AWS_ENDPOINT_URL if the keys are AWS's, otherwise http://127.0.0.1:9000]
+    #[arg(long, env = "CAIRN_ENDPOINT", value_name = "URL", default_value_t = default_url(), hide_default_value = true)]
     pub endpoint: String,
 
     /// Region to sign requests for. Defaults to the region that the endpoint reports.
@@ -277,17 +283,6 @@ fn refused(refusal: &Value, status: StatusCode, elsewhere: Option<&HeaderValue>)
         (_, _, Some(to)) => anyhow!("the endpoint returned {status} and redirects to {to}"),
         _ => anyhow!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct"),
     }
-}
-
-/// Returns the administrator's access key and secret key from Cairn's environment variables, or else from AWS's.
-///
-/// # Errors
-/// Neither pair of variables is set.
-pub fn credentials() -> Result<(String, String)> {
-    let pair = |key: &str, secret: &str| Some((std::env::var(key).ok()?, std::env::var(secret).ok()?));
-    pair("CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY")
-        .or_else(|| pair("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"))
-        .context("CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY are not set: set them to the root user's keys")
 }
 
 #[cfg(test)]

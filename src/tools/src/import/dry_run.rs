@@ -1,0 +1,79 @@
+//! `cairn import --dry-run`: records the changes that the import would make.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use http::Method;
+use parking_lot::Mutex;
+
+use crate::store::{S3Request, Store};
+
+/// Maximum number of changes of each kind that are listed individually.
+const MAX_LISTED: usize = 100;
+
+/// A kind of change, in the order of the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    ImportIdentity,
+    DisableUser,
+    CreateBucket,
+    Configure,
+    Copy,
+    Update,
+    Delete,
+}
+
+impl Action {
+    fn verb(self) -> &'static str {
+        match self {
+            Self::ImportIdentity => "import",
+            Self::DisableUser => "disable user",
+            Self::CreateBucket => "create bucket",
+            Self::Configure => "configure",
+            Self::Copy => "copy",
+            Self::Update => "update",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+/// For each kind of change, its first subjects in byte order and the number of further ones.
+#[derive(Default)]
+pub struct Planned(Mutex<BTreeMap<Action, (BTreeSet<String>, u64)>>);
+
+impl Planned {
+    pub fn add(&self, action: Action, subject: String) {
+        let mut all = self.0.lock();
+        let (listed, more) = all.entry(action).or_default();
+        listed.insert(subject);
+        if listed.len() > MAX_LISTED {
+            listed.pop_last();
+            *more += 1;
+        }
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (action, (listed, more)) in &*self.0.lock() {
+            lines.extend(listed.iter().map(|subject| format!("{} {subject}", action.verb())));
+            lines.extend((*more > 0).then(|| format!("{} {more} more, which are not listed", action.verb())));
+        }
+        lines
+    }
+}
+
+/// Returns whether an existing bucket is known to belong to another user than the caller. A real import learns this by
+/// trying to create the bucket.
+pub async fn belongs_to_other(store: &Store, bucket: &str) -> bool {
+    let acl = S3Request { bucket, query: vec![("acl", String::new())], ..S3Request::default() };
+    let list = S3Request { query: vec![("max-buckets", "1".to_owned())], ..S3Request::default() };
+    matches!((owner(store, acl).await, owner(store, list).await), (Ok(Some(owner)), Ok(Some(caller))) if owner != caller)
+}
+
+/// Returns the owner's ID in the response to a GET request.
+async fn owner(store: &Store, request: S3Request<'_>) -> Result<Option<String>> {
+    let document = store.document(&S3Request { method: Method::GET, ..request }).await?;
+    let document = String::from_utf8_lossy(&document);
+    let id = document.split_once("<Owner>").and_then(|(_, rest)| rest.split_once("<ID>")?.1.split_once("</ID>"));
+    Ok(id.map(|(id, _)| id.to_owned()))
+}
