@@ -4,7 +4,6 @@ import json
 import os
 
 import pytest
-
 from conftest import BINARY
 from tools import run
 
@@ -43,7 +42,7 @@ def test_an_import_ignores_the_endpoints_of_aws_and_minio(cluster, aws):
     others = {"AWS_ENDPOINT_URL": "no-url", "MINIO_ADDRESS": "no url:1"}
     assert "no-url is not a URL" in cairn(aws | others, "bench", "put", ok=False).stderr
     source = {"CAIRN_SOURCE_ACCESS_KEY": cluster.root.access_key, "CAIRN_SOURCE_SECRET_KEY": cluster.root.secret_key}
-    # The source lacks the bucket, so the import ends after it has parsed the target's URL, and before it connects there.
+    # The source lacks the bucket, so the import ends between parsing the target's URL and connecting to it.
     for kind in [(), ("s3",), ("minio",)]:
         done = cairn(aws | others | source, "import", *kind, cluster.server.url, "no-such-bucket", ok=False)
         assert "has no bucket no-such-bucket" in done.stderr
@@ -63,7 +62,9 @@ def test_minio_root_keys_come_last(cluster, aws, minio, tmp_path):
     assert reaches_cluster(minio | address | {"AWS_ENDPOINT_URL": "no-url"})
     assert reaches_cluster(minio | {"CAIRN_LISTEN": f"0.0.0.0:{cluster.server.port}", "MINIO_ADDRESS": "no url:1"})
     (tmp_path / "password").write_text(cluster.root.secret_key + "\n")
-    assert reaches_cluster(minio | address | {"MINIO_ROOT_PASSWORD": "", "MINIO_ROOT_PASSWORD_FILE": str(tmp_path / "password")})
+    assert reaches_cluster(
+        minio | address | {"MINIO_ROOT_PASSWORD": "", "MINIO_ROOT_PASSWORD_FILE": str(tmp_path / "password")}
+    )
     wrong = minio | {"MINIO_ROOT_PASSWORD": "not the password", "CAIRN_ENDPOINT": cluster.server.url}
     assert "SignatureDoesNotMatch" in cairn(wrong, "status", ok=False).stderr
     assert reaches_cluster(wrong | aws) and reaches_cluster(wrong | cluster.environment)
@@ -72,5 +73,7 @@ def test_minio_root_keys_come_last(cluster, aws, minio, tmp_path):
 
 def test_an_import_does_not_use_minio_root_keys_for_its_target(cluster, minio):
     source = {"CAIRN_SOURCE_ACCESS_KEY": cluster.root.access_key, "CAIRN_SOURCE_SECRET_KEY": cluster.root.secret_key}
-    done = cairn(minio | source, "import", cluster.server.url, "no-such-bucket", "--endpoint", cluster.server.url, ok=False)
+    done = cairn(
+        minio | source, "import", cluster.server.url, "no-such-bucket", "--endpoint", cluster.server.url, ok=False
+    )
     assert "CAIRN_ROOT_SECRET_KEY are not set" in done.stderr

@@ -253,7 +253,7 @@ def test_completions_and_manual_pages(cairn):
     assert run("bash", "-c", asking).stdout == "--encrypt-to\n"
     assert all(b"mirror" in cairn("completions", shell) for shell in ["zsh", "fish"])
     cairn("man", "man1", env={"CAIRN_AUDIT_WEBHOOK": "http://hush"})
-    assert "remove everything from the target" in Path("man1/cairn-mirror.1").read_text()
+    assert "delete everything in the target" in Path("man1/cairn-mirror.1").read_text()
     assert "hush" not in Path("man1/cairn-server.1").read_text()
 
 

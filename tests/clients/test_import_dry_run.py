@@ -1,5 +1,8 @@
 """`cairn import --dry-run` sends only reads, and predicts the totals of the import."""
 
+# An imported fixture is also a parameter.
+# ruff: noqa: F811
+
 import contextlib
 import json
 import os
@@ -27,7 +30,9 @@ def read_only(service):
 def import_from(old, new, *arguments, kind="s3", ok=True):
     variables = {"CAIRN_SOURCE_ACCESS_KEY": old.keys.access_key, "CAIRN_SOURCE_SECRET_KEY": old.keys.secret_key}
     variables |= {"CAIRN_ROOT_ACCESS_KEY": new.keys.access_key, "CAIRN_ROOT_SECRET_KEY": new.keys.secret_key}
-    return run(BINARY, "import", kind, old.url, *arguments, "--endpoint", new.url, env=os.environ | variables, ok=ok).stdout
+    return run(
+        BINARY, "import", kind, old.url, *arguments, "--endpoint", new.url, env=os.environ | variables, ok=ok
+    ).stdout
 
 
 def plan_then_import(old, new, *arguments, **options):
@@ -50,7 +55,11 @@ def test_a_dry_run_predicts_a_first_and_a_repeated_import(stores):
         s3.put_object(Bucket="dry", Key=key, Body=os.urandom(100))
     s3.delete_object(Bucket="dry", Key="c")
     text = import_from(old, new, "dry", "--dry-run")
-    assert text.startswith("Dry run: nothing was changed") and "  create bucket dry\n" in text and "5 versions, 400 B" in text
+    assert (
+        text.startswith("Dry run: nothing was changed")
+        and "  create bucket dry\n" in text
+        and "5 versions, 400 B" in text
+    )
 
     planned = plan_then_import(old, new, "dry")
     assert {"create bucket dry", "configure dry: versioning", "configure dry: tagging"} <= set(planned)

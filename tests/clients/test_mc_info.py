@@ -5,7 +5,6 @@ import shutil
 import time
 
 import pytest
-
 from conftest import Cluster, Process, Service
 from ports import free_port
 from test_mc import Mc
@@ -39,12 +38,24 @@ def test_the_figures_are_true(tmp_path):
         file_system = os.statvfs(tmp_path)
         capacity = file_system.f_blocks * file_system.f_frsize
         assert sum(drive["totalspace"] for drive in server["drives"]) == pytest.approx(capacity, abs=4)
-        assert sorted(os.path.basename(drive["path"]) for drive in server["drives"]) == ["disk1", "disk2", "disk3", "disk4"]
+        assert sorted(os.path.basename(drive["path"]) for drive in server["drives"]) == [
+            "disk1",
+            "disk2",
+            "disk3",
+            "disk4",
+        ]
         total, unit = text.split("(total: ")[1].split(")")[0].split()
         assert float(total) * 1024 ** "BKMGTP".index(unit[0]) == pytest.approx(capacity, rel=0.06)
 
         port = free_port()
-        addresses = ["--listen", f"127.0.0.1:{port}", "--rpc", f"127.0.0.1:{free_port()}", "--join", f"127.0.0.1:{cluster.rpc}"]
+        addresses = [
+            "--listen",
+            f"127.0.0.1:{port}",
+            "--rpc",
+            f"127.0.0.1:{free_port()}",
+            "--join",
+            f"127.0.0.1:{cluster.rpc}",
+        ]
         node = Process(["server", tmp_path / "disk5", *addresses], cluster.environment, port, tmp_path / "node.log")
         eventually(lambda: "5 drives online" in mc("admin", "info", "c").stdout)
         node.kill()

@@ -1,5 +1,8 @@
 """`cairn mirror` with `--remove`, `--interactive` and `--watch`."""
 
+# Imported fixtures are also parameters, and `Bucket.keys` is not a dict's.
+# ruff: noqa: F811, SIM118
+
 import contextlib
 import os
 import pathlib
@@ -8,7 +11,6 @@ import signal
 import time
 
 import pytest
-
 from own_client import DENIED, b, cairn, proxy, service  # noqa: F401
 from tools import eventually, run
 
@@ -33,9 +35,11 @@ class Watcher:
 
     def wait_for_passes(self):
         """Waits for enough passes to outlast the delay of `FAST`. Each pass lists the bucket once."""
-        listings = lambda: sum("list-type" in request.path for request in self.proxy.seen)
-        before = listings()
-        eventually(lambda: listings() >= before + 10, 30)
+        before = self.listings()
+        eventually(lambda: self.listings() >= before + 10, 30)
+
+    def listings(self):
+        return sum("list-type" in request.path for request in self.proxy.seen)
 
 
 @pytest.fixture

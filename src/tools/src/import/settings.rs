@@ -317,8 +317,8 @@ pub async fn read(store: &Store, bucket: &str, (subresource, sign): Setting) -> 
 fn changes(present: Option<&Bytes>, document: &Bytes) -> bool {
     match present {
         Some(present) => present != document,
-        // MinIO reports a logging configuration without a target for every bucket.
-        None => !contains(document, "<TargetBucket></TargetBucket>"),
+        // For every bucket, MinIO returns a logging configuration that is commented out.
+        None => !contains(document, "<!--<LoggingEnabled>"),
     }
 }
 
