@@ -3,21 +3,25 @@
 //! The requests are signed as root and passed to the gateway's request handler in this process. So they are authorized
 //! and audited like any others, and do not depend on the listening address or on TLS.
 
-use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::body::{Body, Bytes};
-use cairn_cli_tools::declare::{Client, Declared, MAX_RESPONSE_LEN, Transport, converge};
+use cairn_cli_tools::declare::{Client, Converged, Declared, MAX_RESPONSE_LEN, STARTUP_ADDRESS, Transport, converge};
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::middleware::Service;
 use cairn_gateway::origin::Peer;
 use cairn_gateway::server::{Hooks, Limits};
 use cairn_storage::cluster::RootCredentials;
+use cairn_storage::cluster::identity::{self, Found};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
+
+/// Timeout for finding out whether the data directories are new, in case a disk hangs.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The validated state to create at startup.
 pub struct Provisioning(Declared);
@@ -32,7 +36,16 @@ impl Provisioning {
         for name in buckets {
             declared.add_bucket(name).context("--bucket (CAIRN_BUCKETS)")?;
         }
+        declared.check_startup_access().context("--apply")?;
         Ok(Some(Self(declared)))
+    }
+
+    /// Fails if a server without `--join` would create a cluster in `directories` that the state conflicts with.
+    pub async fn check_first_start(&self, directories: &[PathBuf], root: Option<&RootCredentials>) -> Result<()> {
+        match self.0.check_new_cluster(root.map(|root| root.access_key.as_str())) {
+            Err(conflict) if are_new(directories.to_vec()).await => Err(conflict.context("--apply")),
+            _ => Ok(()),
+        }
     }
 
     /// Applies the state through `gateway`, as the root user.
@@ -49,10 +62,22 @@ impl Provisioning {
         let changes = converge(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });
-        let changes = Box::pin(changes).await.context("failed to apply the declared state")?;
-        tracing::info!(changes, "the cluster matches the declared state");
+        let Converged { changes, warnings } = Box::pin(changes).await.context("failed to apply the declared state")?;
+        for problem in &warnings {
+            tracing::warn!(problem, "a declared key does not work");
+        }
+        if warnings.is_empty() {
+            tracing::info!(changes, "the cluster matches the declared state");
+        }
         Ok(())
     }
+}
+
+/// Returns whether every directory is known to be missing or empty. The node reports an unusable one when it starts.
+async fn are_new(directories: Vec<PathBuf>) -> bool {
+    let inspect =
+        move || directories.iter().all(|path| matches!(identity::inspect(path), Ok(Found::Missing | Found::Empty)));
+    matches!(tokio::time::timeout(INSPECT_TIMEOUT, tokio::task::spawn_blocking(inspect)).await, Ok(Ok(true)))
 }
 
 struct InProcess(Service);
@@ -61,7 +86,7 @@ impl Transport for InProcess {
     fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Bytes>>> {
         // The request crosses no network, so it counts as secure for `aws:SecureTransport`. The header says the same
         // in case the loopback address is a trusted proxy.
-        request.extensions_mut().insert(Peer { address: Ipv4Addr::LOCALHOST.into(), secure: true });
+        request.extensions_mut().insert(Peer { address: STARTUP_ADDRESS, secure: true });
         request.headers_mut().insert("x-forwarded-proto", HeaderValue::from_static("https"));
         Box::pin(async move {
             let (head, body) = Box::pin(self.0.handle(request.map(Body::from))).await.response.into_parts();

@@ -56,6 +56,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral: bool) -> Result<()> {
     let shutdown = Shutdown::listen()?;
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
+    if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
+        let root = credentials::root()?.map(|root| root.credentials);
+        provisioning.check_first_start(&directories, root.as_ref()).await?;
+    }
     let recorded = metrics::record()?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;

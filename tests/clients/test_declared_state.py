@@ -6,6 +6,7 @@ import json
 import os
 import pathlib
 import re
+import time
 import uuid
 
 import botocore.exceptions
@@ -168,6 +169,48 @@ def test_a_bad_value_stops_startup_before_the_directory_is_created(tmp_path, fla
     assert not (tmp_path / "disk").exists()
 
 
+def guarded_bucket(name, condition, settings="versioning = true"):
+    """Declares a bucket whose policy denies every request that meets the condition."""
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": f"arn:aws:s3:::{name}"}
+    policy = json.dumps({"Statement": [deny | {"Condition": condition}]})
+    return f"[buckets.{name}]\npolicy = '{policy}'\n{settings}\n"
+
+
+def outside(*networks):
+    return {"NotIpAddress": {"aws:SourceIp": networks}}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("[users.u]\npolicies = ['typo']", "users.u.policies: there is no policy"),
+        ("[users.u]\n[keys.KEY]\nuser = 'u'", "keys.KEY: the key does not exist yet"),
+        ("[users.root]", "users.root: the root user"),
+        (f"[users.u]\n[keys.{ROOT.access_key}]\nuser = 'u'\nsecret_env = 'APP_SECRET'", "belongs to the user"),
+        (guarded_bucket("inner", outside("10.0.0.0/8")), "buckets.inner.policy: statement 1 denies s3:GetBucketVers"),
+    ],
+    ids=["policy", "secret", "root", "root-key", "lockout"],
+)
+def test_a_file_that_a_new_cluster_would_reject_creates_nothing(tmp_path, text, message):
+    (tmp_path / "state.toml").write_text(text)
+    arguments = server_arguments(tmp_path, free_port(), "--apply", tmp_path / "state.toml")
+    assert message in run(BINARY, *arguments, env=os.environ | ENVIRONMENT, ok=False, timeout=30).stderr
+    assert not (tmp_path / "disk").exists()
+
+
+def test_a_restart_replaces_a_lockout_policy_and_warns_of_a_disabled_key(tmp_path):
+    file, key = tmp_path / "state.toml", "[keys.app-key]\nuser = 'app'\n"
+    file.write_text(guarded_bucket("inner", outside("10.0.0.0/8"), "") + f"[users.app]\n{key}secret_env = 'APP_SECRET'")
+    with server(tmp_path, "--apply", file) as first:
+        run(BINARY, "key", "disable", "app-key", "--endpoint", first.url, env=os.environ | ENVIRONMENT)
+    # Only an existing cluster accepts this key, which has no secret and an undeclared user.
+    file.write_text(guarded_bucket("inner", outside("10.0.0.0/8", "127.0.0.1/32")) + key)
+    with server(tmp_path, "--apply", file) as second:
+        assert client(second, ROOT).get_bucket_versioning(Bucket="inner")["Status"] == "Enabled"
+    log = second.log.read_text()
+    assert "keys.app-key: the key is disabled" in log and "the cluster matches" not in log
+
+
 def gateway_arguments(site, port, *flags):
     return ["gateway", "--listen", f"127.0.0.1:{port}", "--join", f"127.0.0.1:{site.cluster.rpc}", *flags]
 
@@ -279,6 +322,44 @@ def test_a_policy_that_locks_root_out_can_be_replaced(site):
     site.s3.delete_bucket(Bucket="closed")
 
 
+def test_a_policy_that_hides_settings_is_named_exported_and_replaced_first(site):
+    needs_tls = guarded_bucket("hidden", {"Bool": {"aws:SecureTransport": "false"}})
+    error = site.cairn("apply", site.file(needs_tls), ok=False).stderr
+    assert "changes were made" in error and "buckets.hidden.policy: under this policy" in error
+    assert "buckets.hidden.policy: under this policy" in site.refuses(needs_tls)
+
+    exported = site.cairn("export")
+    assert "# Not exported: the settings that the caller may not read (versioning, object-lock," in exported.stdout
+    assert "warning: buckets.hidden:" in exported.stderr
+    assert site.apply(exported.stdout) == []
+
+    assert site.apply(guarded_bucket("hidden", outside("127.0.0.0/8"), "versioning = false")) == [
+        "buckets.hidden.policy: set the bucket policy (first, because the bucket's other settings cannot be read)",
+        "buckets.hidden.versioning: suspend",
+    ]
+
+
+@pytest.mark.parametrize("problem", ["key is disabled", "key has expired", "key's user is disabled"])
+def test_a_revoked_key_is_reported_and_stays_revoked(site, problem):
+    name = uuid.uuid4().hex
+    file = site.file(f"[users.{name}]\n[keys.{name}]\nuser = '{name}'\nsecret_env = 'APP_SECRET'")
+    site.cairn("apply", file)
+    site.cairn("key", "set", name, "--expires", "2999-01-01T00:00:00Z")
+    assert site.cairn("apply", file).stderr == ""
+    if problem == "key has expired":
+        expiry = int(time.time()) + 3
+        site.cairn("key", "set", name, "--expires", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expiry)))
+        time.sleep(max(0, expiry + 0.1 - time.time()))
+    else:
+        site.cairn("user" if "user" in problem else "key", "disable", name)
+    warning = f"keys.{name}: the {problem}"
+    for flags in [], ["--dry-run"]:
+        done = site.cairn("apply", file, *flags)
+        assert warning in done.stderr and "matches" not in done.stdout
+    rotated = json.loads(site.cairn("apply", file, "--json", APP_SECRET="another-secret").stdout)
+    assert len(rotated["changes"]) == 1 and rotated["warnings"][0].startswith(warning)
+
+
 def test_transient_failures_are_retried_and_others_are_reported(site):
     def fail(operation, *fault):
         site.cairn("fault", "add", *fault, "--operation", operation, "--bucket", "flaky")
@@ -304,6 +385,8 @@ BAD_POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:
         ("[buckets.Abc]", "buckets.Abc: a bucket name"),
         ("[buckets.abc]\nversioning = 'yes'", "buckets.abc.versioning: expected true or false"),
         ("[buckets.abc]\nquota = -1", "buckets.abc.quota: expected"),
+        ("[buckets.abc]\nquota = '99999999999PiB'", "buckets.abc.quota: expected"),
+        ("[buckets.abc]\nquota = '18446744073709551616'", "buckets.abc.quota: expected"),
         ("[buckets.abc]\nlock = true\nversioning = false", "buckets.abc.versioning:"),
         ("[buckets.abc]\nretention = { mode = 'governance', years = 999 }", "buckets.abc.retention:"),
         ("[[buckets.abc.lifecycle]]\nprefix = 'a'", "buckets.abc.lifecycle[0]: At least one action"),
@@ -318,7 +401,7 @@ BAD_POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:
         ("[keys.KEY]\nuser = ''\nsecret_env = 'APP_SECRET'", "keys.KEY.user: the name must"),
         ("[users.u]\n[keys.KEY]\nuser = 'u'", "keys.KEY: the key does not exist yet"),
         ("[users.u]\n[keys.ROOTROOTROOTROOTROOT]\nuser = 'u'\nsecret_env = 'APP_SECRET'", "belongs to the user"),
-        ("[keys.KEY]\nuser = 'u'\nsecret_env = 'UNSET_SECRET'", "keys.KEY.secret_env: the environment variable UNSET"),
+        ("[keys.KEY]\nuser = 'u'\nsecret_env = 'UNSET_SECRET'", "keys.KEY.secret_env: the environment variable"),
         ("[keys.KEY]\nuser = 'u'\nsecret_env = 'CAIRN_RESERVE'", "keys.KEY.secret_env: the secret must have 8"),
         (f"[keys.KEY]\nuser = 'u'\nsecret_env = '{SECRET}'", "keys.KEY.secret_env:"),
         (f"[keys.KEY]\nuser = 'u'\nsecret = '{SECRET}'", "keys.KEY.secret: unknown setting"),
@@ -329,6 +412,11 @@ BAD_POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:
 def test_a_bad_value_is_named_and_changes_nothing(site, text, message):
     error = site.refuses(text)
     assert message in error and SECRET not in error
+
+
+def test_a_secret_that_looks_like_a_variable_name_is_not_quoted(site):
+    error = site.refuses("[keys.KEY]\nuser = 'u'\nsecret_env = 'ABCDEF1234567890SECRET'")
+    assert "keys.KEY.secret_env:" in error and "ABCDEF" not in error
 
 
 def test_a_conflict_with_the_current_state_changes_nothing(site):

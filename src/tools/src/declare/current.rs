@@ -15,7 +15,7 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::client::{Call, Client};
-use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, PolicyState};
+use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, PolicyState, Subresource};
 use super::section::join;
 use crate::store::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
 
@@ -134,52 +134,62 @@ async fn read_bucket(client: &Client, name: &str, declared: Option<&Bucket>) -> 
         Ok(state) => Ok(Some(state)),
         Err(error) if code_of(&error) == Some("NoSuchBucket") => Ok(None),
         Err(error) => {
-            let is_denied = code_of(&error) == Some("AccessDenied");
-            let hint = if is_denied { " (check the bucket's policy and the caller's permissions)" } else { "" };
+            let hint = if is_denied(&error) { " (check the bucket's policy and the caller's permissions)" } else { "" };
             Err(error.context(format!("failed to read {}{hint}", join("buckets", name))))
         }
     }
 }
 
 async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -> Result<BucketState> {
-    let needs = |is_declared: fn(&Bucket) -> bool| declared.is_none_or(is_declared);
+    let mut state = BucketState::default();
     // The policy also shows whether the bucket exists, because no policy can deny this request to root.
-    let policy = get_setting(client, name, "policy").await?;
-    let policy = policy.map(|text| String::from_utf8_lossy(&text).into_owned());
-    let mut state = BucketState { policy, ..BucketState::default() };
-    if needs(|bucket| bucket.versioning.is_some())
-        && let Some(document) = get_setting(client, name, "versioning").await?
-    {
-        let (status, _) = read_versioning(&document)?;
-        state.versioning = status.and_then(|status| Versioning::named(status.as_bytes())).unwrap_or_default();
+    match get_setting(client, name, "policy").await {
+        Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("policy"),
+        policy => state.policy = policy?.map(|text| String::from_utf8_lossy(&text).into_owned()),
     }
-    if needs(|bucket| bucket.lock.is_some() || bucket.retention.is_some() || bucket.versioning == Some(false))
-        && let Some(document) = get_setting(client, name, "object-lock").await?
-    {
-        state.lock = Some(read_configuration(&document)?);
+    for setting in Subresource::ALL {
+        if declared.is_some_and(|bucket| !bucket.needs(setting)) {
+            continue;
+        }
+        match get_setting(client, name, setting.query()).await {
+            Ok(Some(document)) => parse_setting(setting, &document, &mut state)?,
+            Ok(None) => {}
+            Err(error) if is_denied(&error) => state.denied.push(setting.query()),
+            Err(error) => return Err(error),
+        }
     }
     if declared.is_some_and(|bucket| bucket.public_read.is_some() || bucket.policy.is_some()) {
         match get_setting(client, name, "publicAccessBlock").await {
             Ok(Some(document)) => state.block = read_public_access_block(&document)?,
             // A policy that locks the caller out must remain replaceable. The server enforces the block anyway.
-            Err(error) if code_of(&error) != Some("AccessDenied") => return Err(error),
+            Err(error) if !is_denied(&error) => return Err(error),
             _ => {}
         }
     }
-    if needs(|bucket| bucket.lifecycle.is_some())
-        && let Some(document) = get_setting(client, name, "lifecycle").await?
-    {
-        state.lifecycle = read_lifecycle(&document)?;
-    }
-    if needs(|bucket| bucket.cors.is_some())
-        && let Some(document) = get_setting(client, name, "cors").await?
-    {
-        state.cors = read_cors(&document)?.0;
-    }
-    if needs(|bucket| bucket.quota_bytes.is_some() || bucket.quota_objects.is_some()) {
-        state.quota = get_json(client, &["quota", name]).await?;
+    if declared.is_none_or(|bucket| bucket.quota_bytes.is_some() || bucket.quota_objects.is_some()) {
+        match get_json(client, &["quota", name]).await {
+            Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("quota"),
+            quota => state.quota = quota?,
+        }
     }
     Ok(state)
+}
+
+fn parse_setting(setting: Subresource, document: &Bytes, state: &mut BucketState) -> Result<()> {
+    match setting {
+        Subresource::Versioning => {
+            let (status, _) = read_versioning(document)?;
+            state.versioning = status.and_then(|status| Versioning::named(status.as_bytes())).unwrap_or_default();
+        }
+        Subresource::Lock => state.lock = Some(read_configuration(document)?),
+        Subresource::Lifecycle => state.lifecycle = read_lifecycle(document)?,
+        Subresource::Cors => state.cors = read_cors(document)?.0,
+    }
+    Ok(())
+}
+
+fn is_denied(error: &anyhow::Error) -> bool {
+    code_of(error) == Some("AccessDenied")
 }
 
 /// Fetches a bucket's subresource. Returns `None` if the bucket does not have it.

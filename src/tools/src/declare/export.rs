@@ -78,6 +78,9 @@ impl File {
         if !self.named("buckets", name, names::bucket, settings) {
             return;
         }
+        if !bucket.denied.is_empty() {
+            self.omitted(&format!("the settings that the caller may not read ({})", bucket.denied.join(", ")));
+        }
         let path = join("buckets", name);
         // A partial list would remove the other rules.
         match bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>() {

@@ -14,6 +14,7 @@ mod plan;
 mod remote;
 mod rules;
 mod section;
+mod startup;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_storage_base::types::now_ms;
 use clap::Args;
 use http::StatusCode;
 use serde_json::json;
@@ -28,6 +30,7 @@ use serde_json::json;
 pub use self::client::{Client, MAX_RESPONSE_LEN, Transport};
 pub use self::model::Declared;
 pub use self::plan::Change;
+pub use self::startup::STARTUP_ADDRESS;
 use crate::store::{code_of, status_of};
 
 /// Maximum rounds of changes. More than one is needed only if another process changes the same things.
@@ -56,6 +59,14 @@ pub struct Export {
     endpoint: Endpoint,
 }
 
+/// The result of [`converge`].
+pub struct Converged {
+    /// The number of changes made.
+    pub changes: usize,
+    /// Declared keys that do not work, each with the reason and the remedy.
+    pub warnings: Vec<String>,
+}
+
 /// Runs `cairn apply`.
 ///
 /// # Errors
@@ -72,14 +83,20 @@ pub async fn apply(arguments: Apply) -> Result<()> {
             let _ = writeln!(std::io::stdout(), "{}: {}", change.setting, change.description);
         }
     };
-    if dry_run {
-        plan::plan(&declared, &current::read(&client, &declared).await?)?.iter().for_each(&mut report);
+    let warnings = if dry_run {
+        let current = current::read(&client, &declared).await?;
+        plan::plan(&declared, &current)?.iter().for_each(&mut report);
+        plan::warnings(&declared, &current, now_ms())
     } else {
-        converge(&client, &declared, &mut report).await?;
+        converge(&client, &declared, &mut report).await?.warnings
+    };
+    for warning in &warnings {
+        warn(warning);
     }
     let count = if changes.len() == 1 { "1 change".to_owned() } else { format!("{} changes", changes.len()) };
     let summary = match dry_run {
-        _ if endpoint.json => json!({ "dry_run": dry_run, "changes": changes }).to_string(),
+        _ if endpoint.json => json!({ "dry_run": dry_run, "changes": changes, "warnings": warnings }).to_string(),
+        _ if changes.is_empty() && !warnings.is_empty() => "No changes, but not every declared key works.".to_owned(),
         _ if changes.is_empty() => format!("No changes: the cluster matches {}.", file.display()),
         true => format!("Dry run: {count} to apply."),
         false => format!("Applied {count}."),
@@ -93,26 +110,38 @@ pub async fn apply(arguments: Apply) -> Result<()> {
 /// A request fails. Nothing is printed then.
 pub async fn export(arguments: Export) -> Result<()> {
     let client = remote::connect(&arguments.endpoint)?;
-    let mut text = export::render(&current::read_all(&client).await?);
+    let current = current::read_all(&client).await?;
+    for (name, bucket) in current.buckets.iter().filter(|(_, bucket)| !bucket.denied.is_empty()) {
+        let (path, denied) = (section::join("buckets", name), bucket.denied.join(", "));
+        warn(&format!("{path}: the settings that the caller may not read are not exported ({denied})"));
+    }
+    let mut text = export::render(&current);
     if arguments.endpoint.json {
         text = serde_json::to_string(&text.parse::<toml::Table>()?)? + "\n";
     }
     Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
-/// Changes the cluster until a fresh read shows that it matches `declared`. Calls `report` after each change, and
-/// returns their number.
+fn warn(message: &str) {
+    // A closed pipe must not fail the command.
+    let _ = writeln!(std::io::stderr(), "warning: {message}");
+}
+
+/// Changes the cluster until a fresh read shows that it matches `declared`. Calls `report` after each change.
 ///
 /// # Errors
 /// The declaration conflicts with the cluster's state, a request fails, or the state keeps changing.
-pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnMut(&Change)) -> Result<usize> {
+pub async fn converge(client: &Client, declared: &Declared, mut report: impl FnMut(&Change)) -> Result<Converged> {
     let (mut applied, mut round, mut conflict) = (0, 0, None);
     loop {
-        let changes = match current::read(client, declared).await.and_then(|current| plan::plan(declared, &current)) {
+        let current = current::read(client, declared).await;
+        let (changes, current) = match current.and_then(|current| Ok((plan::plan(declared, &current)?, current))) {
             Err(error) if applied > 0 => return Err(error.context("changes were made, but checking the result failed")),
-            changes => changes?,
+            planned => planned?,
         };
-        let Some(first) = changes.first() else { return Ok(applied) };
+        let Some(first) = changes.first() else {
+            return Ok(Converged { changes: applied, warnings: plan::warnings(declared, &current, now_ms()) });
+        };
         if round == MAX_ROUNDS {
             let setting = &first.setting;
             return Err(conflict.unwrap_or_else(|| {

@@ -34,6 +34,51 @@ pub(super) struct Bucket {
     pub cors: Option<Vec<cors::Rule>>,
 }
 
+impl Bucket {
+    /// Returns whether the plan for this bucket depends on the current value of `setting`.
+    pub fn needs(&self, setting: Subresource) -> bool {
+        match setting {
+            Subresource::Versioning => self.versioning.is_some(),
+            Subresource::Lock => self.lock.is_some() || self.retention.is_some() || self.versioning == Some(false),
+            Subresource::Lifecycle => self.lifecycle.is_some(),
+            Subresource::Cors => self.cors.is_some(),
+        }
+    }
+}
+
+/// A bucket setting that the bucket's policy can hide even from root.
+#[derive(Clone, Copy)]
+pub(super) enum Subresource {
+    Versioning,
+    Lock,
+    Lifecycle,
+    Cors,
+}
+
+impl Subresource {
+    pub const ALL: [Self; 4] = [Self::Versioning, Self::Lock, Self::Lifecycle, Self::Cors];
+
+    /// Returns the query that reads the setting.
+    pub fn query(self) -> &'static str {
+        match self {
+            Self::Versioning => "versioning",
+            Self::Lock => "object-lock",
+            Self::Lifecycle => "lifecycle",
+            Self::Cors => "cors",
+        }
+    }
+
+    /// Returns the policy action that reading the setting needs.
+    pub fn read_action(self) -> &'static str {
+        match self {
+            Self::Versioning => "s3:GetBucketVersioning",
+            Self::Lock => "s3:GetBucketObjectLockConfiguration",
+            Self::Lifecycle => "s3:GetLifecycleConfiguration",
+            Self::Cors => "s3:GetBucketCORS",
+        }
+    }
+}
+
 /// A declared user or group. A group has no `groups`.
 #[derive(Default)]
 pub(super) struct Holder {
@@ -67,6 +112,8 @@ pub(super) struct BucketState {
     pub block: PublicAccessBlock,
     pub lifecycle: Vec<lifecycle::Rule>,
     pub cors: Vec<cors::Rule>,
+    /// The settings that the caller was not allowed to read. Their fields have the default value.
+    pub denied: Vec<&'static str>,
 }
 
 /// A user or group, as the admin API returns it. The default is the state of a new one.

@@ -229,11 +229,7 @@ fn read_file(path: &Path, max_len: u64) -> Result<Zeroizing<String>> {
 
 fn read_variable(name: &str) -> Result<Zeroizing<String>> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty());
-    value.map(Zeroizing::new).ok_or_else(|| {
-        // An unusual name may be the secret itself, written here by mistake.
-        match name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_') {
-            true => anyhow!("the environment variable {name} is not set"),
-            false => anyhow!("no environment variable of this name is set; give the variable's name, not the secret"),
-        }
-    })
+    // The name is not quoted, because it may be the secret itself, written here by mistake.
+    let problem = "the environment variable that it names is empty or not set; give a variable's name, not the secret";
+    value.map(Zeroizing::new).context(problem)
 }

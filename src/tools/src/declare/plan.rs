@@ -3,6 +3,7 @@
 //! No request deletes a bucket, an object, a user, a group, a key or a named policy.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Error, Result, anyhow, bail, ensure};
 use cairn_gateway_policy::is_public;
@@ -44,6 +45,29 @@ pub(super) fn plan(declared: &Declared, current: &Current) -> Result<Vec<Change>
     problems.extend(declared.keys.iter().filter_map(|(name, key)| plan.key(name, key).err()));
     ensure_none(&problems)?;
     Ok(plan.changes)
+}
+
+/// Lists the declared keys that the cluster rejects. They stay as they are, because someone may have revoked them.
+pub(super) fn warnings(declared: &Declared, current: &Current, now_ms: u64) -> Vec<String> {
+    let now = UNIX_EPOCH + Duration::from_millis(now_ms);
+    let is_past = |time: &str| humantime::parse_rfc3339(time).is_ok_and(|time| time <= now);
+    let warning = |(name, key): (&String, &Key)| {
+        let user = current.users.get(&key.user)?;
+        let state = user.keys.iter().find(|state| state.access_key == *name);
+        let is_user_state_declared = declared.users.get(&key.user).is_some_and(|user| user.disabled.is_some());
+        let (problem, remedy) = match state {
+            Some(state) if state.disabled => ("the key is disabled", format!("run `cairn key enable {name}`")),
+            Some(state) if state.expires.as_deref().is_some_and(is_past) => {
+                ("the key has expired", format!("run `cairn key set {name} --no-expiry`"))
+            }
+            _ if user.disabled && !is_user_state_declared => {
+                ("the key's user is disabled", format!("set {}.disabled to false", join("users", &key.user)))
+            }
+            _ => return None,
+        };
+        Some(format!("{}: {problem}, so its requests are denied; to restore it, {remedy}", join("keys", name)))
+    };
+    declared.keys.iter().filter_map(warning).collect()
 }
 
 struct Plan<'a> {
@@ -140,6 +164,7 @@ impl Plan<'_> {
     fn bucket(&mut self, name: &str, wanted: &Bucket) -> Result<()> {
         let path = join("buckets", name);
         let old = match self.current.buckets.get(name) {
+            Some(old) if !old.denied.is_empty() => return self.unreadable_bucket(name, &path, wanted, old),
             Some(old) => old.clone(),
             None if wanted.lock == Some(true) => {
                 let headers = vec![("x-amz-bucket-object-lock-enabled", "true")];
@@ -159,6 +184,27 @@ impl Plan<'_> {
         self.rules(name, &path, wanted, &old);
         // Last, because a policy can deny the other requests.
         self.bucket_policy(name, &path, wanted, &old)
+    }
+
+    /// Plans only the policy of a bucket whose other settings could not be read. The next round plans those.
+    fn unreadable_bucket(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) -> Result<()> {
+        let denied = old.denied.join(", ");
+        ensure!(
+            wanted.policy.is_some() && old.policy.is_some(),
+            "{path}: the caller may not read its settings ({denied}); check the bucket's policy and the caller's \
+             permissions"
+        );
+        let planned = self.changes.len();
+        self.bucket_policy(name, path, wanted, old)?;
+        let Some(change) = self.changes.get_mut(planned) else {
+            bail!(
+                "{path}.policy: under this policy, the caller may not read the bucket's other declared settings \
+                 ({denied}); apply the file from an address, over a protocol and as a user that the policy allows, \
+                 or correct the policy in the file and apply it again"
+            )
+        };
+        change.description.push_str(" (first, because the bucket's other settings cannot be read)");
+        Ok(())
     }
 
     fn versioning(&mut self, name: &str, path: &str, wanted: &Bucket, old: &BucketState) -> Result<()> {

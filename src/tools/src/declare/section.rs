@@ -74,11 +74,16 @@ impl Section {
     }
 }
 
-/// Converts a number of bytes, or a string such as `10GiB`.
+/// Converts a number of bytes, or a string such as `10GiB`. Returns `None` if it does not fit in 64 bits.
 pub(super) fn size(value: &Value) -> Option<u64> {
     match value {
         Value::Integer(bytes) => u64::try_from(*bytes).ok(),
-        other => other.as_str()?.parse::<ByteSize>().ok().map(|size| size.as_u64()),
+        other => {
+            let text = other.as_str()?;
+            // `ByteSize` saturates on overflow.
+            let with_unit = || text.parse::<ByteSize>().ok().map(|size| size.as_u64()).filter(|size| *size < u64::MAX);
+            text.parse().ok().or_else(with_unit)
+        }
     }
 }
 
