@@ -3,6 +3,7 @@
 # Test parameters shadow the imported fixture `chromium`.
 # ruff: noqa: F811
 
+import gzip
 import io
 import json
 import os
@@ -258,6 +259,42 @@ def test_the_switch_recognizes_a_statement_by_its_content(page, s3, bucket):
     expect(page.get_by_text("public through another policy statement")).to_be_visible()
 
 
+def test_turning_the_switch_off_keeps_other_resources(page, store, s3, bucket):
+    put_many(s3, bucket, ["a", "site/a"])
+    arn = f"arn:aws:s3:::{bucket}"
+    everything, site = f"{arn}/*", f"{arn}/site/*"
+    reads = public_read(bucket, Action=["s3:GetObject"], Resource=[site])
+    lists = public_read(bucket, Sid="Web", Action=["s3:ListBucket"], Resource=[arn, everything, site])
+    both = {"Action": ["s3:GetObject", "s3:ListBucket"]}
+    no_site = lists | {"Resource": [arn, everything]}
+    for before, after, status in [
+        (reads | {"Resource": [everything, site]}, [reads], 200),
+        (lists | both, [lists, reads], 200),
+        (no_site | both, [no_site], 403),
+    ]:
+        put_policy(s3, bucket, [before])
+        go(page, "settings", bucket=bucket, of="public")
+        flip(page)
+        assert statements(s3, bucket) == after
+        assert [requests.get(f"{store.url}/{bucket}/{key}").status_code for key in ["a", "site/a"]] == [403, status]
+        expect(page.get_by_role("switch")).not_to_be_checked()
+        expect(page.locator(".badge.public")).to_be_visible()
+
+
+def test_the_settings_tile_shows_public_access_that_the_switch_does_not_recognize(page, s3, bucket):
+    def tile_badges():
+        go(page, "settings", bucket=bucket)
+        return page.locator(".tiles h2", has_text="Public read access").locator(".badge").all_inner_texts()
+
+    assert tile_badges() == []
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+    assert tile_badges() == ["public"]
+    s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    for action in ["s3:*", "s3:Get*"]:
+        put_policy(s3, bucket, [public_read(bucket, Action=action)])
+        assert tile_badges() == ["public"], action
+
+
 @pytest.mark.parametrize("setting", ["BlockPublicPolicy", "RestrictPublicBuckets"])
 def test_the_switch_explains_block_public_access(page, s3, bucket, setting):
     go(page, "settings", bucket=bucket, of="public", confirm=1)
@@ -306,6 +343,17 @@ def test_icons_and_a_grid_with_bounded_previews(page, s3):
     assert page.request.get(next(url for url in previews if "alps" in url)).status == 412
     page.get_by_role("link", name="2025", exact=True).click()
     expect(page.locator(".grid a.object")).to_have_text(["a"])
+
+
+def test_the_grid_does_not_preview_encoded_images(page, s3, bucket):
+    image = landscape("#bfdcef", "#55707f")
+    s3.put_object(Bucket=bucket, Key="plain.png", Body=image)
+    s3.put_object(Bucket=bucket, Key="packed.png", Body=gzip.compress(image), ContentEncoding="gzip")
+    go(page, "objects", bucket=bucket, view="grid")
+    expect(page.locator(".thumbnail img")).to_have_count(1)
+    expect(page.locator("a.object:has(.loaded)")).to_have_text(["plain.png"])
+    page.get_by_role("link", name="packed.png", exact=True).click()
+    expect(page.locator("img[src*=preview]")).to_have_js_property("naturalWidth", 640)
 
 
 def test_previews_run_no_scripts_and_names_stay_text(page, s3, bucket):
@@ -392,6 +440,31 @@ def test_uploads_show_their_total_progress_and_speed(page, bucket):
     expect(page.locator(".grid a.object")).to_have_text(["notes.txt", "song.mp3"])
 
 
+def test_the_time_left_excludes_a_paused_upload(page, bucket):
+    held = []
+    page.route(re.compile("upload.*key=(film|song)"), lambda route: held.append(route))
+    go(page, "objects", bucket=bucket)
+    # With a clock that has advanced by one second, the speed is the size of the finished upload.
+    page.evaluate("() => { performance.now = () => window.now ?? 0; }")
+    sizes = {"notes.txt": 1 << 20, "film.mp4": 3 << 20, "song.mp3": 2 << 20}
+    page.locator("#files").set_input_files(
+        [{"name": name, "mimeType": "a/b", "buffer": bytes(size)} for name, size in sizes.items()]
+    )
+    total = page.locator("#total")
+    expect(total).to_contain_text("Files: 1 of 3")
+    page.evaluate("window.now = 1000")
+    expect(total).to_contain_text("5 seconds left")
+    film = page.get_by_role("group", name="film.mp4")
+    film.get_by_role("button", name="Pause").click()
+    expect(total).to_contain_text("2 seconds left")
+    page.get_by_role("group", name="song.mp3").get_by_role("button", name="Pause").click()
+    expect(total).not_to_contain_text("left")
+    film.get_by_role("button", name="Cancel").click()
+    expect(total).to_contain_text("Files: 1 of 2")
+    for route in held:
+        route.abort()
+
+
 def test_the_overview_shows_health_capacity_and_traffic_and_refreshes(page, s3):
     go(page, "")
     page.get_by_role("link", name="Overview").click()
@@ -407,10 +480,11 @@ def test_the_overview_shows_health_capacity_and_traffic_and_refreshes(page, s3):
 
 
 def paste_commands(page, keys, directory):
-    """Runs the page's commands in a shell without AWS settings, and types the secret key at the prompt."""
+    """Runs the page's commands in a shell with a stale session token, and types the secret key at the prompt."""
     assert keys.secret_key not in page.content()
     script = "\n".join(block.input_value() for block in page.locator(".quick-start textarea").all())
     variables = {"PATH": os.environ["PATH"], "HOME": str(directory), "AWS_EC2_METADATA_DISABLED": "true"}
+    variables |= {"AWS_SESSION_TOKEN": "stale", "AWS_SECURITY_TOKEN": "stale"}
     result = subprocess.run(
         ["bash", "-ec", script], input=f"{keys.secret_key}\n", env=variables, capture_output=True, text=True
     )

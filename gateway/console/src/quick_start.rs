@@ -30,6 +30,8 @@ pub(crate) fn show(visit: &ConsoleRequest<'_>) -> Markup {
     let keys = format!("{access_key}; {}; echo", prompt("Secret key", "-rs", "AWS_SECRET_ACCESS_KEY"));
     let endpoint = visit.s3_url();
     let commands = [
+        // The aws CLI also reads the token from its former name.
+        "unset AWS_SESSION_TOKEN AWS_SECURITY_TOKEN".to_owned(),
         "export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY".to_owned(),
         format!("export AWS_ENDPOINT_URL={}", quoted(&endpoint)),
         format!("export AWS_DEFAULT_REGION={}", quoted(&visit.gateway.settings().region)),

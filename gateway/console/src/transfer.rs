@@ -96,9 +96,15 @@ pub(crate) async fn download(visit: &ConsoleRequest<'_>, headers: &HeaderMap) ->
 /// Serves the object inline as an image, video, audio file or PDF.
 ///
 /// # Errors
-/// `UnexpectedContent` for any other type.
+/// `UnexpectedContent` for any other type. With the query parameter `thumbnail`, also for an object with a content
+/// encoding: the grid limits images by their stored size, and a browser could inflate such an object a thousandfold.
 pub(crate) async fn preview(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
     let mut response = bytes(visit, headers).await?;
+    let is_encoded =
+        response.headers().get(CONTENT_ENCODING).is_some_and(|name| !name.is_empty() && name != "identity");
+    if is_encoded && visit.query.has("thumbnail") {
+        return Err(Code::UnexpectedContent.into());
+    }
     let declared =
         response.extensions_mut().remove::<DeclaredType>().map(|DeclaredType(declared)| declared).unwrap_or_default();
     let (name, kind) =

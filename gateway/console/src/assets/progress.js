@@ -21,7 +21,7 @@ function formatDuration(seconds) {
 const fill = (text, values) => text.replace(/\{(\w+)\}/g, (_, name) => values[name]);
 
 export class TotalProgress {
-  /** The size, the bytes sent and the completion of each upload. */
+  /** The size, the bytes sent and the state of each upload. */
   #uploads = new Map();
   /** The bytes sent from this page. Parts that an earlier visit uploaded do not count toward the speed. */
   #transferred = 0;
@@ -35,7 +35,7 @@ export class TotalProgress {
 
   /** Adds or restarts an upload of `size` bytes, of which the server already has the fraction `share`. */
   start(id, size, share) {
-    this.#uploads.set(id, { size, sent: size * share, isDone: false });
+    this.#uploads.set(id, { size, sent: size * share, isDone: false, isRunning: true });
     if (this.#timer) return;
     this.#samples = [];
     this.#timer = setInterval(() => this.#render(), UPDATE_INTERVAL_MS);
@@ -52,11 +52,18 @@ export class TotalProgress {
 
   finish(id) {
     this.advance(id, 1);
-    this.#uploads.get(id).isDone = true;
+    Object.assign(this.#uploads.get(id), { isDone: true, isRunning: false });
+  }
+
+  /** Excludes a paused or failed upload from the time left, until it is started again. */
+  pause(id) {
+    const upload = this.#uploads.get(id);
+    if (upload) upload.isRunning = false;
   }
 
   remove(id) {
     this.#uploads.delete(id);
+    this.#render();
   }
 
   /** Records a sample, and returns the recent speed in bytes per second. */
@@ -72,13 +79,15 @@ export class TotalProgress {
     const uploads = [...this.#uploads.values()];
     const sum = (field) => uploads.reduce((total, upload) => total + upload[field], 0);
     const [size, sent, done, speed] = [sum("size"), sum("sent"), sum("isDone"), this.#measureSpeed()];
-    const isActive = done < uploads.length;
+    const running = uploads.filter((upload) => upload.isRunning);
+    const remaining = running.reduce((total, upload) => total + upload.size - upload.sent, 0);
+    const isActive = running.length > 0;
     const { amount, rate } = this.element.dataset;
     const [amountLabel, rateLabel] = this.element.querySelectorAll("span");
     this.element.hidden = uploads.length === 0;
     this.element.querySelector("progress").value = size > 0 ? sent / size : done / (uploads.length || 1);
     amountLabel.textContent = fill(amount, { done, count: uploads.length, sent: formatSize(sent), size: formatSize(size) });
-    rateLabel.textContent = isActive && speed > 0 ? fill(rate, { speed: formatSize(speed), time: formatDuration((size - sent) / speed) }) : "";
+    rateLabel.textContent = isActive && speed > 0 ? fill(rate, { speed: formatSize(speed), time: formatDuration(remaining / speed) }) : "";
     if (!isActive) {
       clearInterval(this.#timer);
       this.#timer = undefined;

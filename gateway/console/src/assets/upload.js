@@ -44,6 +44,7 @@ class Line {
   #rest(text, className = "hint") {
     this.running?.abort();
     this.running = null;
+    total.pause(this);
     Object.assign(this.state, { textContent: text, className });
     this.toggle.textContent = this.place.resume;
   }

@@ -25,9 +25,8 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     // A user who may not list buckets may still have access to some.
     let may_list = !list.as_ref().is_err_and(|error| error.code == Code::AccessDenied);
     let list = if may_list { list? } else { Default::default() };
-    let buckets: Vec<_> = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).collect();
-    let is_empty = buckets.is_empty();
-    let table = Box::pin(table::show(visit, buckets, list.get("ContinuationToken"))).await;
+    let is_empty = list.find("Buckets").and_then(|buckets| buckets.find("Bucket")).is_none();
+    let table = Box::pin(table::show(visit, list)).await;
     let content = html! {
         div.head {
             h1 { (t("Buckets")) }

@@ -47,8 +47,10 @@ impl<'a> Order<'a> {
     }
 }
 
-/// Renders one page of `buckets`, which are the entries of one ListBuckets response with the continuation token `next`.
-pub(super) async fn show(visit: &ConsoleRequest<'_>, mut buckets: Vec<&Element>, next: &str) -> Markup {
+/// Renders one page of the buckets in `list`, a ListBuckets response.
+pub(super) async fn show(visit: &ConsoleRequest<'_>, list: Element) -> Markup {
+    let next = &list.get("ContinuationToken").to_owned();
+    let mut buckets: Vec<_> = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).collect();
     let (search, after, order) = (visit.param("search").trim(), visit.param("after"), Order::requested(visit));
     let (listed, wanted) = (buckets.len(), search.to_lowercase());
     buckets.retain(|bucket| bucket.get("Name").contains(&wanted));
@@ -56,12 +58,15 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, mut buckets: Vec<&Element>,
         let field = if order.column == "name" { "Name" } else { "CreationDate" };
         buckets.sort_by(|left, right| order.compare(Some(left.get(field)), Some(right.get(field))));
     }
-    let pages = buckets.len().div_ceil(PAGE_LEN).max(1);
+    let matching = buckets.len();
+    let pages = matching.div_ceil(PAGE_LEN).max(1);
     let page = visit.param("page").parse().unwrap_or(1_usize).clamp(1, pages);
-    let shown = buckets.chunks(PAGE_LEN).nth(page - 1).unwrap_or_default();
+    let shown: Vec<Element> = buckets.into_iter().skip((page - 1) * PAGE_LEN).take(PAGE_LEN).cloned().collect();
+    // Counting takes over the request's memory reservation, which has covered the list until now.
+    drop(list);
     let names: Vec<&str> = shown.iter().map(|bucket| bucket.get("Name")).collect();
     let facts = facts::collect(visit, &names).await;
-    let mut rows: Vec<(&Element, Facts)> = shown.iter().copied().zip(facts).collect();
+    let mut rows: Vec<(&Element, Facts)> = shown.iter().zip(facts).collect();
     rows.sort_by(|(_, left), (_, right)| {
         let by = |of: fn(&Count) -> u64| order.compare(left.count.as_ref().map(of), right.count.as_ref().map(of));
         match order.column {
@@ -106,7 +111,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, mut buckets: Vec<&Element>,
                 tbody { @for (bucket, facts) in &rows { (row(bucket, facts)) } }
             }
             p.hint {
-                (tn("{count} bucket", "{count} buckets", buckets.len() as u64)) ". "
+                (tn("{count} bucket", "{count} buckets", matching as u64)) ". "
                 (t("Sizes cover current objects, without earlier versions."))
                 @if rows.iter().any(|(_, facts)| facts.count.as_ref().is_some_and(Count::is_partial)) {
                     " " (t("≥ marks a partial count. Click it to count the whole bucket."))

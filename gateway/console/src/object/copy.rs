@@ -130,7 +130,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done
 
 fn stopped(error: S3Error, key: &str) -> S3Error {
     let taken = t(
-        "The destination already exists, or the source has just changed. The objects before this one were processed.",
+        "The destination already exists, or the source has just changed. The objects that come before this one (folders first, then by name) were copied or moved. This one and the rest were not.",
     );
     let error = if error.code == Code::PreconditionFailed { S3Error::with(error.code, taken) } else { error };
     error.detail("Destination", key)

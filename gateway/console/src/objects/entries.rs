@@ -143,7 +143,9 @@ fn grid(items: &[Item<'_>]) -> Markup {
             if image.size <= MAX_PREVIEW_LEN.min(budget) {
                 budget -= image.size;
                 // The ETag ensures that the browser gets the listed object, and not a larger replacement.
-                source = Some(link("preview", &[("bucket", item.at.bucket), ("key", item.key), ("etag", &image.etag)]));
+                let query =
+                    [("bucket", item.at.bucket), ("key", item.key), ("etag", image.etag.as_str()), ("thumbnail", "1")];
+                source = Some(link("preview", &query));
             } else {
                 has_skipped = true;
             }

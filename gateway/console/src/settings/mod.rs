@@ -18,6 +18,7 @@ use maud::{Markup, html};
 use self::table::{SETTINGS, Setting, SettingKind};
 use super::call::Call;
 use super::editor::{self, xml};
+use super::exposure::{exposure, exposure_badge};
 use super::language::{t, tf};
 use super::objects::tabs;
 use super::{ConsoleRequest, Done, Page, form, link};
@@ -92,13 +93,19 @@ async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Er
     if all.is_empty() {
         return Err(Code::AccessDenied.into());
     }
+    // The switch recognizes only one form of public access.
+    let exposure = Box::pin(exposure(visit, bucket)).await;
     let content = html! {
         (tabs(bucket, "", "settings"))
         h1 { (t("Settings")) }
         div.tiles {
             @for (name, title, help, is_set) in all {
                 section.card {
-                    h2 { a href=(link("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) } @if is_set? { " " span.badge.good { (t("configured")) } } }
+                    h2 {
+                        a href=(link("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
+                        @if is_set? { " " span.badge.good { (t("configured")) } }
+                        @if name == "public" { " " (exposure_badge(exposure)) }
+                    }
                     p.hint { (t(help)) }
                 }
             }

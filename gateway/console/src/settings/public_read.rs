@@ -45,19 +45,32 @@ impl Policy {
         self.statements.push(statement);
     }
 
-    /// Removes the action from the statements that allow public reads, and drops those that have no other action.
+    /// Removes the public grant of [`ACTION`] on all objects, and keeps every other pair of action and resource. A
+    /// statement that has both other actions and other resources becomes two.
     fn turn_off(&mut self) {
-        self.statements.retain_mut(|statement| {
-            if !allows_public_read(statement, &self.objects) {
-                return true;
+        // The action does not apply to the bucket itself, so a statement with only that resource would be invalid.
+        let bucket = self.objects.trim_end_matches("/*");
+        for mut statement in std::mem::take(&mut self.statements) {
+            if !allows_public_read(&statement, &self.objects) {
+                self.statements.push(statement);
+                continue;
             }
-            let others: Vec<_> = list(&statement["Action"]).iter().filter(|action| !is_read(action)).cloned().collect();
-            let is_kept = !others.is_empty();
-            if let Some(actions) = statement.get_mut("Action") {
-                *actions = others.into();
+            let (reads, actions): (Vec<_>, Vec<_>) = list(&statement["Action"]).iter().cloned().partition(is_read);
+            let mut resources = list(&statement["Resource"]).to_vec();
+            resources.retain(|resource| *resource != self.objects && *resource != bucket);
+            let Some(fields) = statement.as_object_mut() else { continue };
+            if !actions.is_empty() {
+                fields.insert("Action".to_owned(), actions.into());
+                self.statements.push(fields.clone().into());
+                // Statement IDs must be unique.
+                fields.remove("Sid");
             }
-            is_kept
-        });
+            if !resources.is_empty() {
+                fields.insert("Action".to_owned(), reads.into());
+                fields.insert("Resource".to_owned(), resources.into());
+                self.statements.push(statement);
+            }
+        }
     }
 }
 
