@@ -12,6 +12,7 @@ import time
 
 import pytest
 from own_client import DENIED, b, cairn, proxy, service  # noqa: F401
+from test_client_encryption import keygen, names_key
 from tools import eventually, run
 
 FAST = ("--watch", "--interval", "50ms", "--remove-after", "200ms")
@@ -80,6 +81,81 @@ def test_interactive_deletes_only_after_a_yes(cairn, b):
     cairn("mirror", "d", b, "--interactive", input=b"y\n")
     assert b.keys() == ["a"]
     assert cairn.run("mirror", "d", b, "--interactive") == (b"", "")
+
+
+@contextlib.contextmanager
+def confirming(cairn, *arguments, status=0):
+    """Runs the block while `mirror --interactive` waits at its prompt, then agrees."""
+    log = cairn.home / "log"
+    with log.open("w") as stderr:
+        child = cairn.start("mirror", *arguments, "--interactive", stderr=stderr)
+    try:
+        eventually(lambda: "[y/N]" in log.read_text(), 30)
+        yield log
+        child.communicate(b"y\n", timeout=30)
+        assert child.returncode == status, log.read_text()
+    finally:
+        child.kill()
+
+
+def test_interactive_deletes_only_what_it_offered(cairn, b):
+    write("d/a")
+    os.symlink("elsewhere", "d/link")
+    b.fill("link/hidden", "restored", "x")
+    with confirming(cairn, "d", b) as log:
+        assert "Remove 2 objects" in log.read_text()
+        os.remove("d/link")
+        write("d/restored")
+    assert b.keys() == ["a", "link/hidden", "restored"]
+
+
+def test_interactive_keeps_what_returns_to_a_remote_source(cairn, b):
+    b.fill("from/a", "to/restored", "to/x")
+    with confirming(cairn, f"{b}/from", f"{b}/to") as log:
+        b.fill("from/restored")
+    assert b.keys() == ["from/a", "from/restored", "to/a", "to/restored"]
+    assert f"not removing {b}/to/restored" in log.read_text()
+
+
+def test_interactive_keeps_what_it_cannot_check_in_the_source(cairn, b, proxy):
+    b.fill("a")
+    write("d/x")
+    with confirming(cairn, b, "./d", status=1) as log:
+        proxy.meddle(before=lambda request: (400, b""))
+    assert os.path.exists("d/x") and "cannot be checked" in log.read_text()
+
+
+@pytest.mark.parametrize("later_ns", [1_000_000, 5_000_000_000])
+def test_watch_undoes_an_edit_made_right_after_a_download(watch, b, proxy, later_ns):
+    b["a"] = b"right"
+    file, edits = pathlib.Path("d/a").absolute(), []
+
+    def edit_before_the_next_listing(request):
+        if "list-type" in request.path and file.exists() and not edits:
+            edits.append(file.stat().st_mtime_ns + later_ns)
+            file.write_bytes(b"wrong")
+            os.utime(file, ns=(edits[0],) * 2)
+
+    proxy.meddle(before=edit_before_the_next_listing)
+    with watch(b, "./d", *FAST) as watcher:
+        eventually(lambda: edits, 30)
+        watcher.wait_for_passes()
+        assert file.read_bytes() == b"right"
+        watcher.wait_for_passes()
+        assert watcher.log.read_text().count("download: ") == 2
+
+
+def test_watch_deletes_again_once_an_unreadable_name_is_gone(watch, cairn, b):
+    names = names_key()
+    cairn("put", f"{b}/a", "--encrypt-to", keygen("key"), *names)
+    b.fill("plain")
+    write("d/extra")
+    with watch(b, "./d", "-i", "key", *names, *FAST) as watcher:
+        watcher.wait_for("were skipped: they were stored with another --names-key or with none")
+        watcher.wait_for("skipped objects that were stored with another --names-key or with none")
+        assert os.path.exists("d/extra")
+        b.s3.delete_object(Bucket=b.name, Key="plain")
+        eventually(lambda: os.listdir("d") == ["a"], 30)
 
 
 def test_watch_fails_at_the_start_for_a_mistake(cairn, b):

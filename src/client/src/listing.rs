@@ -21,7 +21,7 @@ use crate::s3::{Cursor, Listed, Object};
 use crate::session::Session;
 
 impl Entry {
-    fn of_file(name: String, metadata: &Metadata) -> Result<Self> {
+    pub fn of_file(name: String, metadata: &Metadata) -> Result<Self> {
         let (modified, etag) = (metadata.modified()?.max(SystemTime::UNIX_EPOCH), Some(local::stamp(metadata)));
         Ok(Self { size: metadata.len(), modified, etag, ..Self::new(Kind::Object, name) })
     }

@@ -196,11 +196,13 @@ impl Partial {
         self.file.try_clone()
     }
 
-    /// Sets the modification time, and durably renames the hidden file to its target.
-    pub fn finish(mut self, modified: SystemTime, replace: bool) -> Result<()> {
+    /// Sets the modification time, and durably renames the hidden file to its target. Returns the file's metadata
+    /// from before the rename, which no edit of the target can have affected.
+    pub fn finish(mut self, modified: SystemTime, replace: bool) -> Result<Metadata> {
         self.keep = false;
         self.file.set_modified(modified)?;
         durable::sync_all(&self.file)?;
+        let written = self.file.metadata()?;
         ensure!(
             replace || fs::symlink_metadata(&self.target).is_err(),
             "not overwriting the target: a file of that name was created during the download"
@@ -209,7 +211,7 @@ impl Partial {
         durable::rename(&self.path, &self.target)?;
         // Remove nothing on drop, because another download may already be using the hidden name.
         self.keep = true;
-        Ok(())
+        Ok(written)
     }
 }
 

@@ -130,9 +130,14 @@ impl Names {
         opened
     }
 
-    /// Whether [`Self::plain`] has met a name that it could not decrypt.
+    /// Whether [`Self::plain`] has met a name that it could not decrypt, since the last [`Self::next_pass`].
     pub fn saw_foreign_name(&self) -> bool {
         self.saw_foreign_name.load(Ordering::Relaxed)
+    }
+
+    /// Starts a pass of `mirror --watch`, which lists every name again.
+    pub fn next_pass(&self) {
+        self.saw_foreign_name.store(false, Ordering::Relaxed);
     }
 }
 

@@ -126,7 +126,7 @@ impl Session {
         let open: Vec<String> = self.open_uploads.borrow().keys().cloned().collect();
         futures::future::join_all(open.iter().map(|id| self.abort(id))).await;
         if self.names.saw_foreign_name() {
-            self.out.warn("skipped names that were not encrypted with this --names-key");
+            self.out.warn("skipped objects that were stored with another --names-key or with none");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Copies, moves or compares one file or object, encrypting or decrypting it as needed.
 
+use std::cell::OnceCell;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
@@ -82,6 +83,8 @@ pub struct Job {
     pub entry: Entry,
     pub to: Place,
     pub name: String,
+    /// The file as a download wrote it. Set when the download completes.
+    pub downloaded: OnceCell<Entry>,
 }
 
 pub struct Transfer<'a> {
@@ -334,7 +337,8 @@ impl<'a> Transfer<'a> {
         partial.keep &= !written.as_ref().is_err_and(|error| error.is::<Mismatch>());
         written?;
         let (modified, replace) = (head.modified, self.replaces());
-        pipe::blocking(move || partial.finish(modified, replace)).await?;
+        let file = pipe::blocking(move || partial.finish(modified, replace)).await?;
+        let _ = job.downloaded.set(Entry::of_file(job.name.clone(), &file)?);
         Ok(head.checksum.is_some() || decrypts)
     }
 

@@ -1,5 +1,6 @@
 //! `cp`, `mv`, `put`, `get` and `cat`: maps each source to its target.
 
+use std::cell::OnceCell;
 use std::collections::HashSet;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -110,7 +111,7 @@ async fn plan<'a>(
     }
     let jobs = entries.map_ok(move |entry| {
         let name = renamed.clone().unwrap_or_else(|| format!("{under}{}", entry.name));
-        Job { from: from.clone(), entry, to: to.clone(), name }
+        Job { from: from.clone(), entry, to: to.clone(), name, downloaded: OnceCell::new() }
     });
     // The root of a bucket has no folder marker.
     let is_top = |job: &Job| job.entry.is_folder_marker() && job.to.join(&job.name).path().is_empty();

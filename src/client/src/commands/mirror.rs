@@ -1,7 +1,7 @@
 //! `cairn mirror`: a `sync` followed by removals, once or repeatedly.
 
 use std::cell::RefCell;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -30,24 +30,28 @@ pub async fn run(session: &Session, args: Mirror) -> Result<()> {
         return watch(session, &both, &args).await;
     }
     let Some(extra) = both.copy(&args.sync.folders, Extra::Remove, None).await? else { return Ok(()) };
-    if args.interactive && !session.options.dry_run && !confirm(session, &both, &extra).await? {
-        return Ok(());
+    if !args.interactive || session.options.dry_run {
+        return both.remove(both.removable(&extra)?).await;
     }
-    both.remove(both.removable(&extra)?).await
+    let Some(confirmed) = confirm(session, &both, &extra).await? else { return Ok(()) };
+    both.remove(both.still_removable(&confirmed)?).await
 }
 
-/// Shows what would be removed, and returns whether the user agrees.
-async fn confirm(session: &Session, both: &Comparison<'_>, extra: &Spool) -> Result<bool> {
+/// Shows what would be removed, and returns exactly those entries if the user agrees.
+async fn confirm(session: &Session, both: &Comparison<'_>, extra: &Spool) -> Result<Option<Spool>> {
+    let mut offered = BufWriter::new(Spool::create_file()?);
     let (mut entries, mut count, mut prompt) = (both.removable(extra)?, 0, String::new());
     while let Some(entry) = entries.try_next().await? {
+        serde_json::to_writer(&mut offered, &entry)?;
         count += 1;
         if count <= MAX_SHOWN {
             prompt += &format!("  {}\n", printable(&both.target.join(&entry.name).to_string()));
         }
     }
     if count == 0 {
-        return Ok(false);
+        return Ok(None);
     }
+    let offered = Spool(offered.into_inner()?);
     if count > MAX_SHOWN {
         prompt += &format!("  and {} more; --dry-run lists them all\n", count - MAX_SHOWN);
     }
@@ -67,7 +71,7 @@ async fn confirm(session: &Session, both: &Comparison<'_>, extra: &Spool) -> Res
     if !agrees {
         session.out.warn(&format!("nothing was removed from {}", both.target));
     }
-    Ok(agrees)
+    Ok(agrees.then_some(offered))
 }
 
 /// Mirrors until the future is dropped. Fails only at the start, for a mistake such as a wrong path or wrong keys.
@@ -93,13 +97,14 @@ async fn watch(session: &Session, both: &Comparison<'_>, args: &Mirror) -> Resul
         out.next_pass();
         watch.mirrored.get_mut().next_pass();
         watch.absences.next_pass();
+        session.names.next_pass();
         if let Err(error) = watch.pass().await {
             out.fail(&error);
         }
         if out.has_failed() {
             watch.mirrored.get_mut().keep_earlier();
-            session.close().await;
         }
+        session.close().await;
         match (std::mem::replace(&mut was_failing, out.has_failed()), out.has_failed()) {
             (false, true) => out.warn(&format!("still watching; trying again every {}", args.interval)),
             (true, false) => out.warn("mirroring works again"),

@@ -1,6 +1,6 @@
 //! `sync`, `mirror` and `diff`: compare two folders by joining their listings on name.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Seek};
 
@@ -39,7 +39,13 @@ enum CompareBy {
 }
 
 /// A temporary file with the entries that only the target has.
-pub struct Spool(File);
+pub struct Spool(pub File);
+
+impl Spool {
+    pub fn create_file() -> Result<File> {
+        tempfile::tempfile().context("cannot create a temporary file; set TMPDIR")
+    }
+}
 
 pub struct Comparison<'a> {
     session: &'a Session,
@@ -177,6 +183,14 @@ impl<'a> Comparison<'a> {
         match mirrored.map(|mirrored| mirrored.borrow().change(source, target, may_be_copy)) {
             Some(Change::None) => Ok(false),
             Some(Change::Source) if self.by == CompareBy::Time => Ok(true),
+            // An edit within the second of the object's time does not show in the file's time.
+            Some(Change::Target) if self.by == CompareBy::Time && self.target.remote().is_none() => {
+                if self.differ(source, target).await? {
+                    return Ok(true);
+                }
+                let (source, target) = self.open(&source.name).await?;
+                Ok(!self.transfer.same_content(&source, &target).await?)
+            }
             _ => self.differ(source, target).await,
         }
     }
@@ -197,9 +211,9 @@ impl<'a> Comparison<'a> {
             }
             self.check_stays_encrypted(&name).await.with_context(target)?;
         }
-        let job = Job { from: self.source.clone(), entry, to: self.target.clone(), name };
+        let job = Job { from: self.source.clone(), entry, to: self.target.clone(), name, downloaded: OnceCell::new() };
         self.transfer.run(&job, false).await?;
-        record(&job.entry, None);
+        record(&job.entry, job.downloaded.get());
         Ok(())
     }
 
@@ -215,10 +229,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<Option<Spool>> {
         let session = self.session;
         // Entries to remove are spooled to disk until all copies have succeeded.
-        let spool = (extra == Extra::Remove)
-            .then(tempfile::tempfile)
-            .transpose()
-            .context("cannot create a temporary file; set TMPDIR")?;
+        let spool = (extra == Extra::Remove).then(Spool::create_file).transpose()?;
         let (mut spool, mut has_source, mut has_extra) = (spool.map(BufWriter::new), false, false);
         let mut sort = |pair| {
             let (entry, old) = match pair {
@@ -242,7 +253,8 @@ impl<'a> Comparison<'a> {
         let passed_over = self.source.remote().is_some() && session.names.saw_foreign_name();
         ensure!(
             !passed_over,
-            "nothing was removed from {}, because some names were not encrypted with this --names-key",
+            "nothing was removed from {}, because some objects were skipped: they were stored with another \
+             --names-key or with none, so their names cannot be read; move them away, or use `cairn sync`",
             self.target
         );
         // An empty source may be an unmounted disk, which must not cause the whole target to be removed.
@@ -258,6 +270,23 @@ impl<'a> Comparison<'a> {
         let is_gone =
             move |name: &str| self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name);
         Ok(stream::iter(entries).err_into().try_filter(move |entry| future::ready(is_gone(&entry.name))).boxed_local())
+    }
+
+    /// Like [`Self::removable`], but also asks a remote source for each name, because its listing may be old by now.
+    pub fn still_removable<'b>(&'b self, extra: &'b Spool) -> Result<Entries<'b>> {
+        let entries = self.removable(extra)?;
+        let Some(folder) = self.source.remote() else { return Ok(entries) };
+        let checked = entries.map_ok(move |entry| async move {
+            let object = entry.object(folder);
+            let found = Box::pin(object.head_if_exists()).await;
+            let found = found.with_context(|| format!("stopped removing, because {object} cannot be checked"))?;
+            if found.is_some() {
+                let target = self.target.join(&entry.name);
+                self.session.out.warn(&format!("not removing {target}, because the source has it now"));
+            }
+            anyhow::Ok(found.is_none().then_some(entry))
+        });
+        Ok(checked.try_buffered(self.session.parallel()).try_filter_map(future::ok).boxed_local())
     }
 
     /// Removes entries from the target, unless they have changed since they were listed.

@@ -20,6 +20,8 @@ pub enum Change {
     None,
     /// The source has changed, even if its size and time do not show it.
     Source,
+    /// Only the target has changed.
+    Target,
     /// The entry must be compared.
     Unknown,
 }
@@ -29,7 +31,7 @@ pub enum Change {
 #[derive(Default)]
 pub struct Mirrored {
     hasher: RandomState,
-    /// The fingerprints of the source and the target, by name. The target's is unknown until a copy has been listed.
+    /// The fingerprints of the source and the target, by name. A remote target's is unknown until it is listed.
     entries: HashMap<u64, (u64, Option<u64>)>,
     /// The entries of the previous pass that this pass has not reached.
     earlier: HashMap<u64, (u64, Option<u64>)>,
@@ -47,12 +49,13 @@ impl Mirrored {
         match self.earlier.get(&self.hasher.hash_one(&source.name)) {
             Some((known, _)) if *known != self.fingerprint(source) => Change::Source,
             Some((_, Some(known))) if *known == self.fingerprint(target) => Change::None,
+            Some((_, Some(_))) => Change::Target,
             Some((_, None)) if may_be_copy => Change::None,
             _ => Change::Unknown,
         }
     }
 
-    /// Records that `source` equals `target` or, without a target, that it was just copied.
+    /// Records that `source` equals `target` or, without a target, that it was just copied to a store.
     pub fn record(&mut self, source: &Entry, target: Option<&Entry>) {
         if self.entries.len() < MAX_NAMES {
             let fingerprints = (self.fingerprint(source), target.map(|target| self.fingerprint(target)));
