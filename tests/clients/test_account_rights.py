@@ -315,6 +315,8 @@ ROOTS_ROUTES = [
     "POST disks/x/remove",
     "POST disks/x/drain?force=",
     "POST keys/rotate",
+    "POST keys/none/verify",
+    "PUT keys/none",
     "POST upgrade/finish",
 ]
 

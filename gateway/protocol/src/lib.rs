@@ -6,6 +6,7 @@ pub mod append;
 pub mod attributes;
 pub mod auth;
 pub mod body;
+pub mod bucket_name;
 pub mod checksum;
 pub mod copy_source;
 pub mod cors;

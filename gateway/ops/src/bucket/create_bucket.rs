@@ -8,7 +8,8 @@ use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, policy_allows_creating
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::settings::Settings;
-pub use cairn_gateway_protocol::acl::EXACT_OWNER;
+pub use cairn_gateway_protocol::bucket_name;
+use cairn_gateway_protocol::acl::EXACT_OWNER;
 use cairn_gateway_protocol::acl::{self, Ownership};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_gateway_protocol::tags::{Of, Tags};
@@ -18,13 +19,13 @@ use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCo
 use cairn_storage_base::types::{GroupId, UserId};
 use http::{HeaderMap, HeaderValue, Response, header};
 
-use super::{free, free_if_sealed, name};
+use super::{free, free_if_sealed};
 
 /// Maximum attempts at a creation that races with deletes.
 const ATTEMPTS: usize = 4;
 
 pub async fn handle(gateway: &Gateway, _: Pass, mut request: Request) -> Reply {
-    if !name::is_valid(&request.bucket) {
+    if !bucket_name::is_valid(&request.bucket) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", request.bucket));
     }
     let mut requested = NewBucket::from_headers(&request.headers, gateway.settings().object_ownership)?;

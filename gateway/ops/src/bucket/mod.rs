@@ -30,7 +30,6 @@ pub mod list_objects;
 pub mod list_objects_v2;
 pub mod listen;
 pub mod logging;
-mod name;
 pub mod notification;
 #[cfg(test)]
 mod notification_test;

@@ -9,7 +9,7 @@ const SUFFIXES: &[&str] = &["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s
 
 /// Whether a new bucket may have this name: 3 to 63 letters, digits, dots and hyphens, in lower case; each label
 /// between dots starts and ends with a letter or a digit; it is no IP address and has no reserved prefix or suffix.
-pub(super) fn is_valid(name: &str) -> bool {
+pub fn is_valid(name: &str) -> bool {
     let label_is_valid = |label: &str| {
         let bytes = label.as_bytes();
         let alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
