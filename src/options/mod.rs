@@ -189,6 +189,8 @@ pub struct SettingArgs {
     pub rpc: Option<Address>,
 
     /// Address at which other nodes and gateways reach this node [default: the address of --rpc]
+    ///
+    /// Port 0 stands for the port on which `--rpc` listens.
     #[arg(long, env = "CAIRN_ADVERTISE", value_name = "ADDR", help_heading = section::CLUSTER)]
     pub advertise: Option<String>,
 

@@ -52,7 +52,7 @@ pub async fn check_previous_address(inner: &Inner, hello: &Hello) {
     let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await;
     if matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
         inner.peers.lock().note_exit(hello.node.id, session);
-        inner.greet.notify_one();
+        inner.heartbeat_due.notify_one();
     }
 }
 
@@ -111,7 +111,7 @@ pub async fn run(inner: Arc<Inner>) {
         inner.set_up(up);
         round = round.wrapping_add(1);
         let earliest = tokio::time::Instant::now() + MIN_HEARTBEAT_GAP;
-        let _ = tokio::time::timeout(timer::until_next(HEARTBEAT_INTERVAL), inner.greet.notified()).await;
+        let _ = tokio::time::timeout(timer::until_next(HEARTBEAT_INTERVAL), inner.heartbeat_due.notified()).await;
         tokio::time::sleep_until(earliest).await;
     }
 }

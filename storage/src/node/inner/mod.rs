@@ -50,7 +50,7 @@ pub struct Inner {
     /// other recovery is not adopted.
     pub recovering: AtomicBool,
     /// Notified to send heartbeats immediately. `refresh` is notified to fetch a newer cluster map.
-    pub greet: Notify,
+    pub heartbeat_due: Notify,
     pub refresh: Notify,
     /// Publishes the epoch of the cluster map whenever the map changes.
     pub epoch: watch::Sender<Epoch>,
@@ -104,7 +104,7 @@ impl Inner {
             peers: Mutex::new(peers),
             levels: NodeLevels::new(identity.levels),
             recovering: AtomicBool::new(recovering),
-            greet: Notify::new(),
+            heartbeat_due: Notify::new(),
             refresh: Notify::new(),
             epoch: watch::Sender::new(map.epoch),
             map: RwLock::new(Arc::new(map)),
@@ -141,7 +141,7 @@ impl Inner {
         }
         drop(current);
         self.epoch.send_replace(epoch);
-        self.greet.notify_one();
+        self.heartbeat_due.notify_one();
     }
 
     /// Replaces the cluster map with an older one, as if this node had not received the newest.
@@ -225,7 +225,7 @@ impl Inner {
         self.peers.lock().place_own(self.place_of(&disk));
         self.local.write().insert(disk.id(), disk);
         self.generation.fetch_add(1, Ordering::AcqRel);
-        self.greet.notify_one();
+        self.heartbeat_due.notify_one();
     }
 
     pub fn remove_disk(&self, disk: &LocalDisk, why: String) {
@@ -233,7 +233,7 @@ impl Inner {
         self.absent.lock().insert(disk.path().to_owned(), why);
         self.local.write().remove(&disk.id());
         self.generation.fetch_add(1, Ordering::AcqRel);
-        self.greet.notify_one();
+        self.heartbeat_due.notify_one();
     }
 
     /// Releases all disks, which must be closed already.

@@ -102,7 +102,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFault {
             Err(_) => {
                 tracing::warn!(disk = %disk.id(), path = %disk.path().display(), "a disk is not responding");
                 disk.mark_down();
-                inner.greet.notify_one();
+                inner.heartbeat_due.notify_one();
                 inner.replicas.leave_disk(disk.id()).await;
                 let Ok(found) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
                     let within = (CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
