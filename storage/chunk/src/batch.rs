@@ -15,12 +15,12 @@ pub struct Batch<'a> {
     /// The entries that this batch has changed; `None` for a removed chunk.
     seen: HashMap<ChunkId, Option<Entry>>,
     live: HashMap<u64, Live>,
-    /// The copies that this batch replaces or drops.
+    /// The copies that this batch replaces or deletes.
     released: Vec<(ChunkId, Location)>,
     changes: Changes,
     /// Whether the changes must be fsynced before they are acknowledged.
     pub sync: bool,
-    /// Whether the batch frees records whose space must be reclaimed.
+    /// Whether the batch leaves segment records unused, so that the maintenance thread must reclaim their disk space.
     pub frees: bool,
 }
 
@@ -38,7 +38,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Stores a chunk's new location, and frees the record of its previous entry `before`, if any.
+    /// Stores a chunk's new location, and queues the segment record of its previous entry `before`, if any, for hole
+    /// punching.
     pub fn insert(&mut self, id: ChunkId, before: Option<&Entry>, entry: Entry) {
         if let Some(before) = before {
             self.release(&id, before);
@@ -55,14 +56,14 @@ impl<'a> Batch<'a> {
         self.seen.insert(id, Some(entry));
     }
 
-    /// Drops a chunk.
+    /// Removes a chunk from the index, and queues its segment record for hole punching.
     pub fn remove(&mut self, id: ChunkId, entry: &Entry) {
         self.release(&id, entry);
         self.changes.remove(&id);
         self.seen.insert(id, None);
     }
 
-    /// Frees a record that is not in the index.
+    /// Queues a segment record that no index entry points to for hole punching, which reclaims its disk space.
     pub fn free(&mut self, id: &ChunkId, location: Location, len: u32) {
         self.changes.free(location, len, id);
         self.frees = true;

@@ -19,7 +19,7 @@ use crate::format::record_len;
 use crate::index::{Entry, Location};
 use crate::shared::Shared;
 
-/// The maximum number of operations per batch.
+/// The maximum number of operations that share one index write.
 const BATCH: usize = 1024;
 
 type Responder<T> = oneshot::Sender<Result<T, DiskError>>;
@@ -34,23 +34,23 @@ pub enum Put {
 
 /// A request to the committer to change the index.
 pub enum Op {
-    /// Makes a record that the writer has appended durable, and indexes it.
+    /// Fsyncs and indexes a chunk that the writer thread has appended to a segment.
     Stored(Stored),
     /// Marks chunks as in use and clears their garbage mark. Returns for each whether it exists and is not known to be
     /// damaged. With `at`, only a copy at that location counts.
     Touch { ids: Vec<ChunkId>, at: Option<Location>, answer: Responder<Vec<bool>> },
     /// Marks chunks as garbage, keeping the time of an earlier mark. Returns for each whether it exists.
     Condemn { ids: Vec<ChunkId>, answer: Responder<Vec<bool>> },
-    /// Drops a chunk if it has been marked as garbage for at least `grace_ms`. Returns whether it did.
+    /// Deletes a chunk if it has been marked as garbage for at least `grace_ms`. Returns whether it did.
     Drop { id: ChunkId, grace_ms: u64, answer: Responder<bool> },
     /// Records that the copy at `at` is corrupt, and returns whether that copy still exists. `checksums`, if given,
     /// replace the block checksums in the index entry.
     MarkCorrupt { id: ChunkId, at: Location, bad_blocks: u128, checksums: Option<Box<[u32]>>, answer: Responder<bool> },
-    /// Stops the thread.
+    /// Stops the committer thread.
     Stop,
 }
 
-/// A record that was written, and is neither durable nor in the index.
+/// A chunk's record that was appended to a segment, and is neither durable nor in the index.
 pub struct Stored {
     pub id: ChunkId,
     pub entry: Entry,
@@ -60,7 +60,7 @@ pub struct Stored {
     pub answer: Responder<Put>,
 }
 
-/// A response that is held until the batch is written.
+/// A response that is held until its batch of index changes is written.
 enum PendingReply {
     Put(Responder<Put>),
     Flag(Responder<bool>, bool),
@@ -115,7 +115,7 @@ fn commit(shared: &Shared, pending: &mut Vec<Op>) {
     held.into_iter().for_each(PendingReply::send_success);
 }
 
-/// Makes the pending records durable, with one fsync per segment.
+/// Makes the newly appended chunks in `pending` durable, with one fsync per segment.
 fn sync_segments(shared: &Shared, pending: &[Op]) -> std::io::Result<()> {
     let mut last = None;
     let mut puts = 0u32;
@@ -138,7 +138,7 @@ fn sync_segments(shared: &Shared, pending: &[Op]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Applies one operation to the batch, on top of the earlier ones.
+/// Adds one operation's index changes to `batch`, on top of those of the earlier operations.
 fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op) -> Result<PendingReply, ChunkError> {
     match op {
         Op::Stored(stored) => {
@@ -195,7 +195,7 @@ fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op)
             }
             Ok(PendingReply::Flag(answer, true))
         }
-        Op::Stop => Err(ChunkError::Unusable("unexpected stop request inside a batch".into())),
+        Op::Stop => Err(ChunkError::Unusable("the committer's shutdown signal was among its index updates".into())),
     }
 }
 
@@ -225,7 +225,8 @@ fn touch(batch: &mut Batch<'_>, id: ChunkId, mut entry: Entry, now: u64) {
     batch.update(id, entry);
 }
 
-/// Drops a chunk durably before its record is reclaimed: an entry must never point to a punched hole.
+/// Deletes a chunk's index entry, durably before a hole is punched over the chunk's bytes: an entry must never point to
+/// a punched hole.
 fn remove(batch: &mut Batch<'_>, id: ChunkId, entry: Option<Entry>) -> bool {
     let Some(entry) = entry else { return false };
     batch.remove(id, &entry);
@@ -233,7 +234,7 @@ fn remove(batch: &mut Batch<'_>, id: ChunkId, entry: Option<Entry>) -> bool {
     true
 }
 
-/// Totals of a batch's records, published once they are in the index.
+/// Totals of the chunks that one batch of operations stores, published once those chunks are in the index.
 #[derive(Default)]
 struct Written {
     segments: Vec<u64>,

@@ -18,10 +18,10 @@ use crate::read::{self, Fault, Verified};
 use crate::segments::Segments;
 use crate::shared::Shared;
 
-/// How many times a read looks up a chunk that keeps being dropped or replaced.
+/// How many times a read looks up a chunk that keeps being deleted or replaced.
 const ROUNDS: usize = 4;
 
-/// Access to one store's copies from a thread that may block.
+/// Access to the chunk copies on one disk, from a thread that may block.
 pub struct Copies {
     pub shared: Arc<Shared>,
     pub ops: mpsc::Sender<Op>,
@@ -156,7 +156,7 @@ impl Copies {
         Err(if exists { Failed::Corrupt } else { Failed::Gone })
     }
 
-    /// Records a corrupt copy. Returns false if it was dropped or replaced meanwhile.
+    /// Records a corrupt copy. Returns false if it was deleted or replaced meanwhile.
     pub fn mark_corrupt(&self, id: &ChunkId, at: Location, bad_blocks: u128, checksums: Option<Box<[u32]>>) -> bool {
         let (answer, answered) = oneshot::channel();
         if self.ops.blocking_send(Op::MarkCorrupt { id: *id, at, bad_blocks, checksums, answer }).is_err() {

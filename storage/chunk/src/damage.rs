@@ -18,7 +18,7 @@ const MAX_CORRUPT: usize = 100_000;
 
 const _: () = assert!(MAX_CHUNK_LEN / BLOCK <= u128::BITS as usize, "a block mask has one bit for each block");
 
-/// The known damage of one copy.
+/// The known damage of this disk's copy of one chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Damage {
     /// Bit `n` is set if block `n` cannot be served. Zero if the chunk's bytes are intact and only its record header is
@@ -89,9 +89,10 @@ pub struct LostSegments(Mutex<Losses>);
 
 #[derive(Default)]
 struct Losses {
-    /// Each segment, with the value of `noticed` after its latest loss.
+    /// Each lost segment, with the value of `noticed` after its file was last found deleted or truncated.
     segments: BTreeMap<u64, u64>,
-    /// How many losses were noticed, and how many of them a scan of the index has queued for repair.
+    /// How many times a segment file was found deleted or truncated, and for how many of those an index scan has queued
+    /// the chunks for repair.
     noticed: u64,
     queued: u64,
 }
@@ -104,14 +105,14 @@ impl LostSegments {
         losses.segments.insert(segment, noticed);
     }
 
-    /// Returns the number of losses noticed so far. Read it before an index scan, and pass it to
-    /// [`LostSegments::scanned`].
+    /// Returns how many times a segment file was found deleted or truncated. Read it before an index scan, and pass it
+    /// to [`LostSegments::scanned`]: the scan may miss the chunks of a file that is lost while it runs.
     pub fn noticed(&self) -> u64 {
         self.0.lock().noticed
     }
 
-    /// Records a complete index scan that began when the loss count was `noticed`. Forgets the segments lost before the
-    /// scan, except those in `needed`, from which copies that are still needed are missing.
+    /// Records a complete index scan that began when [`LostSegments::noticed`] returned `noticed`. Forgets the segments
+    /// lost before the scan, except those in `needed`, from which copies that are still needed are missing.
     pub fn scanned(&self, noticed: u64, needed: &BTreeSet<u64>) {
         let mut losses = self.0.lock();
         losses.queued = noticed;
@@ -121,13 +122,14 @@ impl LostSegments {
         }
     }
 
-    /// Whether a segment was lost since the last complete scan began, so its chunks are not yet queued for repair.
+    /// Whether a segment file was found deleted or truncated since the last complete scan began, so its chunks are not
+    /// yet queued for repair.
     pub fn awaits_scan(&self) -> bool {
         let losses = self.0.lock();
         losses.queued < losses.noticed
     }
 
-    /// Lists the numbers of up to `limit` lost segments.
+    /// Lists the numbers of up to `limit` segments whose files were deleted or truncated.
     pub fn list(&self, limit: usize) -> Vec<u64> {
         self.0.lock().segments.keys().take(limit).copied().collect()
     }

@@ -67,7 +67,7 @@ impl SegmentHeader {
     }
 }
 
-/// A record's header: the chunk's id, its length, and a checksum for each block.
+/// The header that precedes a chunk's bytes in a segment: the chunk's id, its length, and a checksum for each block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordHeader {
     pub id: ChunkId,

@@ -31,7 +31,7 @@ const UNREAD: u8 = b'u';
 const ENTRY_VERSION: u8 = 1;
 const ENTRY_FIXED: usize = 48;
 
-/// The location of a record. A record that was written later compares greater.
+/// The location of a chunk's record in the segment files. A record that was written later compares greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Location {
     pub segment: u64,
@@ -47,7 +47,7 @@ pub struct Entry {
     pub len: u32,
     /// When the chunk's record was written.
     pub stored_ms: UnixMillis,
-    /// When the chunk was last put or touched.
+    /// When the chunk was last put or touched (marked as in use by an upload).
     pub touched_ms: UnixMillis,
     /// When the chunk was marked as garbage, if it is marked.
     pub condemned_ms: Option<UnixMillis>,
@@ -62,7 +62,7 @@ pub struct Live {
     pub bytes: u64,
 }
 
-/// A freed record whose space is not yet reclaimed.
+/// A segment record that is no longer used, but still takes up disk space until a hole is punched over it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Freed {
     pub location: Location,
@@ -167,7 +167,7 @@ impl Index {
         Ok(out)
     }
 
-    /// Lists up to `limit` freed records, starting at `from`.
+    /// Lists up to `limit` unused segment records that wait for hole punching, starting at `from`.
     pub fn freed(&self, from: Location, limit: usize) -> Result<Vec<Freed>, ChunkError> {
         let mut out = Vec::new();
         for item in self.db.iterator(IteratorMode::From(&freed_key(from), Direction::Forward)).take(limit) {
@@ -180,12 +180,12 @@ impl Index {
         Ok(out)
     }
 
-    /// Whether the record at this location is freed and waits to be reclaimed.
+    /// Whether the segment record at this location is unused and waits for hole punching.
     pub fn is_freed(&self, location: Location) -> Result<bool, ChunkError> {
         Ok(self.db.get_pinned(freed_key(location))?.is_some())
     }
 
-    /// Returns the live chunk count and bytes of each segment.
+    /// Returns the number and total size of the indexed chunks in each segment.
     pub fn live(&self) -> Result<Vec<(u64, Live)>, ChunkError> {
         let mut out = Vec::new();
         for item in self.db.iterator(IteratorMode::From(&[LIVE], Direction::Forward)) {
@@ -209,7 +209,8 @@ impl Index {
         u64_at(&value, 0).map(Some).ok_or_else(|| malformed("unread segment"))
     }
 
-    /// Returns the position before which all records are indexed or abandoned; the beginning if there is none.
+    /// Returns the position before which all segment records are indexed or abandoned, so crash recovery starts there.
+    /// Without a stored checkpoint, returns the start of the first segment.
     pub fn checkpoint(&self) -> Result<Location, ChunkError> {
         let Some(value) = self.db.get_pinned(CHECKPOINT)? else { return Ok(Location::default()) };
         let decode = || Some(Location { segment: u64_at(&value, 0)?, offset: u64_at(&value, 8)? });
@@ -258,7 +259,7 @@ impl Changes {
         self.0.delete(chunk_key(id));
     }
 
-    /// Records that the record's space must be reclaimed.
+    /// Queues the unused segment record at `location` for hole punching.
     pub fn free(&mut self, location: Location, len: u32, id: &ChunkId) {
         let mut value = [0; 8 + ChunkId::LEN];
         value[..8].copy_from_slice(&record_len(len).to_le_bytes());
@@ -266,7 +267,7 @@ impl Changes {
         self.0.put(freed_key(location), value);
     }
 
-    /// Records that the space of the freed record at `location` was reclaimed.
+    /// Removes the segment record at `location` from the queue for hole punching.
     pub fn forget_freed(&mut self, location: Location) {
         self.0.delete(freed_key(location));
     }
@@ -283,7 +284,7 @@ impl Changes {
         self.0.put(segment_key(UNREAD, segment), offset.to_le_bytes());
     }
 
-    /// Records that the whole segment was read.
+    /// Records that recovery has now read the whole segment.
     pub fn forget_unread(&mut self, segment: u64) {
         self.0.delete(segment_key(UNREAD, segment));
     }

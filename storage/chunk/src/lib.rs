@@ -104,7 +104,7 @@ pub struct Options {
     pub block_cache: Option<rocksdb::Cache>,
     /// Limits the write buffers of all RocksDB instances of the process.
     pub write_buffer_manager: Option<rocksdb::WriteBufferManager>,
-    /// The clock that timestamps records, touches and garbage marks.
+    /// The clock that dates when a chunk is written, marked as in use, or marked as garbage.
     pub clock: Clock,
     /// Replaces the segment directory, for tests.
     pub segments: Option<Arc<dyn SegmentDir>>,

@@ -17,12 +17,13 @@ use crate::shared::Shared;
 /// How often free space is refreshed: normally, and on a disk that is far from full.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const SPACE_CHECK_INTERVAL_FAR_FROM_FULL: Duration = Duration::from_secs(1);
-/// How often a checkpoint is written during writes. Startup reads and verifies everything written since.
+/// How often a checkpoint is written during writes. Startup reads and verifies every chunk written after the last
+/// checkpoint.
 const CHECKPOINT: Duration = Duration::from_secs(2);
-/// How many records are reclaimed per index write.
+/// How many unused segment records are punched out per index write.
 const BATCH: usize = 256;
-/// How many segment files are checked for loss per [`CHECKPOINT`] interval. At this rate, 10 TiB of segments take less
-/// than three minutes.
+/// How many segment files are checked for deletion or truncation per [`CHECKPOINT`] interval. At this rate, 10 TiB of
+/// segments take less than three minutes.
 const CHECKS: usize = 128;
 
 /// Runs the maintenance loop until the stop signal.
@@ -59,14 +60,16 @@ pub fn run(shared: &Shared) {
     }
 }
 
-/// Checks the files of the active segment and of up to `limit` segments from `from` on. Returns where to continue.
+/// Checks the files of the active segment and of up to `limit` segments from `from` on. Returns the segment number at
+/// which the next call continues.
 pub fn check_segments(shared: &Shared, from: u64, limit: usize) -> u64 {
     let (active, numbers) = shared.segments.to_check(from, limit);
     numbers.iter().chain(&active).for_each(|number| check_segment(shared, *number));
     numbers.last().filter(|_| numbers.len() == limit).map_or(0, |last| last.saturating_add(1))
 }
 
-/// Checks that a segment's file still exists at its full length, and reports a loss.
+/// Checks that a segment's file still exists at its full length, and logs an error if it was newly deleted or
+/// truncated.
 pub fn check_segment(shared: &Shared, number: u64) {
     // Ignore errors: they concern the whole disk, which `check_disk` and the node's I/O probe monitor.
     let Ok(Some(loss)) = shared.segments.check(number) else { return };
@@ -78,7 +81,7 @@ pub fn check_segment(shared: &Shared, number: u64) {
     );
 }
 
-/// Writes a checkpoint if the committed position has changed.
+/// Writes a checkpoint (where crash recovery starts) if more chunks were indexed since the checkpoint `last`.
 pub fn note_checkpoint(shared: &Shared, last: &mut Location) -> Result<(), ChunkError> {
     let position = *shared.committed.lock();
     if position != *last {
@@ -106,7 +109,7 @@ pub fn check_disk(shared: &Shared) {
     shared.metrics.segments.set(shared.segments.len() as f64);
 }
 
-/// Removes empty segments, and punches holes over freed records.
+/// Removes empty segments, and punches holes over the records of deleted or replaced chunks.
 pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
     for number in shared.segments.empty() {
         if let Err(error) = remove_segment(shared, number) {
@@ -152,18 +155,18 @@ pub fn sync_holes(shared: &Shared, segment: u64) -> Result<(), ChunkError> {
     }
 }
 
-/// The result of reclaiming a freed record.
+/// The result of trying to return the disk space of a deleted or replaced chunk to the file system.
 enum Reclaimed {
     Punched,
     Already,
     Failed,
 }
 
-/// Reclaims the space of one freed record by punching a hole over it.
+/// Returns the disk space of one unused segment record to the file system, by punching a hole over it.
 fn reclaim_record(shared: &Shared, freed: &Freed) -> Result<Reclaimed, ChunkError> {
     if shared.index.get(&freed.id)?.is_some_and(|entry| entry.location == freed.location) {
         // This should be impossible. If it happens, keep the chunk and leak the space.
-        tracing::error!(chunk = %freed.id, "a live record was queued for reclamation; keeping it");
+        tracing::error!(chunk = %freed.id, "an indexed chunk was queued for hole punching; keeping the chunk");
         return Ok(Reclaimed::Already);
     }
     let punched = shared.segments.file(freed.location.segment);
@@ -183,7 +186,7 @@ fn reclaim_record(shared: &Shared, freed: &Freed) -> Result<Reclaimed, ChunkErro
     }
 }
 
-/// Removes a sealed segment whose live count is zero, after verifying that it is unused.
+/// Removes a segment that takes no more writes and counts no indexed chunks, after verifying that it is unused.
 fn remove_segment(shared: &Shared, number: u64) -> Result<(), ChunkError> {
     if shared.segments.is_missing(number) {
         return forget(shared, number);
@@ -218,7 +221,7 @@ fn forget(shared: &Shared, number: u64) -> Result<(), ChunkError> {
 }
 
 /// Scans the segment to confirm that none of its records is indexed, which is cheap once all are punched out. A segment
-/// with a lost header or unread records counts as used while it holds any data.
+/// with a damaged header, or with records that recovery failed to read, counts as used while it holds any data.
 fn is_unused(shared: &Shared, number: u64, file: &dyn SegmentFile) -> Result<bool, ChunkError> {
     let data = file.next_data(FIRST_RECORD).map_err(ChunkError::io("failed to seek to data in a segment"))?;
     if data.is_none() {

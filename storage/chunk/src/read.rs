@@ -17,7 +17,7 @@ use crate::segments::Segments;
 /// The maximum size of one disk read, in bytes.
 const STRIDE: usize = 4 * BUFFER;
 
-/// Why a copy cannot be read.
+/// Why this disk's copy of a chunk cannot be read.
 #[derive(Debug)]
 pub enum Fault {
     /// The bytes differ from what was written.
@@ -106,7 +106,7 @@ fn read_piece(file: &dyn SegmentFile, offset: u64, len: usize) -> io::Result<Byt
 /// The result of fully verifying a copy whose bytes are intact.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verified {
-    /// The whole record is intact.
+    /// The whole segment record is intact, including its header.
     Whole,
     /// The record's header is damaged, so a rebuilt index would miss the chunk. Holds the chunk's bytes for rewriting.
     HeaderLost(Vec<Bytes>),

@@ -27,7 +27,7 @@ use crate::segments::Segments;
 /// The format version of the store's directory, as recorded in its `FORMAT` file.
 const FORMAT: u32 = 1;
 const FORMAT_WORD: &str = "cairn-chunks";
-/// The number of index changes per batch.
+/// The number of index changes that recovery collects for one index write.
 const BATCH: usize = 1000;
 
 /// A summary of what recovery found in the segments.
@@ -40,7 +40,7 @@ pub struct Report {
     pub bytes: u64,
     /// The number of records that were only partly written.
     pub torn: u64,
-    /// Segments whose header is lost. Their records can be found only through an existing index.
+    /// Segments whose header is damaged or unreadable. Their records can be found only through an existing index.
     pub unreadable_segments: Vec<u64>,
 }
 
@@ -117,8 +117,8 @@ fn lock(root: &Path) -> Result<File, ChunkError> {
     }
 }
 
-/// Rebuilds a lost index from the segments, reading the whole disk once. The store must not be in use. Dropped chunks
-/// may reappear, which is harmless: garbage collection drops them again. All garbage marks are cleared.
+/// Rebuilds a lost index from the segments, reading the whole disk once. The store must not be in use. Deleted chunks
+/// may reappear, which is harmless: garbage collection deletes them again. All garbage marks are cleared.
 pub fn rebuild_index(disk: &Path, options: Options) -> Result<Report, ChunkError> {
     let root = disk.join("chunks");
     if !root.join("FORMAT").exists() {
@@ -265,7 +265,8 @@ impl Replay<'_> {
         Ok(scanned && is_whole)
     }
 
-    /// Replays one record. Returns `false` if it is needed but could not be read.
+    /// Verifies one segment record and adds its chunk to the index. Returns `false` if it is needed but could not be
+    /// read.
     fn record(
         &mut self,
         batch: &mut Batch<'_>,

@@ -46,7 +46,7 @@ struct Known {
     is_retired: bool,
 }
 
-/// The kind of loss that a check found in a segment's file.
+/// How a segment's file lost data, as found by [`Segments::check`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     Deleted,
@@ -88,7 +88,7 @@ impl Segments {
         state.open.insert(number, (file, now));
     }
 
-    /// Registers a segment. It counts as sealed unless [`Segments::activate`] is called.
+    /// Registers a segment. It counts as sealed (no longer appended to) unless [`Segments::activate`] is called.
     pub fn add(&self, number: u64) {
         self.state.lock().known.entry(number).or_default();
     }
@@ -168,7 +168,8 @@ impl Segments {
         Ok(loss)
     }
 
-    /// Returns the segments to check for loss: the active one, and up to `limit` segments numbered `from` or higher.
+    /// Returns the segments to check for deletion or truncation: the active one, and up to `limit` segments numbered
+    /// `from` or higher.
     pub fn to_check(&self, from: u64, limit: usize) -> (Option<u64>, Vec<u64>) {
         let state = self.state.lock();
         (state.active, state.known.range(from..).take(limit).map(|(number, _)| *number).collect())
@@ -206,7 +207,7 @@ impl Segments {
         self.state.lock().known.entry(number).or_default().pending += 1;
     }
 
-    /// Records that a pending record was indexed or abandoned.
+    /// Notes that a record registered with [`Segments::begin`] was indexed or abandoned.
     pub fn end(&self, number: u64) {
         let mut state = self.state.lock();
         let known = state.known.entry(number).or_default();
@@ -224,12 +225,12 @@ impl Segments {
         state.total.bytes = (state.total.bytes + live.bytes).saturating_sub(before.bytes);
     }
 
-    /// Returns the live chunk count and bytes of all segments.
+    /// Returns the number and total size of the indexed chunks in all segments.
     pub fn total(&self) -> Live {
         self.state.lock().total
     }
 
-    /// Lists the sealed segments without indexed chunks.
+    /// Lists the segments that are no longer appended to and have no indexed or pending chunks.
     pub fn empty(&self) -> Vec<u64> {
         let state = self.state.lock();
         let is_empty = |(number, known): (&u64, &Known)| {

@@ -25,7 +25,7 @@ pub struct Shared {
     pub options: Options,
     pub room: FreeSpace,
     pub metrics: Metrics,
-    /// All records before this position are in the index, or will never be.
+    /// All segment records before this position are in the index, or will never be.
     pub committed: Mutex<Location>,
     pub bell: Wakeup,
     /// Whether the file system can punch holes. If not, space is freed only when a whole segment is removed.
@@ -143,10 +143,10 @@ pub struct Wakeup {
     changed: Condvar,
 }
 
-/// The reasons for a wake-up.
+/// The reasons for waking the maintenance thread.
 #[derive(Default, Clone, Copy)]
 pub struct WakeReasons {
-    /// There is space to reclaim.
+    /// Deleted or replaced chunks have left disk space to reclaim.
     pub reap: bool,
     pub stop: bool,
 }

@@ -32,7 +32,7 @@ use crate::{Options, maintenance};
 const QUEUE: usize = 4096;
 /// The maximum number of queued or running reads. Further reads fail with `Busy`.
 const READS: usize = 4096;
-/// How many times an operation restarts because the chunk was concurrently dropped or replaced.
+/// How many times an operation restarts because the chunk was concurrently deleted or replaced.
 const ROUNDS: usize = 4;
 
 /// A stored chunk's length and timestamps.
@@ -42,7 +42,7 @@ pub struct ChunkInfo {
     pub len: u32,
     /// When the chunk's record was written, by this disk's clock.
     pub stored_ms: UnixMillis,
-    /// When the chunk was last put or touched, by this disk's clock.
+    /// When the chunk was last put or touched (marked as in use by an upload), by this disk's clock.
     pub touched_ms: UnixMillis,
     /// When the chunk was marked as garbage, by this disk's clock; `None` if it is not marked.
     pub condemned_ms: Option<UnixMillis>,
@@ -53,7 +53,8 @@ pub struct ChunkInfo {
 pub struct Usage {
     /// The size of the disk's file system.
     pub capacity: u64,
-    /// The free space, including the reserve but not the ballast. At most about one second old.
+    /// The free space, including the reserve that puts must leave, but not the ballast file. At most about one second
+    /// old.
     pub free: u64,
     /// The number of chunks on the disk.
     pub chunks: u64,
@@ -84,7 +85,8 @@ struct Threads {
 
 impl ChunkStore {
     /// Opens or creates the chunk store of the disk at `dir`. Blocks while it verifies the records written since the
-    /// last checkpoint, about two seconds' worth after a crash. The metrics recorder must already be installed.
+    /// last checkpoint, about two seconds' worth after a crash. The metrics recorder must already be installed, because
+    /// the store creates its metric handles only once.
     ///
     /// Fails without changing anything if the store has a newer format or is in use, or `dir` holds something else.
     pub fn open(dir: &Path, options: Options) -> Result<Arc<Self>, ChunkError> {
@@ -187,9 +189,9 @@ impl ChunkStore {
         self.change(|answer| Op::Condemn { ids, answer }).await
     }
 
-    /// Durably drops a chunk if it has been marked as garbage for at least `grace_ms` by this disk's clock, and returns
-    /// whether it did. A concurrent touch or put either comes first and keeps the chunk, or comes later and does not
-    /// find it. Concurrent calls share an fsync. The space is reclaimed shortly afterwards.
+    /// Durably deletes a chunk if it has been marked as garbage for at least `grace_ms` by this disk's clock, and
+    /// returns whether it did. A concurrent touch or put either comes first and keeps the chunk, or comes later and
+    /// does not find it. Concurrent calls share an fsync. The space is reclaimed shortly afterwards.
     pub async fn drop_condemned(&self, id: ChunkId, grace_ms: u64) -> Result<bool, DiskError> {
         self.change(|answer| Op::Drop { id, grace_ms, answer }).await
     }
@@ -241,7 +243,8 @@ impl ChunkStore {
         &self.shared.segments.lost
     }
 
-    /// Whether dropping a chunk frees its space. If not, see [`ChunkStore::removed_bytes`].
+    /// Whether the file system can punch holes, so that deleting a chunk frees its space. If not, see
+    /// [`ChunkStore::removed_bytes`].
     pub fn can_punch(&self) -> bool {
         self.shared.can_punch.load(Ordering::Relaxed)
     }

@@ -26,7 +26,7 @@ static PADDING: [u8; PAGE as usize] = [0; PAGE as usize];
 /// A request to the writer thread.
 pub enum Job {
     Put(PutJob),
-    /// Stops the thread.
+    /// Stops the writer thread.
     Stop,
 }
 

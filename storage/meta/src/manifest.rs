@@ -13,7 +13,7 @@ use crate::stored::PartEntry;
 /// pages.
 pub(crate) const PAGE_ENTRIES: usize = 256;
 
-/// An entry of a page.
+/// An entry of a manifest's page: a chunk or a part.
 pub(crate) trait Entry: Clone {
     /// The number of body bytes that the entry covers.
     fn size(&self) -> u64;

@@ -12,7 +12,7 @@ use crate::schema::{referring_manifest, timed};
 use crate::stored::{self, GroupState, ManifestHeader, ManifestKind, PartPage};
 use crate::view::View;
 
-/// The most hashes in one query.
+/// The most chunk hashes in one query.
 const MAX_HASHES: usize = 10_000;
 /// The most chunk references that one query examines, and separately the most deleted manifests and pages.
 const BUDGET: usize = 20_000;

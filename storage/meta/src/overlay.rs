@@ -25,7 +25,7 @@ pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 /// A generous estimate of a write batch's overhead per record, in bytes: tag, column family and lengths.
 const RECORD_OVERHEAD: usize = 16;
 
-/// A value waiting to be written.
+/// A value waiting to be written to the database.
 enum Value {
     Encoded(Vec<u8>),
     /// An inline body, which shares its memory with the command that carried it.

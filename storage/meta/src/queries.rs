@@ -20,7 +20,7 @@ use crate::stored::{self, GroupState, Stored, StoredRepair, StoredSetting, Uploa
 use crate::view::View;
 use crate::{read, versions};
 
-/// The maximum number of hashes in one query.
+/// The maximum number of chunk hashes in one query.
 const MAX_HASHES: usize = 65_536;
 
 /// Evaluates `query` against `view`, a view of `group`.
@@ -372,7 +372,7 @@ fn upload_state(view: &View<'_>, bucket: BucketId, key: &str, upload: UploadId) 
     Ok(completed.map_or(UploadState::Unknown, |completed| UploadState::Completed(Box::new(completed))))
 }
 
-/// Returns, for each hash, whether a manifest references it; `None` if there are too many hashes.
+/// Returns, for each chunk hash, whether a manifest references it; `None` if there are too many hashes.
 fn referenced(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Option<Vec<bool>>, MetaError> {
     if hashes.len() > MAX_HASHES {
         return Ok(None);

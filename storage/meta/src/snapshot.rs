@@ -16,7 +16,7 @@ use crate::store::{GroupStore, Live, synced};
 use crate::stored::{self, Marker, Pointer};
 use crate::view::View;
 
-/// The bytes of records at which a snapshot frame is full.
+/// A snapshot frame is full once it holds this many bytes of database records.
 pub const FRAME_LEN: usize = 256 << 10;
 
 /// The format version, which is the first byte of each frame.
@@ -75,7 +75,7 @@ enum Stage {
 }
 
 impl SnapshotReader<'_> {
-    /// Returns the marker that the last apply or install recorded with the state being read.
+    /// Returns the caller's log position marker, which the last apply or install stored with the state being read.
     pub fn marker(&self) -> Option<&[u8]> {
         self.marker.as_deref()
     }
@@ -162,8 +162,8 @@ impl GroupStore {
         })
     }
 
-    /// Durably replaces the state with `frames` and records `marker`. Until all frames are received and verified,
-    /// queries see the old state and applies wait.
+    /// Durably replaces the state with the snapshot in `frames`, and stores `marker`, the caller's log position. Until
+    /// all frames are received and verified, queries see the old state and applies wait.
     ///
     /// # Errors
     /// [`MetaError::BadSnapshot`], [`MetaError::Transfer`], [`MetaError::NewerSchema`]: the old state stays.

@@ -88,7 +88,8 @@ impl<'a> View<'a> {
         Ok((out, more))
     }
 
-    /// Returns a bucket's settings epoch, or `None` if the bucket is unknown or sealed.
+    /// Returns a bucket's settings epoch (its count of settings changes), or `None` if the bucket is unknown or
+    /// deleted.
     pub(crate) fn settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
         Ok(self.bucket(bucket)?.map(|(_, epoch)| epoch))
     }
@@ -107,7 +108,7 @@ impl<'a> View<'a> {
         Ok(Some(epoch))
     }
 
-    /// Returns a bucket and its settings epoch, or `None` if the bucket is unknown or sealed.
+    /// Returns a bucket and its settings epoch, or `None` if the bucket is unknown or deleted.
     pub(crate) fn bucket(&self, bucket: BucketId) -> Result<Option<(BucketRecord, u64)>, MetaError> {
         Ok(match self.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, epoch, .. }) if !record.sealed => Some((record, epoch)),

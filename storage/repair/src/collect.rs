@@ -1,5 +1,5 @@
-//! Collects unreferenced metadata in each Raft group and exports the group's statistics. Runs on the group's leader; a
-//! duplicate run is harmless.
+//! Removes metadata that is no longer needed, such as the manifests of deleted objects, from each Raft group and
+//! exports the group's statistics. Runs on the group's leader; a duplicate run is harmless.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use cairn_storage_base::types::{Grace, GroupId};
 use crate::World;
 use crate::pressure::grace;
 
-/// How many references or records one command removes.
+/// How many chunk references or other database records one garbage collection command removes.
 const STEP: u32 = 1000;
 /// Pause between two garbage collection commands.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -79,7 +79,7 @@ async fn collect(world: &dyn World, group: GroupId, grace: Grace) -> Result<bool
     Ok(more)
 }
 
-/// Exports the event queue metrics, and logs newly lost events.
+/// Exports the event queue metrics, and logs an error if a queue has dropped more undelivered events.
 async fn count_events(
     world: &dyn World,
     group: GroupId,

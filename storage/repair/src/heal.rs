@@ -1,6 +1,6 @@
 //! Processes the repair queue of each Raft group that this node leads: queries a chunk's assigned disks, and sends a
 //! verified copy to those that lack one. A chunk without an intact copy is rebuilt from the good blocks of its damaged
-//! copies. A lost chunk stays queued while an object needs it.
+//! copies. A chunk that cannot be rebuilt stays queued while an object needs it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::{RepairOptions, World};
 
 /// Maximum number of repair queue entries processed in one round.
 const PAGE: u32 = 1000;
-/// Pauses after a round that made progress, found no work, or was blocked.
+/// Pauses after a round over the repair queues that made progress, found no work, or was blocked.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 const STUCK_PAUSE: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const STUCK_PAUSE: Duration = Duration::from_secs(5);
 /// When this node first saw each chunk hash in a Raft group's repair queue. Every scan of an assigned disk requeues a
 /// waiting chunk with a new timestamp, so without this record the entry might never become old enough to be processed.
 type FirstSeen = HashMap<[u8; 32], Instant>;
-/// How long, and for how many chunks, [`FirstSeen`] keeps its records, including those of entries that have dropped off
+/// How long, and for how many chunks, [`FirstSeen`] keeps these times, including those of entries that have dropped off
 /// the queue's first page. Requeueing more entries than that takes longer than an entry has to wait anyway.
 const FIRST_SEEN_TTL: Duration = Duration::from_secs(60);
 const MAX_SEEN: usize = 16 * PAGE as usize;
@@ -130,7 +130,7 @@ impl Heal<'_> {
             }
         }
         drop(ends);
-        // The references of a deleted object stay for hours, and its lost chunks are no longer a problem.
+        // A deleted object's manifest references its chunks for hours, but they no longer need repair.
         let needed = client.needed(self.group, lost.iter().map(|(entry, _)| entry.hash).collect()).await;
         for (at, (entry, error)) in lost.into_iter().enumerate() {
             if needed.as_ref().is_ok_and(|needed| needed.get(at) == Some(&false)) {
@@ -169,7 +169,7 @@ impl Heal<'_> {
         Ok(())
     }
 
-    /// Determines the repair work for each queue entry. An unreferenced chunk needs none.
+    /// Determines the repair work for each queue entry. A chunk that no manifest references needs none.
     async fn with_needs(&self, entries: Vec<RepairEntry>) -> Result<Vec<(RepairEntry, RepairWork)>, ServiceError> {
         let hashes: Vec<_> = entries.iter().map(|entry| entry.hash).collect();
         let count = hashes.len();

@@ -8,7 +8,7 @@ pub struct RepairOptions {
     /// How long a repair queue entry waits before it is processed, in milliseconds, because the missing copy may still
     /// be in flight.
     pub settle_ms: u64,
-    /// How many chunks are copied at a time.
+    /// How many chunks repair copies concurrently.
     pub copies_at_a_time: usize,
     /// A node's maximum repair rate, and its minimum under load, in bytes per second.
     pub rate: u64,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Factors applied to the rate after a slow copy and after a normal one.
+/// Factors applied to the rate after a chunk was copied slowly, and after one was copied at normal speed.
 const DECREASE_FACTOR: f64 = 0.7;
 const INCREASE_FACTOR: f64 = 1.05;
 /// Copying a chunk counts as slow if it takes more than this many times as long as the fastest copy of similar size.
@@ -27,7 +27,7 @@ pub struct Pace {
 struct State {
     /// The current rate, in bytes per second.
     rate: f64,
-    /// When the next copy may begin.
+    /// When copying the next chunk may begin.
     next: Instant,
     /// At index `n`, the duration in seconds of the fastest copy of up to `2^n` bytes.
     best: [Option<f64>; 33],
@@ -43,7 +43,7 @@ impl Pace {
         Self { floor, ceiling, state: Mutex::new(state) }
     }
 
-    /// Waits until a copy of `len` bytes may begin.
+    /// Waits until the rate limit allows copying a chunk of `len` bytes.
     pub async fn take(&self, len: u32) {
         let begins = {
             let mut state = self.state.lock();
@@ -54,7 +54,7 @@ impl Pace {
         tokio::time::sleep_until(begins).await;
     }
 
-    /// Adjusts the rate after a copy of `len` bytes has finished.
+    /// Adjusts the rate after copying a chunk of `len` bytes, according to how long that took.
     pub fn made(&self, len: u32, took: Duration) {
         let mut state = self.state.lock();
         let took = took.as_secs_f64();
@@ -65,7 +65,7 @@ impl Pace {
         state.rate = rate.clamp(self.floor, self.ceiling);
     }
 
-    /// Records chunks that were repaired or moved.
+    /// Counts chunks that were repaired or moved to their assigned disks, for [`Pace::per_minute`].
     pub fn settled(&self, chunks: u64) {
         let mut state = self.state.lock();
         let now = Instant::now();

@@ -12,8 +12,8 @@ pub enum Verdict {
     /// that was ahead.
     Touch,
     Condemn,
-    /// Delete the chunk, which has been marked for the whole grace time. The chunk store rechecks that atomically with
-    /// the deletion.
+    /// Delete the chunk, which has been marked as garbage for the whole grace time of its Raft group. The chunk store
+    /// rechecks that atomically with the deletion.
     Drop,
 }
 
@@ -44,7 +44,8 @@ pub fn gc_verdict(info: &ChunkInfo, referenced: bool, now: UnixMillis, grace_ms:
         (true, Some(_)) => Verdict::Touch,
         // A timestamp in the future would keep the chunk until then. A new touch is always safe.
         (false, since) if info.touched_ms.max(since.unwrap_or(0)) > now => Verdict::Touch,
-        // After half the grace time a commit needs a new touch. Until then, one may be in flight.
+        // After half the grace time, an upload must touch the chunk again to commit. Until then, its commit may be in
+        // flight.
         (false, None) if now.saturating_sub(info.touched_ms) <= grace_ms / 2 => Verdict::Keep,
         (false, None) => Verdict::Condemn,
         (false, Some(since)) if now.saturating_sub(since) < grace_ms => Verdict::Keep,
@@ -61,14 +62,14 @@ pub enum CopyState {
     Has(Stat),
 }
 
-/// The repair work for a queued chunk.
+/// The work needed for a chunk in the repair queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepairWork {
     /// The assigned disks that have no copy.
     pub missing: Vec<DiskId>,
     /// The assigned disks whose copy must be verified, because the queue entry does not list it as good.
     pub doubtful: Vec<DiskId>,
-    /// Whether an assigned disk is down. The entry then stays queued.
+    /// Whether an assigned disk is down. The chunk then stays in the repair queue.
     pub waits: bool,
     /// The chunk's length, if any assigned disk has it.
     pub len: Option<u32>,

@@ -14,13 +14,15 @@ use crate::World;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns the effective grace time, from this node's cached state.
+/// Returns the time within which deleted data is freed, which is shortened while a disk is nearly full. Uses this
+/// node's cached state.
 pub fn grace(world: &dyn World) -> Grace {
     let pressure = *world.pressure().lock();
     Grace::of(&world.client().map().settings, &pressure)
 }
 
-/// Refreshes the cached space pressure from the root group, and returns the effective grace time.
+/// Refreshes the cached space pressure (whether a disk is nearly full) from the root group, and returns the resulting
+/// time within which deleted data is freed.
 ///
 /// # Errors
 /// The root group does not respond.
@@ -58,7 +60,11 @@ async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
         drop(world.client().command(ROOT_GROUP, Command::Root(change)).await?);
         let Grace(grace_ms) = fetch_grace(world).await?;
-        tracing::warn!(active, grace_ms, "space pressure changed; nearly full disks shorten the grace time");
+        tracing::warn!(
+            active,
+            grace_ms,
+            "space pressure started or ended; deleted data is freed sooner while a disk is nearly full"
+        );
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ impl WalkProgress {
         self.status.lock().requested == Requested::Waiting
     }
 
-    /// Records the start of a scan. Returns whether it was requested.
+    /// Records the start of a scan. Returns whether it serves a call of [`WalkProgress::request`].
     pub(crate) fn begin(&self) -> bool {
         let mut status = self.status.lock();
         status.checked = 0;

@@ -22,7 +22,8 @@ pub async fn rebuild(disks: Vec<Arc<dyn RepairService>>, chunk: ChunkId) -> Resu
         }
     }
     let len = copies.first().ok_or(DiskError::NotFound)?.len;
-    // A lost chunk stays queued, and must not be read again in every round.
+    // Check before reading: a chunk that cannot be rebuilt stays in the repair queue, and must not be read again in
+    // every round.
     if !can_rebuild(copies.iter().map(|copy| copy.bad_blocks)) {
         return Err(DiskError::Corrupt);
     }

@@ -23,7 +23,8 @@ use crate::World;
 const FILE: &str = "scrub.json";
 /// The time over which a scheduled scrub of the whole disk (a round) is spread, and the pause before the next one.
 const PERIOD: Duration = Duration::from_secs(28 * 24 * 60 * 60);
-/// The minimum read rate, and the rate of a requested round, in bytes per second. Both leave bandwidth for clients.
+/// The minimum read rate, and the rate of a scrub started on request, in bytes per second. Both leave bandwidth for
+/// clients.
 const MIN_RATE: f64 = 256.0 * 1024.0;
 const REQUESTED_RATE: f64 = 64.0 * 1024.0 * 1024.0;
 /// Number of chunks that are listed at a time.
@@ -35,16 +36,16 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// After this many unreadable copies in a row the whole disk is probably faulty, so the scrub waits for [`PAUSE`] after
 /// each further one.
 const MAX_STREAK: u32 = 8;
-/// Attempts to queue a bad copy for repair in its Raft group before leaving it to the next round.
+/// Attempts to queue a bad copy for repair in its Raft group before leaving it to the disk's next scrub.
 const REPORT_ATTEMPTS: u32 = 6;
 
 /// The saved progress of a scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Progress {
-    /// When the current round began.
+    /// When the current round (one scrub of the whole disk) began.
     started_ms: Option<UnixMillis>,
-    /// When the last round ended.
+    /// When the last scrub of the whole disk ended.
     finished_ms: Option<UnixMillis>,
     /// The last chunk checked in the current round, as text.
     after: Option<String>,
@@ -180,7 +181,8 @@ async fn report(world: &dyn World, id: ChunkId) {
     tracing::warn!(chunk = %id, "a chunk's bad copy could not be queued for repair");
 }
 
-/// Verifies the next chunks of the round. Returns whether more remain. `streak` counts unreadable copies in a row.
+/// Verifies the next chunks of the scrub that began at `round`. Returns whether more remain. `streak` counts unreadable
+/// copies in a row.
 async fn step(
     world: &dyn World,
     disk: DiskId,

@@ -1,6 +1,7 @@
-//! Periodic scan of one disk's chunks. The scan marks unreferenced chunks and deletes them after the grace time. After
-//! a cluster change it also checks placement: it queues for repair the chunks that their other assigned disks ("homes")
-//! lack. It likewise queues the chunks of a deleted or truncated segment file.
+//! Periodic scan of one disk's chunks. The scan marks chunks that no manifest references, and deletes them once they
+//! have been marked for their Raft group's grace time. After a cluster change it also checks placement: it queues for
+//! repair the chunks that their other assigned disks ("homes") lack. It likewise queues the chunks of a deleted or
+//! truncated segment file.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use crate::{WalkProgress, World};
 
 /// Number of chunks that a scan processes in one step.
 const STEP: usize = 256;
-/// The longest pause between two steps.
+/// The longest pause between two steps of a scan.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// The shortest pause between two steps.
+/// The shortest pause between two steps of a scan.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 /// Delays before the placement check is repeated after a cluster change. It is repeated because a gateway may briefly
 /// have written under the old cluster map, and committed after the first scan.
@@ -130,10 +131,10 @@ pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStor
     }
 }
 
-/// The record of a scan that found every chunk on all its assigned disks.
+/// The result of a scan that found every chunk on all its assigned disks.
 struct Checked {
     generation: u64,
-    /// How many earlier scans found the same since the cluster last changed.
+    /// How many earlier scans also found every chunk in place since the cluster last changed.
     times: usize,
     at: Instant,
 }
@@ -159,13 +160,13 @@ struct DiskScan {
     unsettled: bool,
     /// The time from which all gateways write chunks under the current cluster map.
     new_map_ms: UnixMillis,
-    /// The Raft groups that did not respond, each with the chunk after which to resume.
+    /// The Raft groups that did not respond during this scan, each with the chunk after which to resume.
     left: Vec<(GroupId, Option<ChunkId>)>,
     /// The deleted or truncated segment files in which this scan has found chunks that are still needed.
     lost_segments: BTreeSet<u64>,
 }
 
-/// A copy on this disk, with its known damage.
+/// A chunk's copy on this disk, with its known damage.
 type Listed = (ChunkId, ChunkInfo, Option<Damage>);
 
 /// Sleeps for `pause` and returns `true`. Returns `false` early if `due` reports more urgent work.
@@ -276,7 +277,8 @@ impl DiskScan {
         Ok(last)
     }
 
-    /// Queries a Raft group for which of `chunks` are referenced, and for its grace time in milliseconds.
+    /// Queries a Raft group for which of `chunks` a manifest references, and for how many milliseconds a chunk must
+    /// stay marked as garbage before it is deleted.
     async fn query_references(&self, group: GroupId, chunks: &[Listed]) -> Result<(Vec<bool>, u64), StepError> {
         let hashes = chunks.iter().map(|(id, ..)| id.hash).collect();
         match self.world.client().query(group, Query::Collectable { hashes }).await? {

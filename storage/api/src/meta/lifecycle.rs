@@ -199,7 +199,7 @@ pub struct Walk<'r> {
     calendar: Calendar,
     /// The object key whose versions are being evaluated. The following fields refer to it.
     key: String,
-    /// The creation time of the next newer version.
+    /// The creation time of the next newer version, which is when the one being evaluated became noncurrent.
     newer_ms: UnixMillis,
     /// The number of newer noncurrent versions seen so far.
     others: u32,
@@ -211,7 +211,7 @@ impl<'r> Walk<'r> {
     }
 
     /// Returns the storage classes that this version is due for, coldest first, each with the tags it requires. Call
-    /// this before [`Self::step`].
+    /// this before [`Self::step`], which advances past the version.
     pub fn transitions(&self, key: &str, record: &VersionRecord, is_latest: bool) -> Vec<(&'r str, &'r [Tag])> {
         let rank = |class: &[u8]| COLDER_CLASSES.iter().position(|known| known.as_bytes() == class);
         let own = record.attributes.label(Label::StorageClass).and_then(|class| rank(class));

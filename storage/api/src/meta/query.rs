@@ -74,7 +74,7 @@ pub enum Query {
     /// `Answer::DirectoryList`: the buckets whose names are reserved but that are not active yet. Root group.
     DirectoryUnfinished,
 
-    /// `Answer::Bucket`: a bucket's record and settings epoch.
+    /// `Answer::Bucket`: a bucket's record and settings epoch (its count of settings changes).
     Bucket {
         bucket: BucketId,
     },
@@ -181,11 +181,11 @@ pub enum Query {
         after: Option<VersionSelector>,
         limit: u32,
     },
-    /// `Answer::Buckets`: the buckets that have this setting, including sealed ones.
+    /// `Answer::Buckets`: the buckets that have this setting, including deleted ones that are not yet purged.
     BucketsWith {
         setting: Setting,
     },
-    /// `Answer::Usage`: the usage of a bucket that has a quota.
+    /// `Answer::Usage`: the bytes and objects in a bucket that has a quota.
     Usage {
         bucket: BucketId,
     },
@@ -228,7 +228,7 @@ pub enum Query {
     UserEpoch {
         known: u64,
     },
-    /// `Answer::Pressure`: the settings and state of disk space pressure. Root group.
+    /// `Answer::Pressure`: the settings and state of disk space pressure (whether a disk is nearly full). Root group.
     Pressure,
     /// Like `Object`, but requests a lease for caching the result. Returns `Answer::LeasedObject` if the leader grants
     /// one, else `Answer::Object`. The state machine never sees this query.
@@ -236,7 +236,7 @@ pub enum Query {
     /// `Answer::Level`: the cluster level that the group has committed. Any group. Send it only to a node that already
     /// requires a level above 1.
     Level,
-    /// `Answer::Referenced`: like `Referenced`, but ignores the references of deleted objects. Needs cluster level 2.
+    /// `Answer::Referenced`: like `Referenced`, but ignores the manifests of deleted objects. Needs cluster level 2.
     Needed {
         hashes: Vec<[u8; 32]>,
     },
@@ -294,10 +294,11 @@ pub enum Answer {
         entries: Vec<DirectoryEntry>,
         more: bool,
     },
-    /// The bucket and its settings epoch; `None` if the bucket is unknown or sealed.
+    /// The bucket and its settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted.
     Bucket(Option<(BucketRecord, u64)>),
     Object {
-        /// The bucket's settings epoch; `None` if the bucket is unknown or sealed. Likewise in the variants below.
+        /// The bucket's settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted.
+        /// Likewise in the variants below.
         settings: Option<u64>,
         object: Option<Box<ObjectAnswer>>,
         /// If there is no object: the delete marker that hides it, or that was requested.
@@ -347,8 +348,9 @@ pub enum Answer {
     },
     Collectable {
         referenced: Vec<bool>,
-        /// The group's grace period at the time of the query. Until it changes, the group rejects commits whose chunks
-        /// were last touched more than half that period ago. `u64::MAX` while the group's time lags behind its log.
+        /// How long a chunk must stay marked as garbage: the group's grace period at the time of the query. Until it
+        /// changes, the group rejects commits whose chunks were last touched more than half that period ago. `u64::MAX`
+        /// while the group's time lags behind its log.
         grace_ms: u64,
     },
     BucketSettings {
@@ -518,9 +520,9 @@ pub struct GroupStatistics {
     pub objects: u64,
     pub object_bytes: u64,
     pub open_uploads: u64,
-    /// All stored manifests, including unreferenced ones.
+    /// All stored manifests, including those that await garbage collection.
     pub manifests: u64,
-    /// Unreferenced manifests.
+    /// Manifests that no version, part or other manifest references, and that await garbage collection.
     pub garbage_manifests: u64,
     pub queued_repairs: u64,
 }

@@ -36,7 +36,7 @@ pub(super) struct Parsed {
     /// The intended keys, in order. Empty only if `sealed_at_level_1` is set.
     pub keys: Vec<Zeroizing<String>>,
     pub misread: Vec<Misread>,
-    /// The index in `misread` of the key that release 0.1.0 seals under, or `None` if that release uses `keys[0]` or
+    /// The index in `misread` of the key that release 0.1.0 encrypts with, or `None` if that release uses `keys[0]` or
     /// rejects the text.
     pub sealed_at_level_1: Option<usize>,
     /// Lines before the first key that count as comments but look like keys.
@@ -44,7 +44,7 @@ pub(super) struct Parsed {
 }
 
 /// Parses master keys. Accepts every text that release 0.1.0 accepted, even one without an intended key, because data
-/// sealed by that release must stay readable.
+/// encrypted by that release must stay readable.
 pub(super) fn parse(content: &[u8]) -> Result<Parsed, KeyFileError> {
     let raw = str::from_utf8(content).unwrap_or_default();
     let old_first = lines(raw).next().filter(|_| lines(raw).all(|(_, line)| line.len() >= MIN_KEY_LEN));

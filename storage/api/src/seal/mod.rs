@@ -61,13 +61,14 @@ pub struct Keyring {
     ambiguous_line: Option<usize>,
 }
 
-/// The misread key that release 0.1.0 would encrypt with, which stays in use until the cluster reaches level 2.
+/// The text, such as a comment, that release 0.1.0 would misread as a key and encrypt with. It stays in use until the
+/// cluster reaches level 2.
 struct Transition {
     old: Arc<MasterKey>,
     level: OnceLock<Box<dyn Fn() -> Level + Send + Sync>>,
 }
 
-/// Describes a key that release 0.1.0 misread from other text.
+/// Describes text, such as a comment, that release 0.1.0 misread as a master key.
 struct Misreading {
     description: String,
     is_guessable: bool,
@@ -133,7 +134,8 @@ impl Keyring {
         for line in parsed.ambiguous_lines {
             tracing::warn!(
                 line,
-                "this line of the master keys starts with `#`, so it is a comment; if it is meant as a key, replace it"
+                "this line of the master key text starts with `#`, so it is a comment; if it is meant as a key, \
+                 move the line to the end, and put first a key that does not start with `#`"
             );
         }
         if parsed.keys.is_empty() {
@@ -162,7 +164,8 @@ impl Keyring {
         }
     }
 
-    /// Returns a warning for the operator while secrets are being sealed under a misread key.
+    /// Returns a warning for the operator while secrets are being encrypted under text that release 0.1.0 misread as a
+    /// key.
     pub fn warning(&self) -> Option<String> {
         let Misreading { description, is_guessable, .. } = self.sealing_key().ok()?.misreading.as_ref()?;
         let risk = if *is_guessable { " Anyone who knows that line can decrypt them." } else { "" };
@@ -172,8 +175,8 @@ impl Keyring {
         ))
     }
 
-    /// The number of a line above the sealing key that counts as a comment, but may be meant as a newer key. If it is,
-    /// a rotation would leave everything under the key that the operator is about to remove.
+    /// The number of a line above the encrypting master key that counts as a comment, but may be meant as a newer key.
+    /// If it is, a rotation would leave everything under the key that the operator is about to remove.
     pub fn ambiguous_line(&self) -> Option<usize> {
         self.ambiguous_line.filter(|_| self.sealing_key().is_ok_and(|key| key.misreading.is_none()))
     }
@@ -203,7 +206,8 @@ impl Keyring {
             tracing::warn!(
                 under = misreading.description,
                 guessable = misreading.is_guessable,
-                "stored secrets are encrypted under text that was misread as a key; keep it until `cairn key rotate` has re-encrypted them"
+                "stored secrets are encrypted under text that was misread as a key; keep that text until \
+                 `cairn key rotate` has re-encrypted the secrets"
             );
         }
         Some(key)
@@ -250,7 +254,8 @@ impl Keyring {
         Ok(Self::of_keys(keys, old))
     }
 
-    /// Appends the keys derived from the cluster secret, so that data sealed before master keys were set still opens.
+    /// Appends the keys derived from the cluster secret, so that data encrypted before master keys were set can still
+    /// be decrypted.
     ///
     /// # Errors
     /// [`SealError::Cipher`].
@@ -267,7 +272,8 @@ impl Keyring {
         Ok(Self { keys, transition, ambiguous_line: self.ambiguous_line })
     }
 
-    /// Encrypts `plain` for a purpose. The purpose is not stored, and must be given again to decrypt.
+    /// Encrypts `plain` for a purpose, a context string such as `secret key of ACCESS_KEY`. The purpose is not stored,
+    /// and must be given again to decrypt.
     ///
     /// # Errors
     /// [`SealError::Cipher`].

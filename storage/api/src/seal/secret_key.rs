@@ -7,14 +7,15 @@ use zeroize::Zeroizing;
 
 use super::{ID_LEN, Keyring, SealError};
 
-/// The prefix of a sealed secret key. No plaintext key starts with it: environment variables cannot contain NUL, and
-/// generated keys never do.
+/// The prefix of an encrypted secret key. No plaintext key starts with it: environment variables cannot contain NUL,
+/// and generated keys never do.
 const MARK: char = '\0';
 
-/// The number of base64 characters that cover the version and the master key's id.
+/// The number of base64 characters at the start of an encrypted secret key that cover the format version and the master
+/// key's id.
 const HEADER_BASE64_LEN: usize = (1 + ID_LEN).div_ceil(3) * 4;
 
-/// Whether a stored secret key is sealed.
+/// Whether a stored secret key is encrypted.
 pub fn is_sealed(kept: &str) -> bool {
     kept.starts_with(MARK)
 }

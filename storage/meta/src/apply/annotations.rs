@@ -88,8 +88,8 @@ impl Applier<'_> {
         Ok(outcome)
     }
 
-    /// Removes at most `left` annotations of deleted versions, and returns whether more remain. The grace period of
-    /// their manifests starts now.
+    /// Removes at most `left` annotations of deleted versions, and returns whether more remain. The delay before their
+    /// manifests are garbage-collected starts now.
     pub(super) fn collect_annotations(&mut self, left: &mut u32) -> Result<bool, MetaError> {
         let dead = self.keys.all_dead_annotations();
         for (key, value) in self.overlay.scan(&dead, *left as usize)? {

@@ -11,7 +11,7 @@ use crate::manifest;
 use crate::overlay::Read;
 use crate::stored::{ChunkPage, Flag, InlineBody, ManifestHeader, ManifestKind};
 
-/// The maximum number of disks in a body's bit masks.
+/// The maximum number of disks in the `acknowledged` and `homes` bit masks of `NewBody::Chunks`.
 const MAX_DISKS: usize = 32;
 
 impl Applier<'_> {
@@ -78,7 +78,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Writes the header of a new, referenced manifest.
+    /// Writes the header of a new manifest. `header` already counts the reference from the version or part that uses
+    /// it.
     pub(super) fn write_manifest(&mut self, id: ManifestId, header: &ManifestHeader) -> Result<(), MetaError> {
         increase(&mut self.state.statistics.manifests, 1);
         self.overlay.put(self.keys.manifest(id), header)
@@ -136,7 +137,7 @@ impl Applier<'_> {
         self.overlay.load(&key)?.ok_or_else(|| MetaError::corrupt("reference to a manifest", &key.bytes))
     }
 
-    /// Subtracts a collected manifest from the statistics.
+    /// Subtracts a garbage-collected manifest from the statistics.
     pub(super) fn forget_manifest(&mut self) {
         decrease(&mut self.state.statistics.manifests, 1);
         decrease(&mut self.state.statistics.garbage_manifests, 1);

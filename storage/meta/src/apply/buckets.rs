@@ -93,8 +93,8 @@ impl Applier<'_> {
         Ok(Outcome::Bucket(record))
     }
 
-    /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed bucket. A sealed bucket has no
-    /// versions, so only uploads, settings and its record remain.
+    /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed (deleted) bucket. A sealed bucket has
+    /// no versions, so only uploads, settings and its record remain.
     pub(super) fn purge_bucket(&mut self, bucket: BucketId, limit: u32) -> Applied<Outcome> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, .. }) if record.sealed => {}

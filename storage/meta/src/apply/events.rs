@@ -27,7 +27,7 @@ const MAX_EXPIRED_PER_EVENT: u64 = 4;
 /// The maximum number of delivered events that one command removes.
 const MAX_DELIVERED: u64 = 1_000;
 
-/// The duration of a process's exclusive delivery lease, in milliseconds of state machine time.
+/// How long a process keeps the exclusive right to deliver a target's events, in milliseconds of state machine time.
 const DELIVERY_LEASE_MS: u64 = 30 * 1000;
 
 /// The change that a command made to one object key, as its event reports it.
@@ -68,7 +68,8 @@ fn removals<'c>(
 }
 
 impl Applier<'_> {
-    /// Emits a command's events to the targets of the bucket's matching rules, and to its feed.
+    /// Emits a command's events to the targets of the bucket's matching rules, and to the feed that the bucket's
+    /// listeners read.
     pub(super) fn emit_events(
         &mut self,
         command: &Command,

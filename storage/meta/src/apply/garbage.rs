@@ -15,10 +15,10 @@ use crate::stored::{self, ChunkPage, Flag, KeySuffix, ManifestKind, PartEntry, P
 /// How long a completed upload is remembered, in milliseconds.
 const COMPLETED_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// The number of unreferenced manifests read per scan.
+/// The number of entries read at a time from the queue of manifests that await garbage collection.
 const SCAN: usize = 64;
 
-/// A page of chunks or of parts, for garbage collection.
+/// A manifest's page of chunks or of parts, for garbage collection.
 trait Page: Stored {
     type Entry: Entry;
 
@@ -52,7 +52,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Applies `Command::CollectGarbage`: removes up to `limit` expired records, and continues counting bucket usage.
+    /// Applies `Command::CollectGarbage`: removes up to `limit` expired records, and continues counting the contents of
+    /// buckets that have a new quota.
     pub(super) fn collect_garbage(&mut self, limit: u32, grace_ms: u64) -> Applied<Outcome> {
         let limit = limit.max(1);
         let mut left = limit;
@@ -72,7 +73,8 @@ impl Applier<'_> {
         Ok(Outcome::Progress { taken: limit - left, more })
     }
 
-    /// Removes manifests that became unreferenced no later than `horizon`. Returns whether more remain.
+    /// Removes manifests that lost their last reference from a version or part no later than `horizon`. Returns whether
+    /// more remain.
     fn collect_manifests(&mut self, horizon: UnixMillis, left: &mut u32) -> Result<bool, MetaError> {
         loop {
             let due = self.keys.garbage_before(self.state.garbage_from_ms, horizon.saturating_add(1));
@@ -109,7 +111,8 @@ impl Applier<'_> {
         Ok(!self.overlay.is_empty(&late)?)
     }
 
-    /// Removes one unreferenced manifest, or as much as `left` allows. Returns whether it is a parts manifest.
+    /// Removes one manifest that nothing references, or as many of its entries as `left` allows. Returns whether it is
+    /// a parts manifest.
     fn collect_manifest(&mut self, since: UnixMillis, id: ManifestId, left: &mut u32) -> Result<bool, MetaError> {
         let kind = self.manifest(id)?.kind;
         let gone = match &kind {
@@ -133,8 +136,8 @@ impl Applier<'_> {
         Ok(matches!(kind, ManifestKind::Parts { .. }))
     }
 
-    /// Removes at most `left` page entries, and returns whether all pages are gone. A page shrinks from its end, so
-    /// that the remaining entries keep their offsets.
+    /// Removes at most `left` entries from a manifest's pages, and returns whether all pages are gone. A page shrinks
+    /// from its end, so that the remaining entries keep their offsets.
     fn collect_pages<P: Page>(
         &mut self,
         id: ManifestId,

@@ -7,7 +7,7 @@ use super::{Applied, Applier};
 use crate::overlay::Read;
 
 impl Applier<'_> {
-    /// Raises the group's level. A lower or equal one changes nothing.
+    /// Raises the cluster level that the group has committed. A lower or equal one changes nothing.
     pub(super) fn set_level(&mut self, level: Level) -> Applied<Outcome> {
         if level > self.level()? {
             self.overlay.put(self.keys.level(), &level)?;
@@ -15,7 +15,7 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Rejects a command of a level that the group has not committed.
+    /// Rejects a command that needs a cluster level that the group has not committed.
     pub(super) fn check_level(&self, needed: Level) -> Applied<()> {
         // Most commands are of level 1, and need no lookup.
         if needed > Level::V1 && needed > self.level()? {

@@ -1,5 +1,5 @@
-//! Applies commands, with one file per family. A command makes all its checks before it writes, so a rejected one
-//! changes nothing. Results depend only on the log and the state: no clock, randomness or hash map order.
+//! Applies commands, with one file per family of commands. A command makes all its checks before it writes, so a
+//! rejected one changes nothing. Results depend only on the log and the state: no clock, randomness or hash map order.
 
 mod annotations;
 mod append;
@@ -306,7 +306,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Checks that the bucket exists and is not sealed, and returns its versioning state.
+    /// Checks that the bucket exists and is not sealed (deleted), and returns its versioning state.
     fn check_bucket(&self, bucket: BucketId) -> Applied<Versioning> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, versioning, .. }) if !record.sealed => Ok(versioning),

@@ -1,6 +1,6 @@
-//! Exactly-once commands. A result is stored for ten minutes after its operation was issued, and older operations are
-//! rejected, so expired results are safe to delete. If the time is set back, operations whose results may have been
-//! deleted are still rejected.
+//! Exactly-once commands. A command's result is stored, to answer retries, for ten minutes after its operation was
+//! issued, and older operations are rejected, so expired results are safe to delete. If the time is set back,
+//! operations whose results may have been deleted are still rejected.
 
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_base::types::OperationId;
@@ -10,14 +10,15 @@ use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::stored::Kept;
 
-/// How long results are kept, in milliseconds after the operation was issued.
+/// How long a command's result is kept to answer retries, in milliseconds after the operation was issued.
 const RESULT_RETENTION_MS: u64 = 10 * 60 * 1000;
 
-/// Results expire a minute at a time, with one range deletion instead of a tombstone each.
+/// Stored command results expire a minute at a time, with one range deletion instead of a tombstone each.
 const STEP_MS: u64 = 60 * 1000;
 
 impl Applier<'_> {
-    /// Returns the stored result of an operation that was already applied, or a rejection if it is too old to tell.
+    /// Returns the stored result of an operation that was already applied, or a rejection if the operation is so old
+    /// that its result may have been deleted.
     pub(super) fn known_result(&self, operation: OperationId) -> Result<Option<Result<Outcome, Rejection>>, MetaError> {
         let oldest = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS).max(self.state.forgotten_ms);
         if operation.issued_ms < oldest {
@@ -43,8 +44,8 @@ impl Applier<'_> {
         Ok(kept.0)
     }
 
-    /// Deletes expired results, a whole minute at a time. Keeps the results of operations that are newer than any seen
-    /// ten minutes ago, in case the clock has jumped.
+    /// Deletes expired command results, a whole minute at a time. Keeps the results of operations that are newer than
+    /// any seen ten minutes ago, in case the clock has jumped.
     pub(super) fn expire_operations(&mut self) {
         let past = self.state.time_ms.saturating_sub(RESULT_RETENTION_MS);
         let long_ago = self.state.issued_ms[0].saturating_add(1);

@@ -15,11 +15,12 @@ use crate::overlay::{Pair, Read};
 use crate::schema::{KeyRange, current_key, sealed_id, upload_key, versioned_key};
 use crate::stored::{self, Flag, VersionHead};
 
-/// How many rows the command that sets a quota counts; `CollectGarbage` counts the rest. An object key with more rows
-/// is still counted in one command, so that no change to it can interleave.
+/// How many rows (versions, uploads and parts) the command that sets a quota counts toward the bucket's usage;
+/// `CollectGarbage` counts the rest. An object key with more rows is still counted in one command, so that no change to
+/// it can interleave.
 pub(super) const INITIAL_COUNT_ROWS: u32 = 1_000;
 
-/// The maximum number of rows in memory at a time, however many an object key has.
+/// The maximum number of database rows in memory at a time while counting usage, however many an object key has.
 const PAGE: usize = 1_000;
 
 /// A number of objects and their size in bytes.
@@ -43,7 +44,7 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Starts tracking a bucket's usage, and counts its first `left` rows.
+    /// Starts tracking a bucket's usage, and counts its first `left` rows (versions, uploads and parts).
     pub(super) fn begin_usage(&mut self, bucket: BucketId, quota: Quota, left: &mut u32) -> Result<(), MetaError> {
         self.overlay.put(self.keys.uncounted(bucket), &Flag)?;
         self.put_usage(bucket, Some(&Usage { quota, counts_from: Some(String::new()), ..Usage::default() }))?;

@@ -30,9 +30,9 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Queues a chunk. If it is already queued, its time advances by at least a millisecond, so that a repair in
-    /// progress cannot clear the new entry. A damage report clears the known disks, and later reports do not restore
-    /// them.
+    /// Queues a chunk for repair. If it is already queued, its time advances by at least a millisecond, so that a
+    /// repair in progress cannot clear the new entry. A damage report clears the list of disks known to hold the chunk,
+    /// and later reports do not restore them.
     pub(super) fn queue_repair(
         &mut self,
         hash: &[u8; 32],

@@ -184,7 +184,8 @@ impl Applier<'_> {
 
     /// Advances the user table epoch to the current log index. Unlike a counter, this is the same on all voters even if
     /// some applied earlier changes under a release without the epoch. The changes of one entry are visible together
-    /// and share one epoch. A recovery reuses log indexes, so the high bits hold the number of recoveries.
+    /// and share one epoch. A cluster recovery (`cairn recover`) reuses log indexes, so the high bits hold the number
+    /// of recoveries.
     pub(super) fn users_changed(&mut self) -> Result<(), MetaError> {
         let map: Option<ClusterMap> = self.overlay.load(&self.keys.map())?;
         let recoveries = map.map_or(0, |map| map.generation.stamp().number);

@@ -72,7 +72,7 @@ impl Applier<'_> {
         Ok(own)
     }
 
-    /// Returns the database key and the share of the bucket's owner, if the owner has a quota.
+    /// Returns the database key and value of this group's share of the bucket owner's quota, if the owner has a quota.
     pub(super) fn share_of(&self, bucket: BucketId) -> Result<Option<(Key, Share)>, MetaError> {
         let Some(StoredBucket::Kept { record, .. }) = self.overlay.load(&self.keys.bucket(bucket))? else {
             return Ok(None);
@@ -81,7 +81,7 @@ impl Applier<'_> {
         Ok(self.overlay.load(&slot)?.map(|share| (slot, share)))
     }
 
-    /// Updates the owner's share after a bucket's usage changed from `old` to `new`.
+    /// Updates this group's share of the owner's quota after a bucket's usage changed from `old` to `new`.
     pub(super) fn adjust_share(
         &mut self,
         bucket: BucketId,

@@ -18,9 +18,9 @@
 //! again or an operator resets the clock. If the clock is behind the steady time, the clock is used. A new group
 //! accepts any clock for its first hour, because the first one may not have been set yet.
 //!
-//! A retried operation must not take effect twice, whatever the clocks do in between. So results are kept until ten
-//! minutes have passed without a jump: an entry counts for at most a minute, and a clock that goes back restarts the
-//! count. By then no client retries the operation.
+//! A retried operation must not take effect twice, whatever the clocks do in between. So command results are kept until
+//! ten minutes have passed without a jump: an entry counts for at most a minute, and a clock that goes back restarts
+//! the count. By then no client retries the operation.
 //!
 //! [`GroupState::high_ms`]: super::super::stored::GroupState::high_ms
 //! [`GroupState::expiry_time_ms`]: super::super::stored::GroupState::expiry_time_ms
@@ -33,17 +33,18 @@ use super::{Applier, GroupState};
 pub(super) const STEP_MS: u64 = 60 * 60 * 1000;
 /// The maximum clock skew in a cluster, in milliseconds. Nodes reject each other beyond five minutes.
 pub(super) const SKEW_MS: u64 = 6 * 60 * 1000;
-/// The maximum that one timestamp counts toward the expiry of stored results, in milliseconds.
+/// The maximum that one timestamp counts toward the expiry of the command results stored for retries, in milliseconds.
 const MAX_EXPIRY_STEP_MS: u64 = 60 * 1000;
-/// The maximum milliseconds that the steady time moves per elapsed millisecond.
+/// The maximum milliseconds that the steady time (used for retention and lifecycle expiration) moves per elapsed
+/// millisecond.
 const CATCH_UP: u64 = 2;
 /// September 2020. A clock that shows an earlier time has not been set.
 const FIRST_MS: UnixMillis = 1_600_000_000_000;
 
 impl GroupState {
-    /// Returns the grace period reported to disks, in milliseconds. It is infinite while the group's time lags behind
-    /// the leader's timestamps, because a long-delayed commit would then not be rejected as too old, so its chunks must
-    /// stay.
+    /// Returns how long disks must keep a chunk marked as garbage before deleting it, in milliseconds. This is infinite
+    /// while the group's time lags behind the leader's timestamps, because a long-delayed commit would then not be
+    /// rejected as too old, so its chunks must stay.
     pub(crate) fn grace_for_disks(&self) -> u64 {
         if self.stamped_ms.saturating_sub(self.time_ms) > SKEW_MS { u64::MAX } else { self.grace_ms }
     }

@@ -46,7 +46,7 @@ pub(crate) enum Cf {
     Manifests = 3,
     /// Has a key of chunk hash and manifest id for each chunk that a manifest references.
     References = 4,
-    /// Maps an operation id (time of issue, random number) to the operation's stored result.
+    /// Maps an operation id (time of issue, random number) to the command's result, stored to answer retries.
     Operations = 5,
     /// All other records. A key is a `Table` tag followed by that table's own key.
     General = 6,
@@ -225,7 +225,7 @@ pub(crate) struct PagePlace {
     pub entry: u32,
 }
 
-/// Builds the database keys of one generation of one Raft group.
+/// Builds the database keys of one generation of a Raft group's state. Each installed snapshot starts a new one.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Keys {
     prefix: [u8; PREFIX_LEN],
@@ -371,7 +371,7 @@ impl Keys {
         self.key(Cf::Operations, &[&id.issued_ms.to_be_bytes(), &id.random.to_be_bytes()])
     }
 
-    /// The key range of the stored results of operations issued in `from..to`.
+    /// The key range of the results, stored to answer retries, of operations issued in `from..to`.
     pub(crate) fn operations(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
         let at = |time: UnixMillis| self.bytes(&[&time.to_be_bytes()]);
         KeyRange { cf: Cf::Operations, from: at(from), to: at(to) }
@@ -431,7 +431,7 @@ impl Keys {
         self.table(Table::Completed, &[&bucket.0.to_be_bytes()])
     }
 
-    /// Indexes `completed` records by time, for expiry. The value is the record's key.
+    /// Indexes completed uploads by time, for expiry. The value is the record's key.
     pub(crate) fn completed_order(&self, time: UnixMillis, upload: UploadId) -> Key {
         self.general(Table::CompletedOrder, &[&time.to_be_bytes(), &upload.0])
     }

@@ -25,7 +25,7 @@ impl Keys {
         self.general(Table::Usage, &[&bucket.0.to_be_bytes()])
     }
 
-    /// The database key that is present until the bucket's usage is fully counted.
+    /// The database key that is present until all of the bucket's existing objects are counted toward its quota.
     pub(crate) fn uncounted(&self, bucket: BucketId) -> Key {
         self.general(Table::Uncounted, &[&bucket.0.to_be_bytes()])
     }

@@ -77,8 +77,8 @@ impl GroupStore {
         self.live.lock().marker.clone()
     }
 
-    /// Applies log entries in order and records `marker`, all in one unsynced write. Raft's own entries only advance
-    /// the marker.
+    /// Applies log entries in order and stores `marker` (the caller's log position), all in one unsynced write. Raft's
+    /// own entries only advance the marker.
     ///
     /// Returns the results of each entry's commands. Blocks on the database.
     pub fn apply<B: Borrow<Batch>>(&self, entries: &[(u64, B)], marker: &[u8]) -> Result<Vec<EntryResults>, MetaError> {
@@ -179,7 +179,7 @@ impl GroupStore {
         Ok(())
     }
 
-    /// Removes the keys of generations after `generation`, which an interrupted install leaves behind.
+    /// Removes the keys of generations after `generation`, which an interrupted snapshot install leaves behind.
     pub(crate) fn clear_after(&self, generation: u32) -> Result<(), MetaError> {
         let Some(next) = generation.checked_add(1) else { return Ok(()) };
         let mut batch = WriteBatch::default();

@@ -19,7 +19,8 @@ impl GroupStore {
         Keys::new(self.group, *self.generation.read()).all(Cf::General).from
     }
 
-    /// Rebuilds from memory this replica's records outside [`GroupStore::key_prefix`], as column family, key and value.
+    /// Rebuilds from memory this replica's database records outside [`GroupStore::key_prefix`], as column family, key
+    /// and value.
     pub fn local_records(&self) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
         let key = schema::pointer(self.group);
         let value = stored::encode(&Pointer { schema: SCHEMA, generation: *self.generation.read() });

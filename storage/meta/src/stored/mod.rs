@@ -143,23 +143,23 @@ pub(crate) struct Pointer {
     pub generation: u32,
 }
 
-/// A Raft group's singleton state: clocks, collection cursors and statistics.
+/// A Raft group's singleton state: clocks, garbage collection cursors and statistics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupState {
     /// The group's time, which decides what has expired; see `apply/time.rs`.
     pub time_ms: UnixMillis,
     /// The maximum of `time_ms` since the last clock reset.
     pub high_ms: UnixMillis,
-    /// The most recently set grace period. The effective one is [`GroupState::grace_now`].
+    /// The most recently set grace period for collecting chunks. The effective one is [`GroupState::grace_now`].
     pub grace_ms: u64,
     /// The lesser of `grace_ms` and the grace period that was in effect when `grace_ms` was set, at `grace_set_ms`.
     pub grace_before_ms: u64,
     pub grace_set_ms: UnixMillis,
-    /// No results are stored for operations issued before this time.
+    /// No command results (kept to answer retries) are stored for operations issued before this time.
     pub operations_from_ms: UnixMillis,
-    /// Results of operations issued before this time may have been deleted.
+    /// Results of operations issued before this time may have been deleted, so such operations are rejected.
     pub forgotten_ms: UnixMillis,
-    /// The greatest leader timestamp since the last large backward jump.
+    /// The greatest leader timestamp since a leader's clock last jumped back by more than the allowed skew.
     pub stamped_ms: UnixMillis,
     /// How much of the current minute without a clock jump has passed; see `apply/time.rs`.
     pub calm_ms: u64,
@@ -167,9 +167,9 @@ pub(crate) struct GroupState {
     /// clock jump, oldest first.
     pub newest_issued_ms: UnixMillis,
     pub issued_ms: [UnixMillis; 10],
-    /// No unreferenced manifest is older than this. Scans of the garbage queue start here, to skip tombstones.
+    /// No manifest in the garbage queue is dated before this time. Scans of that queue start here, to skip tombstones.
     pub garbage_from_ms: UnixMillis,
-    /// No remembered completed upload is older than this.
+    /// No completed upload that is remembered to answer retries is older than this.
     pub completed_from_ms: UnixMillis,
     /// The id that the next bucket gets. Root group only.
     pub next_bucket: u64,
@@ -189,8 +189,9 @@ impl GroupState {
         self.steady_ms.min(self.time_ms)
     }
 
-    /// Returns the effective grace period for commits. A decrease applies immediately. An increase takes effect
-    /// gradually, because disks may have deleted chunks touched earlier under the shorter period.
+    /// Returns the effective grace period; a write whose chunks were last touched over half of it ago is rejected. A
+    /// decrease applies immediately. An increase takes effect gradually, because disks may have deleted chunks touched
+    /// earlier under the shorter period.
     pub(crate) fn grace_now(&self) -> u64 {
         self.grace_before_ms.max(self.grace_ms.min(self.time_ms.saturating_sub(self.grace_set_ms)))
     }

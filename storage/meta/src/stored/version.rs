@@ -26,7 +26,7 @@ pub(crate) struct VersionHead {
     pub annotations: Option<AnnotationSet>,
 }
 
-/// The head in format versions 1 and 2, from before versioning: the same fields in order.
+/// [`VersionHead`] in format versions 1 and 2, from before versioning: the same fields in order.
 type VersionHeadV2 = (VersionId, UnixMillis, u64, ETag, Option<Checksum>, UserId, Body);
 
 impl VersionHead {
@@ -50,7 +50,7 @@ impl From<VersionHeadV2> for VersionHead {
 impl Stored for VersionHead {
     const TYPE_NAME: &'static str = "version";
 
-    /// Always fails, because a head alone is never stored.
+    /// Always fails, because these fields are never stored without the version's attributes.
     fn write(&self, _: Vec<u8>) -> postcard::Result<Vec<u8>> {
         Err(postcard::Error::WontImplement)
     }

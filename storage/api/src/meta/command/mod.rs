@@ -57,8 +57,7 @@ pub enum NewBody {
     Chunks {
         id: ManifestId,
         chunks: Vec<ChunkEntry>,
-        /// For each chunk, a bit for each of `disks` that the cluster map assigns the chunk to. A chunk that some
-        /// assigned disk has not acknowledged is queued for repair.
+        /// The disks that the bits of `acknowledged` and `homes` stand for, lowest bit first.
         disks: Vec<DiskId>,
         /// For each chunk, a bit for each of `disks` that has fsynced it. Has the same length as `chunks`.
         acknowledged: Vec<u32>,
@@ -66,7 +65,8 @@ pub enum NewBody {
         /// that some assigned disk has not acknowledged is queued for repair.
         homes: Vec<u32>,
         /// How long ago, in milliseconds, the oldest of these chunks was written or touched, measured after the
-        /// operation was issued. The command is rejected if this exceeds half the grace period.
+        /// operation was issued. The command is rejected if this exceeds half the garbage collection grace period,
+        /// because the chunks may be gone.
         oldest_touch_age_ms: u64,
     },
 }
@@ -154,7 +154,7 @@ pub enum Command {
         bucket: BucketId,
         limit: u32,
     },
-    /// `PutObject` as release 0.1.0 logged it.
+    /// `PutObject` as release 0.1.0 wrote it to the Raft log.
     PutObjectV1 {
         bucket: BucketId,
         key: String,
@@ -166,7 +166,7 @@ pub enum Command {
         attributes: AttributesV1,
         body: NewBody,
     },
-    /// `CopyObject` as release 0.1.0 logged it.
+    /// `CopyObject` as release 0.1.0 wrote it to the Raft log.
     CopyObjectV1 {
         source_bucket: BucketId,
         source_key: String,
@@ -179,12 +179,12 @@ pub enum Command {
         inline_id: ManifestId,
         checksum: Option<Checksum>,
     },
-    /// `DeleteVersions` for current versions, as release 0.1.0 logged it. Returns `Outcome::Deleted`.
+    /// `DeleteVersions` for current versions, as release 0.1.0 wrote it to the Raft log. Returns `Outcome::Deleted`.
     DeleteObjects {
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
     },
-    /// `CreateUpload` as release 0.1.0 logged it.
+    /// `CreateUpload` as release 0.1.0 wrote it to the Raft log.
     CreateUploadV1 {
         bucket: BucketId,
         key: String,
@@ -242,7 +242,8 @@ pub enum Command {
     FinishRepair {
         done: Vec<([u8; 32], UnixMillis)>,
     },
-    /// Sets the grace period (`Grace::chunks_ms`), half of which limits `oldest_touch_age_ms`. Default: 24 hours.
+    /// Sets how long a chunk stays marked as garbage before deletion (`Grace::chunks_ms`). Half of this grace period
+    /// limits `oldest_touch_age_ms`. Default: 24 hours.
     SetGrace {
         grace_ms: u64,
     },
@@ -514,7 +515,7 @@ pub enum Outcome {
     Done,
     /// The bucket that `CreateBucket` created or `SealBucket` sealed.
     Bucket(BucketRecord),
-    /// `Version` as release 0.1.0 wrote it to the stored results.
+    /// `Version` as release 0.1.0 encoded it in the command results that are stored to answer retries.
     VersionV1(Box<VersionRecordV1>),
     /// The result of `DeleteObjects` for each target, in order; `Ok(true)` where there was something to delete.
     Deleted(Vec<Result<bool, Rejection>>),
@@ -527,14 +528,14 @@ pub enum Outcome {
     },
     /// The directory entry that `ReserveBucket` created.
     Directory(DirectoryEntry),
-    /// `Map` as release 0.1.0 wrote it to the stored results.
+    /// `Map` as release 0.1.0 encoded it in the command results that are stored to answer retries.
     MapV1(Box<ClusterMapV1>),
     User(Box<UserRecord>),
     /// The cluster map that `FormCluster` or `ReplaceMap` stored.
     Map(Box<ClusterMap>),
-    /// `SetBucketSetting`: the bucket's settings epoch after the command.
+    /// `SetBucketSetting`: the bucket's settings epoch (its count of settings changes) after the command.
     Settings(u64),
-    /// `Version` as stored in results from before versioning was supported.
+    /// `Version` as encoded before versioning was supported, in the command results stored to answer retries.
     VersionV2(Box<VersionRecordV2>),
     /// `PutObject`, `CopyObject`, `CompleteUpload`, `RenameObject`, `AppendObject`: the version that became current.
     Version(Box<VersionRecord>),
@@ -545,7 +546,7 @@ pub enum Outcome {
         at_ms: UnixMillis,
         version: u32,
     },
-    /// `Share`: the updated share, or `None` if the user has no quota.
+    /// `Share`: this group's updated share of the user's quota, or `None` if the user has no quota.
     Share(Option<Box<Share>>),
 }
 

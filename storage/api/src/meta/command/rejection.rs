@@ -65,8 +65,8 @@ pub enum Rejection {
     NoSuchProvider,
     #[error("the command needs a higher cluster level; run `cairn upgrade finish`")]
     LevelTooLow,
-    /// The command needs a damaged block of the database. Never stored as a result; see
-    /// `GroupStore::apply_around_damage`.
+    /// The command needs a damaged block of the database. Unlike other rejections, it is not stored to answer retries;
+    /// see `GroupStore::apply_around_damage`.
     #[error("the command needs metadata that is damaged; see `cairn status`")]
     Damaged,
 }

@@ -11,9 +11,9 @@ use super::super::record::{AccessKey, Entity, KeyChange, OidcProvider, ProviderC
 /// end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootCommand {
-    /// `FormCluster` as release 0.1.0 logged it.
+    /// `FormCluster` as release 0.1.0 wrote it to the Raft log.
     FormClusterV1 { map: ClusterMapV1 },
-    /// `ReplaceMap` as release 0.1.0 logged it.
+    /// `ReplaceMap` as release 0.1.0 wrote it to the Raft log.
     ReplaceMapV1 { expected: Epoch, map: ClusterMapV1 },
     /// Adds a user. `Rejection::Exists` if the name or the access key is taken, even by an additional key.
     AddUser { user: UserRecord },
@@ -28,8 +28,8 @@ pub enum RootCommand {
     ReserveBucket { name: String, owner: UserId, region: String, group: GroupId },
     /// Marks a reserved bucket as active, after its metadata group has created the bucket.
     ActivateBucket { name: String, bucket: BucketId },
-    /// Frees the name of a bucket that its metadata group has sealed or never created. Also succeeds if the name is
-    /// already free or belongs to another bucket.
+    /// Frees the name of a bucket that its metadata group has deleted (sealed) or never created. Also succeeds if the
+    /// name is already free or belongs to another bucket.
     FreeBucket { name: String, bucket: BucketId },
     /// Stores the first cluster map. `Rejection::Exists` if a map already exists.
     FormCluster { map: ClusterMap },
@@ -101,9 +101,9 @@ pub enum RootCommand {
     /// Like `RemoveUser`, but `Rejection::InUse` if the user has additional keys, groups, or attached or inline
     /// policies.
     RemoveBareUser { name: String },
-    /// Replaces secret keys with the same secrets sealed under another master key, skipping any that have changed.
-    /// Returns `Outcome::Progress` with the number replaced. `Rejection::Invalid` for a secret that is not sealed or is
-    /// longer than `MAX_SECRET_KEY_LEN`; `Rejection::LimitExceeded` above `MAX_SEALED_LEN`.
+    /// Replaces secret keys with the same secrets encrypted under another master key, skipping any that have changed.
+    /// Returns `Outcome::Progress` with the number replaced. `Rejection::Invalid` for a secret that is not encrypted or
+    /// is longer than `MAX_SECRET_KEY_LEN`; `Rejection::LimitExceeded` above `MAX_SEALED_LEN`.
     SealAnew { secret_keys: Vec<ResealedSecret> },
     /// Creates a role, with the current time as its creation time. `Rejection::Exists`; `Rejection::Invalid` for a bad
     /// name (as in `PutPolicy`), an empty trust policy, or a role that already has policies; `Rejection::LimitExceeded`
@@ -151,8 +151,8 @@ pub enum RootCommand {
     ChangeProvider { name: String, change: ProviderChange },
     /// Removes an OpenID Connect provider. `Rejection::NoSuchProvider`.
     RemoveProvider { name: String },
-    /// Changes a setting or the state of disk space pressure. `Rejection::Invalid` for a change that
-    /// `Pressure::changed` rejects.
+    /// Changes a setting or the state of disk space pressure (whether a disk is nearly full). `Rejection::Invalid` for
+    /// a change that `Pressure::changed` rejects.
     ChangePressure(PressureChange),
 }
 
@@ -240,7 +240,7 @@ impl RootCommand {
     }
 }
 
-/// The secret of an access key, re-sealed under another master key.
+/// The secret of an access key, re-encrypted under another master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResealedSecret {
     pub access_key: String,

@@ -40,7 +40,7 @@ impl AnnotationSet {
         postcard::from_bytes(label.strip_prefix(&[VERSION])?).ok()
     }
 
-    /// Encodes the label. Returns `None` for an empty set.
+    /// Encodes the set as the value of [`Label::Annotations`]. Returns `None` for an empty set.
     pub fn encode(&self) -> Option<Bytes> {
         postcard::to_extend(self, vec![VERSION]).ok().filter(|_| self.count > 0).map(Bytes::from)
     }

@@ -93,7 +93,8 @@ pub struct Author {
 pub struct Event {
     pub kind: EventKind,
     pub at_ms: UnixMillis,
-    /// The command's log position. Together with `ordinal`, the index within the command, it orders a key's events.
+    /// The Raft log position of the command that caused the event. Together with `ordinal`, the index within the
+    /// command, it orders a key's events.
     pub place: VersionId,
     pub ordinal: u32,
     /// The bucket's name. `owner` and `region` are also the bucket's.
@@ -130,7 +131,8 @@ impl EventQueue {
     }
 }
 
-/// How long a feed is kept after `Command::Listen`, in milliseconds of the state machine's time.
+/// How long a bucket's [`Feed`] of recent events is kept after `Command::Listen`, in milliseconds of the state
+/// machine's time.
 pub const FEED_LEASE_MS: u64 = 2 * 60 * 1000;
 
 /// The maximum number of buckets in one `Command::Listen` or `Query::Feeds`.

@@ -17,7 +17,7 @@ pub struct Lock {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     pub mode: LockMode,
-    /// When the retention expires, in state machine time.
+    /// When the retention expires, by the clock of the bucket's Raft group.
     pub until_ms: UnixMillis,
 }
 
@@ -84,7 +84,8 @@ impl DefaultRetention {
 impl Lock {
     const VERSION: u8 = 1;
 
-    /// Decodes a version's label. An unreadable label locks the version forever.
+    /// Decodes the label (metadata entry) that holds a version's Object Lock state. An unreadable label locks the
+    /// version forever.
     pub fn decode(label: Option<&Bytes>) -> Self {
         let Some(label) = label else { return Self::default() };
         let read = match &label[..] {
@@ -102,7 +103,8 @@ impl Lock {
         read.unwrap_or(Self { legal_hold: Some(true), retention: Some(for_ever) })
     }
 
-    /// Encodes the label. Returns `None` if neither a legal hold nor a retention is set.
+    /// Encodes the Object Lock state as a version's label (metadata entry). Returns `None` if neither a legal hold nor
+    /// a retention is set.
     pub fn encode(&self) -> Option<Bytes> {
         let (mode, until_ms) = match self.retention {
             None if self.legal_hold.is_none() => return None,

@@ -131,7 +131,7 @@ pub enum Label {
     Tags,
     /// An upload's initiator, if different from its owner. Never set on a version.
     Initiator,
-    /// The encryption key and other encryption metadata, sealed. Without this label the bytes are plaintext.
+    /// The encryption key and other encryption metadata, encrypted. Without this label the bytes are plaintext.
     Encryption,
     /// The storage class name, unless it is STANDARD. The only label that listings include.
     StorageClass,
@@ -170,7 +170,7 @@ pub enum Body {
     Empty,
     /// At most 16 KiB, stored in the Raft group's database under this id.
     Inline(ManifestId),
-    /// A counted reference to a manifest.
+    /// In chunks, which this reference-counted manifest lists.
     Manifest(ManifestId),
     /// The version is a delete marker. Never the body of a current version.
     DeleteMarker,
@@ -312,7 +312,7 @@ pub enum Setting {
     Inventory,
     Metrics,
     Analytics,
-    /// Has an empty value; present while the bucket has a [`Feed`].
+    /// Has an empty value; present while the bucket has a [`Feed`] of events for listeners.
     Listened,
     /// Has an empty value; present if policies can use the bucket's tags.
     Abac,
@@ -443,7 +443,7 @@ impl std::fmt::Debug for UserRecord {
 
 /// The maximum length of a policy name, IAM group name or access key, in bytes. None may be empty.
 pub const MAX_IDENTITY_NAME_LEN: usize = 128;
-/// The maximum stored length of an additional access key's secret, in bytes. Sealing makes a secret longer.
+/// The maximum stored length of an additional access key's secret, in bytes. Encryption lengthens a secret.
 pub const MAX_SECRET_KEY_LEN: usize = 256;
 /// The maximum length of a policy document, in bytes. Only the gateway interprets it.
 pub const MAX_POLICY_LEN: usize = 20 << 10;
@@ -468,8 +468,8 @@ pub const MAX_IDENTITIES_LEN: u64 = 16 << 20;
 /// The maximum total bytes of all user records: about 100,000 users.
 pub const MAX_USERS_LEN: u64 = 18 << 20;
 
-/// The maximum total bytes of users and identities after re-sealing secrets. The rest of [`MAX_TABLE_LEN`] is reserved
-/// for disabling users, which ignores all limits but adds less per user than the user's record.
+/// The maximum total bytes of users and identities after re-encrypting secrets. The rest of [`MAX_TABLE_LEN`] is
+/// reserved for disabling users, which ignores all limits but adds less per user than the user's record.
 pub const MAX_SEALED_LEN: u64 = MAX_TABLE_LEN as u64 - MAX_USERS_LEN;
 const _: () = assert!(MAX_USERS_LEN + MAX_IDENTITIES_LEN <= MAX_SEALED_LEN);
 

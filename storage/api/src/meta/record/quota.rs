@@ -33,7 +33,8 @@ pub struct Usage {
     pub bytes: u64,
     /// The number of versions, excluding delete markers.
     pub objects: u64,
-    /// The first object key not yet counted; `None` once all are. The quota is enforced only once all are counted.
+    /// The first object key not yet included in `bytes` and `objects`; `None` once all are. The quota is enforced only
+    /// once all are counted.
     pub counts_from: Option<String>,
 }
 
@@ -55,16 +56,16 @@ pub struct Share {
     pub held: (u64, u64),
     /// The objects and bytes that the user's buckets in this Raft group may grow to.
     pub allotted: (u64, u64),
-    /// When a provisional allotment (one made before all groups finished counting) drops to zero.
+    /// When `allotted` drops to zero, if it is provisional: set before all groups had counted the user's usage.
     pub lapses_ms: Option<UnixMillis>,
-    /// How many of the user's buckets in this Raft group are not yet fully counted.
+    /// How many of the user's buckets in this Raft group still have objects that `held` does not include.
     pub uncounted: u64,
-    /// The ticket of the caller that last lowered the allotment. Only that caller may raise it.
+    /// Identifies the caller that last lowered `allotted`. Only that caller may raise it.
     pub ticket: Option<u64>,
 }
 
 impl Share {
-    /// How long a provisional allotment (one made before all groups finished counting) lasts, in milliseconds.
+    /// How long `allotted` lasts if it was set before all groups had counted the user's usage, in milliseconds.
     pub const PROVISIONAL_MS: u64 = 2_000;
 
     /// Whether the buckets may grow by `growth` (objects, bytes) at `now_ms`.
@@ -80,10 +81,12 @@ impl Share {
 /// A change to a [`Share`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareChange {
-    /// Sets or removes the user's quota. A new quota starts with no allotment.
+    /// Sets or removes the user's quota. Under a new quota, this group's allotment (its part of the quota) starts at
+    /// zero.
     Quota(Option<Quota>),
-    /// Lowers the allotment to at most the current usage plus `spare`.
+    /// Lowers this group's part of the quota to at most the current usage plus `spare`.
     Lower { ticket: u64, spare: (u64, u64) },
-    /// Sets the allotment. `Rejection::SourceChanged` unless the last change was a `Lower` with this ticket.
+    /// Sets this group's part of the quota. `Rejection::SourceChanged` unless the last change was a `Lower` with this
+    /// ticket.
     Allot { ticket: u64, allotted: (u64, u64), is_provisional: bool },
 }

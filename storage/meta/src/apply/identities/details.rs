@@ -43,8 +43,8 @@ impl Applier<'_> {
         self.root(command)
     }
 
-    /// Checks that the name is unused, ignoring case. Scans all names of the kind, which is less than each gateway
-    /// reads after the change.
+    /// Checks that the name is unused, ignoring case. Scans the names of all entities of this kind, which costs less
+    /// than the user table that each gateway rereads after the change.
     fn check_name_unused_ignoring_case(&self, (entity, name): (Entity, &str)) -> Applied<()> {
         let names = match entity {
             Entity::User => self.keys.users_by_name(),
@@ -231,7 +231,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Deletes an entity's details, so that a later entity of the same name does not inherit them.
+    /// Deletes an IAM entity's path, tags and other details, so that a later entity of the same name does not inherit
+    /// them.
     pub(in super::super) fn delete_details(&mut self, entity: Entity, name: &str) -> Applied<Outcome> {
         self.put_details(entity, name, Details::NONE)
     }
@@ -240,7 +241,7 @@ impl Applier<'_> {
         Ok(self.overlay.load(&self.keys.policy(name))?.ok_or(Rejection::NoSuchPolicy)?)
     }
 
-    /// Returns an entity's details. Fails if the entity does not exist or is the root user.
+    /// Returns an IAM entity's path, tags and other details. Fails if the entity does not exist or is the root user.
     fn details(&self, entity: Entity, name: &str) -> Applied<Details> {
         match entity {
             Entity::User => require(!self.user(self.user_of_name(name)?)?.root)?,

@@ -349,7 +349,7 @@ impl Applier<'_> {
     }
 
     /// Writes or deletes a user table record, unless it is unchanged. Rejects growth beyond the table's size limit;
-    /// callers must make all other checks first.
+    /// callers must make all other checks first, because a write cannot be rolled back.
     fn put_identity<T: Stored>(&mut self, key: Key, value: Option<&T>) -> Applied<Outcome> {
         self.put_identity_within(MAX_IDENTITIES_LEN, key, value)
     }
@@ -426,7 +426,7 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Returns the names in a range of a per-user index.
+    /// Returns the access keys or IAM group names that an index lists for one user.
     fn indexed_names(&self, range: &KeyRange) -> Result<Vec<String>, MetaError> {
         let name = |key: &[u8]| name_after(key, 16).map(str::to_owned).ok_or_else(|| MetaError::corrupt("name", key));
         self.overlay.scan(range, usize::MAX)?.iter().map(|(key, _)| name(key)).collect()
