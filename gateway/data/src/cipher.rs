@@ -75,7 +75,7 @@ impl DataKey {
         Self::new(secret, tells_md5)
     }
 
-    /// Returns the raw secret, for sealing under another key.
+    /// Returns the raw secret, to be encrypted under another key.
     #[inline]
     pub fn secret(&self) -> &[u8; 32] {
         &self.0.secret
@@ -98,8 +98,8 @@ impl DataKey {
         etag
     }
 
-    /// Encrypts an inline body (one stored in the metadata record) in place, and returns the nonce and tag. The body's
-    /// length does not change.
+    /// Encrypts an inline body (one stored in the object's metadata) in place, and returns the nonce and tag. The
+    /// body's length does not change.
     #[inline]
     pub fn seal_inline(&self, text: &mut [u8]) -> Option<Seal> {
         self.seal(INLINE, text)

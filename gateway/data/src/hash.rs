@@ -1,5 +1,6 @@
 //! Hashes an incoming body: BLAKE3 per chunk, and MD5, SHA-256 and the checksum over the whole body. Encryption happens
-//! after the body hashes and before BLAKE3. Long work runs off the async workers, one batch at a time, in order.
+//! after the body hashes and before BLAKE3. Long work runs off the async workers, one batch of the body's buffers at a
+//! time, in order.
 
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ use super::cipher::{DataKey, SEGMENT};
 use super::pool::Block;
 use crate::multi_md5::Md5;
 
-/// Batches up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little more than
-/// waking another thread.
+/// Batches of body data up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little
+/// more than waking another thread.
 const MAX_IN_PLACE_LEN: usize = 128 << 10;
 
 /// Limits hashing to one job per CPU. More threads would be no faster, and would delay the async workers that serve
@@ -157,8 +158,8 @@ impl Hashers {
         Self { chunk: blake3::Hasher::new(), pieces: Vec::new(), length: 0, body, key, is_broken: false }
     }
 
-    /// Hashes a batch. Without encryption the chunk hash comes first, so that the chunk is written while the slower
-    /// hashes run. With encryption the body hashes must see the plaintext first.
+    /// Hashes a batch of buffers. Without encryption the chunk hash comes first, so that the chunk is written while the
+    /// slower hashes run. With encryption the body hashes must see the plaintext first.
     fn take(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>, turn: HashPermit) {
         let new = self.pieces.len();
         for mut block in blocks {
@@ -186,7 +187,7 @@ impl Hashers {
     }
 }
 
-/// The hashing pipeline of one body. It hashes at most one batch of blocks at a time.
+/// The hashing pipeline of one body. It hashes at most one batch of buffers ([`Block`]) at a time.
 pub(crate) struct Lane {
     state: State,
     turns: HashPermits,
@@ -196,7 +197,7 @@ pub(crate) struct Lane {
 enum State {
     Idle(Box<Hashers>),
     Busy(Job<Box<Hashers>>),
-    /// A job never returned: it panicked, or the process is shutting down.
+    /// A hashing job never returned: it panicked, or the process is shutting down.
     Broken,
 }
 
@@ -206,7 +207,7 @@ impl Lane {
         Self { state: State::Idle(Box::new(Hashers::new(body, key))), turns, size }
     }
 
-    /// Whether a batch can be submitted without waiting for the previous one.
+    /// Whether more buffers can be submitted for hashing without waiting for the previous ones.
     pub(super) fn is_idle(&self) -> bool {
         match &self.state {
             State::Busy(job) => job.is_finished(),
@@ -214,19 +215,19 @@ impl Lane {
         }
     }
 
-    /// Submits the next batch of a chunk, after waiting for the previous batch.
+    /// Submits a chunk's next buffers for hashing, after waiting for the previous ones.
     pub(super) async fn feed(&mut self, blocks: Vec<Block>) -> Result<(), S3Error> {
         self.start(blocks, None).await
     }
 
-    /// Submits the last batch of a chunk. The returned receiver yields the hashed chunk.
+    /// Submits a chunk's last buffers for hashing. The returned receiver yields the hashed chunk.
     pub(super) async fn end_chunk(&mut self, blocks: Vec<Block>) -> Result<oneshot::Receiver<Hashed>, S3Error> {
         let (end, hashed) = oneshot::channel();
         self.start(blocks, Some(end)).await?;
         Ok(hashed)
     }
 
-    /// Waits for the last batch, and returns the hashes of the whole body.
+    /// Waits until all submitted buffers are hashed, and returns the hashes of the whole body.
     pub(super) async fn finish(mut self) -> Result<Hashes, S3Error> {
         Ok(self.idle().await?.body.finish())
     }

@@ -135,7 +135,7 @@ impl Source {
         }
     }
 
-    /// Validates and returns the trailers, if any. Call it after the end of the body.
+    /// Validates and returns the trailers, if any. Call it after the end of the body, which the trailers follow.
     pub(super) fn finish(self) -> Result<HeaderMap, S3Error> {
         match self {
             Self::Plain(_) | Self::Stream(_) => Ok(HeaderMap::new()),

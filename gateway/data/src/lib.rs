@@ -109,8 +109,9 @@ impl DataPath {
         store::store(&self.0, group, Source::Stream(stream.boxed()), spec).await
     }
 
-    /// Streams the planned byte range, with read-ahead, for a server-side copy. The source disk verifies each piece.
-    /// The stream ends after an error. Each piece must be dropped before the next is requested.
+    /// Streams the byte range that `plan` describes, with read-ahead, for a server-side copy. The source disk verifies
+    /// each piece. The stream ends after an error. Each piece must be dropped before the next is requested, because the
+    /// pieces reuse one memory reservation.
     pub fn read(
         &self,
         group: GroupId,
@@ -119,8 +120,9 @@ impl DataPath {
         ChunkStream::copy(self.0.reader.clone(), group, plan).into_stream()
     }
 
-    /// Returns the planned byte range as a response body of known length, once the first bytes have arrived. A failure
-    /// before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the connection.
+    /// Returns the byte range that `plan` describes as a response body of known length, once the first bytes have
+    /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
+    /// connection.
     pub async fn open(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
         Ok(ChunkStream::for_response(self.0.reader.clone(), group, plan).into_body().await?)
     }
@@ -131,7 +133,7 @@ impl DataPath {
         self.0.room.whole(len, self.0.settings.pool_wait).await.map(ResponseReservation::new)
     }
 
-    /// Touches the body's chunks again, which renews their protection from garbage collection, after
+    /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with
     /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`Stored::since`]. Fails
     /// with `ServiceUnavailable` if too few disks still have a chunk; the client must then upload the body again.
     pub async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {

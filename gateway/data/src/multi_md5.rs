@@ -1,6 +1,7 @@
 //! Multi-buffer MD5. MD5 costs more CPU than all other processing of a body, and its steps are serially dependent. But
 //! hashing sixteen bodies in parallel SIMD lanes takes less time than hashing two in sequence. A job starts immediately
-//! if a hashing slot is free; otherwise it joins a running batch at the next piece.
+//! if a hashing slot is free; otherwise it joins a running batch of jobs when that batch starts its next pieces of
+//! input.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -105,7 +106,7 @@ impl Queue {
         Self(Mutex::new((VecDeque::new(), threads)))
     }
 
-    /// Runs a job to completion. Returns `None` if the thread that batched it panicked.
+    /// Runs a job to completion. Returns `None` if another thread took the job into its batch and then panicked.
     fn hash(&self, job: Job) -> Option<Md5> {
         let mut own = match self.turn(job)? {
             Wakeup::Done(md5) => return Some(md5),

@@ -95,7 +95,7 @@ impl Drop for WaiterGuard<'_> {
 pub(crate) struct Reservation {
     pool: Arc<Pool>,
     permit: OwnedSemaphorePermit,
-    /// The offset within a memory page at which each block begins.
+    /// The offset within a memory page at which each block begins, chosen so that a disk can write it without a copy.
     place: usize,
 }
 
@@ -114,7 +114,8 @@ impl Reservation {
     }
 }
 
-/// A fixed-size buffer. Freezing it yields [`Bytes`] that release the pool capacity when the last clone is dropped.
+/// A fixed-size buffer. Freezing it (making it immutable) yields [`Bytes`] that release the pool capacity when the last
+/// clone is dropped.
 pub(crate) struct Block {
     bytes: Vec<u8>,
     /// Maximum number of body bytes that the block accepts.

@@ -2,7 +2,7 @@
 
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, NodeId};
 
-/// How a set of acknowledging disks compares with the quorum.
+/// Whether the disks that have acknowledged a chunk are enough to make it durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Durability {
     Insufficient,
@@ -12,7 +12,7 @@ pub(crate) enum Durability {
     Sufficient,
 }
 
-/// The quorum rule of one cluster map.
+/// The rule for how many disks must acknowledge a chunk, under one cluster map.
 ///
 /// A chunk needs two disks, or one where the cluster keeps one copy. If several nodes take chunks, the disks must be on
 /// two nodes. A cluster of only two nodes does not claim to survive the loss of one, and may fall back to a single node

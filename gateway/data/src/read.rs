@@ -32,7 +32,7 @@ use crate::response_budget::{Permit, ResponseBudget, UNIT, counted};
 /// Maximum number of ranges of one body that are read ahead, however short they are.
 const MAX_AHEAD: usize = 16;
 
-/// Number of manifest entries fetched per query.
+/// Number of entries of an object's chunk list fetched per query.
 const PAGE: u32 = 1_024;
 
 /// How long a disk that was slow to respond is tried only after the other disks.
@@ -210,7 +210,7 @@ impl Reader {
             sleep(BUSY_PAUSE * (attempt - 1)).await;
         }
         let Some(service) = self.client.disk(disk) else {
-            return (disk, attempt, Err(DiskError::Unavailable("not in the cluster map".into())));
+            return (disk, attempt, Err(DiskError::Unavailable("the disk is not in the cluster map".into())));
         };
         let answer = match timeout(self.settings.disk_timeout, service.get(id, range.clone())).await {
             Ok(Ok(pieces)) if pieces.iter().map(Bytes::len).sum::<usize>() != range.len() => {
@@ -234,7 +234,7 @@ pub(crate) struct ChunkStream {
     reader: Arc<Reader>,
     group: GroupId,
     manifest: ManifestId,
-    /// Known chunks, starting with the one that contains byte `next`.
+    /// The fetched part of the object's chunk list, starting with the one that contains byte `next`.
     spans: VecDeque<ChunkSpan>,
     /// Offset of the first byte that has not been requested yet.
     next: u64,
@@ -252,7 +252,7 @@ enum Kind {
     /// A response to a client. Each range reserves its own memory, which is released when the socket has consumed the
     /// range's last byte.
     Answer,
-    /// A server-side copy, which waits for the upload pool while holding data that it has read. It keeps a reservation
+    /// A server-side copy, which waits for upload buffers while holding data that it has read. It keeps a reservation
     /// for one range throughout, so that it never waits for read memory while holding upload buffers.
     Copy(Option<Permit>),
 }

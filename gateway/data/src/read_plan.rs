@@ -5,12 +5,12 @@ use cairn_storage_base::types::ManifestId;
 
 use crate::cipher::DataKey;
 
-/// The byte range to read and its known chunks, as `Answer::Object` returns them for a chunked object.
+/// The byte range to read and the first chunks that hold it, as `Answer::Object` returns them for a chunked object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPlan {
     /// The id of the object's chunk list, which is queried for chunks beyond `spans`.
     pub manifest: ManifestId,
-    /// Known chunks in order, starting with the one that contains byte `first`.
+    /// The fetched part of the object's chunk list, in order, starting with the one that contains byte `first`.
     pub spans: Vec<ChunkSpan>,
     /// Offset of the first byte wanted.
     pub first: u64,

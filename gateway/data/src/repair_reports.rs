@@ -11,10 +11,11 @@ use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// Maximum chunks tracked, pending or reported. Further reports are dropped; the next read will raise them again.
+/// Maximum number of damaged chunks tracked, whether waiting to be reported or recently reported. Further reports are
+/// dropped; the next read will raise them again.
 const MAX_TRACKED_CHUNKS: usize = 1_024;
 
-/// How long reports are collected before they are sent as one command.
+/// How long reports of damaged chunks are collected before they are sent as one command.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// Minimum interval between reports of the same chunk.
@@ -57,7 +58,7 @@ impl RepairReporter {
         }
     }
 
-    /// Sends reports until none are pending.
+    /// Reports the pending damaged chunks to their Raft groups for repair, until none are left.
     async fn report(self) {
         loop {
             sleep(BATCH_DELAY).await;

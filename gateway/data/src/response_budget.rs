@@ -22,7 +22,7 @@ const MAX_BUFFERED_WAITERS: usize = 16;
 
 pub(crate) type Permit = OwnedSemaphorePermit;
 
-/// The range size when memory is scarce. It equals the block size that disks verify.
+/// The length of one disk read when memory is scarce. It equals the block size that disks verify.
 const SHORT_UNIT: u64 = UNIT / 16;
 
 pub(crate) struct ResponseBudget {
@@ -73,7 +73,7 @@ impl ResponseBudget {
         timeout(max_wait, self.fallback.clone().acquire_many_owned(bytes)).await.ok()?.ok()
     }
 
-    /// Reserves memory for read-ahead, but only while enough is left for other readers.
+    /// Reserves memory for read-ahead, but only while enough of the budget is left for other readers.
     pub(super) fn try_ahead(&self, bytes: u32) -> Option<Permit> {
         if self.primary.available_permits() <= self.primary_bytes / 2 {
             return None;

@@ -41,7 +41,7 @@ pub struct DataSettings {
     /// If a read gets no response for this long, another copy of the chunk is read as well.
     pub hedge_after: Duration,
     /// How long a fully received body waits for third copies of its chunks that are still being written. Each copy that
-    /// is still missing when the body is committed causes a repair.
+    /// is still missing when the body is committed puts its chunk in the repair queue.
     pub third_copy_wait: Duration,
     /// How long a chunk waits for its third copy when `background_bytes` is used up, before the copy is left to the
     /// repair process.

@@ -20,6 +20,6 @@ pub(crate) struct Shared {
     pub(crate) reader: Arc<Reader>,
     pub(crate) room: Arc<ResponseBudget>,
     pub(crate) turns: HashPermits,
-    /// Wakes the uploads that have deferred hashing a chunk.
+    /// Wakes the uploads that have put off hashing a chunk while they wait for their earlier chunks to be written.
     pub(crate) hash_now: Notify,
 }

@@ -165,7 +165,7 @@ impl Chunker {
         }
     }
 
-    /// Reads the source to its end. On return, every byte is in a chunk that is written or in flight.
+    /// Reads the source to its end. On return, every byte is in a chunk that is written or being written.
     async fn take_all(&mut self, source: &mut Source, is_exact: bool) -> Result<(), S3Error> {
         while let Some(mut piece) = self.next_piece(source).await? {
             if piece.len() as u64 > self.length - self.taken {
@@ -293,7 +293,8 @@ impl Writes {
         Self { shared, group, tasks: JoinSet::new(), started: 0, done: Vec::new(), kept, touch_interval_ms }
     }
 
-    /// Touches the finished chunks periodically, so that a slow upload's first chunks are not garbage-collected.
+    /// Periodically renews the finished chunks' protection from garbage collection, so that a slow upload does not lose
+    /// its first chunks.
     fn keep(&mut self) -> Result<(), S3Error> {
         if self.kept.0.age_ms() >= self.touch_interval_ms {
             self.collect_finished()?;
@@ -303,7 +304,8 @@ impl Writes {
         Ok(())
     }
 
-    /// Starts writing the next chunk, which holds `length` body bytes, once the in-flight limit allows.
+    /// Starts writing the next chunk, which holds `length` body bytes, once the limit on concurrent chunk writes
+    /// allows.
     async fn start(&mut self, hashed: oneshot::Receiver<Hashed>, length: usize) -> Result<(), S3Error> {
         let length = u32::try_from(length).map_err(|_| Code::InternalError)?;
         while self.tasks.len() >= self.shared.settings.chunks_in_flight {

@@ -15,7 +15,7 @@ pub struct Stored {
     pub md5: [u8; 16],
     /// The `FullObject` checksum, if one was requested.
     pub checksum: Option<Checksum>,
-    /// The body as the metadata command that publishes it needs it: its inline bytes or its list of chunks.
+    /// The body's inline bytes or its list of chunks, for the metadata command that makes it visible.
     pub body: NewBody,
     /// A timer started just before the chunks' age in `body` was measured. Adding the two gives their current age,
     /// including any pause of this process.
@@ -24,8 +24,8 @@ pub struct Stored {
     pub seal: Option<Seal>,
 }
 
-/// Returns `body` for a command about to be sent, with the age of its chunks (the time since they were written or
-/// touched) increased by the time elapsed since `since`.
+/// Returns `body` for a command about to be sent, with the age of its chunks (the time since they were written, or last
+/// protected from garbage collection) increased by the time elapsed since `since`.
 pub fn aged(body: &NewBody, since: &Since) -> NewBody {
     let mut body = body.clone();
     if let NewBody::Chunks { oldest_touch_age_ms, .. } = &mut body {

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::quorum::{Durability, Quorum};
 use super::{DataSettings, PlacementFn, Since};
 
-/// Maximum number of disks that a body can list; see `NewBody::Chunks`.
+/// Maximum number of disks that a metadata command can list as holding a body's chunks; see `NewBody::Chunks`.
 const MAX_NAMED_DISKS: usize = 32;
 
 /// Maximum attempts to write one chunk to a busy disk, and the delay before the first retry.
@@ -38,7 +38,7 @@ const FALLBACK_POLL: Duration = Duration::from_millis(200);
 /// Maximum number of chunks in one call that renews their protection from garbage collection (a touch).
 const TOUCH_BATCH: usize = 1_024;
 
-/// Maximum number of disks on which chunks are touched concurrently.
+/// Maximum number of disks that are asked concurrently to renew chunks' protection from garbage collection.
 const CONCURRENT_TOUCHES: usize = 32;
 
 /// Sends chunks to disks.
@@ -49,7 +49,7 @@ pub(crate) struct Writer {
     timeout: Duration,
     /// The memory budget for third copies of chunks that are written in the background, as one permit per byte.
     background: Arc<Semaphore>,
-    /// How long a chunk waits for its third copy when the background budget is used up.
+    /// How long a chunk waits for its third copy when the memory budget `background` is used up.
     max_wait: Duration,
 }
 
@@ -222,7 +222,7 @@ impl Writer {
         Grace(self.client.map().settings.gc_grace_ms()).touch_every_ms()
     }
 
-    /// Touches an ongoing upload's chunks in the background, so that they are not garbage-collected. This is best
+    /// Renews the protection of an ongoing upload's chunks from garbage collection, in the background. This is best
     /// effort, so the chunks' age that is reported at commit still counts from when they were written.
     pub(super) fn keep<'a>(&self, chunks: impl Iterator<Item = &'a Written>) -> JoinHandle<()> {
         let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
@@ -236,7 +236,8 @@ impl Writer {
         }))
     }
 
-    /// Touches the given chunks (indexes into `ids`) on each disk, and records in `placed` which disks have them.
+    /// Renews the protection of the given chunks (indexes into `ids`) from garbage collection on each disk, and records
+    /// in `placed` which disks have them.
     async fn touch_all(
         &self,
         asked: &HashMap<DiskId, Vec<usize>>,
@@ -256,8 +257,8 @@ impl Writer {
         }
     }
 
-    /// Touches the chunks on one disk, and returns for each chunk whether the disk has it. The list ends early if a
-    /// call fails.
+    /// Renews the chunks' protection from garbage collection on one disk, and returns for each chunk whether the disk
+    /// has it. The list ends early if a call fails.
     async fn touch(&self, disk: DiskId, ids: Vec<ChunkId>) -> Vec<bool> {
         let mut there = Vec::with_capacity(ids.len());
         let Some(service) = self.client.disk(disk) else { return there };
@@ -285,7 +286,7 @@ struct FanOut {
     /// The disks to which `calls` has a write in flight.
     pending: Vec<DiskId>,
     acknowledged: Arc<Mutex<Vec<DiskId>>>,
-    /// The error that best explains a missing quorum.
+    /// The disk error that best explains why too few disks accepted the chunk.
     worst: Option<DiskError>,
     client: Client,
     timeout: Duration,
@@ -349,7 +350,7 @@ impl FanOut {
     }
 
     /// Starts more writes if those in flight cannot form a quorum: to a disk on another node and, if too few are up, to
-    /// a disk reported as down, since that status is second-hand and may be stale.
+    /// a disk reported as down, since that report comes from other nodes and may be stale.
     fn start_for_quorum(&mut self, quorum: &Quorum<'_>) {
         loop {
             let disks = [self.acknowledged.lock().as_slice(), self.pending.as_slice()].concat();

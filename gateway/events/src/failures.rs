@@ -62,8 +62,8 @@ impl Failures {
         self.keys.values_mut().for_each(|failure| failure.since = begun);
     }
 
-    /// Records that `key` failed in the round started at `begun`, and returns whether to drop its event. `is_blocking`
-    /// means that the event blocks the queue: nothing else can be sent until it is resolved.
+    /// Records that an event of `key` failed in the delivery round started at `begun`, and returns whether to drop its
+    /// event. `is_blocking` means that the event blocks the queue: nothing else can be sent until it is resolved.
     pub(super) fn fail(&mut self, key: &Key, begun: Instant, is_blocking: bool) -> bool {
         let new = Failure { since: begun, last: begun, pause: Duration::ZERO, isolated_failures: 0 };
         let failure = self.keys.entry(key.clone()).or_insert(new);

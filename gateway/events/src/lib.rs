@@ -37,7 +37,7 @@ pub struct Events(Option<Arc<Inner>>);
 
 struct Inner {
     targets: Vec<Arc<Target>>,
-    /// Signalled after a command that may have queued events.
+    /// Wakes the delivery tasks after a metadata command that may have queued events.
     woken: watch::Sender<()>,
     tasks: Mutex<JoinSet<()>>,
 }

@@ -54,8 +54,8 @@ impl Notification {
         Self::with(event, record)
     }
 
-    /// Builds a notification with the attributes of `record`. They are left out if `record` was written after the
-    /// event, or has another size.
+    /// Builds a notification with the attributes of the object version `record`. They are left out if that version was
+    /// written after the event, or if its size differs from the event's.
     pub fn with(event: Event, record: Option<VersionRecord>) -> Self {
         let place = (event.place.log_index, event.place.position);
         let record = record.filter(|record| {

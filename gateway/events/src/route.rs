@@ -21,7 +21,7 @@ use super::notice::Notification;
 /// How often to poll for events that were queued through another gateway.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Minimum time between polls, so that a burst of events is delivered as one batch.
+/// Minimum time between polls of the event queue, so that a burst of events is delivered as one batch.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Each delivery round reads `BATCH_LEN` new events, in addition to those that earlier rounds left in the queue.
@@ -53,8 +53,8 @@ enum DeliveryError {
     Target(#[from] io::Error),
 }
 
-/// An event's log position and time. They distinguish it from a different event that gets the same queue number after a
-/// cluster recovery.
+/// An event's position in the Raft log, and its time. They distinguish it from a different event that gets the same
+/// queue number after a cluster recovery.
 type Mark = (VersionId, UnixMillis);
 
 fn mark(event: &Event) -> Mark {
@@ -68,12 +68,13 @@ struct Sent {
     delivered: BTreeMap<u64, Mark>,
     failed: Vec<(Key, u64, Mark, io::Error)>,
     is_taken: bool,
-    /// Whether the round skipped any object key that has not failed before.
+    /// Whether the round ended without trying an event whose object key has not failed before.
     is_left: bool,
 }
 
 impl Sent {
-    /// Returns whether to stop this round, because several object keys have failed and none has succeeded.
+    /// Returns whether to stop this round, because the events of several object keys have failed and none was
+    /// delivered.
     fn should_end_round(&self) -> bool {
         !self.is_taken && self.failed.len() >= DOWN_THRESHOLD
     }
@@ -142,8 +143,8 @@ impl Route {
         }
     }
 
-    /// Delivers all queued events. Returns false if another gateway holds the lease, or if no event could be delivered
-    /// or dropped because all have failed recently.
+    /// Delivers all queued events. Returns false if another gateway holds the delivery lease, or if no event could be
+    /// delivered or dropped because all have failed recently.
     async fn deliver_all(&mut self) -> Result<bool, DeliveryError> {
         if self.denied_at.is_some_and(|since| since.elapsed() < LEASE_RETRY_DELAY) {
             return Ok(false);
@@ -187,7 +188,7 @@ impl Route {
     }
 
     /// Sends events, in order within each object key. Returns the number of the first undelivered event, and whether
-    /// any event was delivered or dropped. The latter is an error if the target is down.
+    /// any event was delivered or dropped (or an error, if the target is down).
     async fn send(&mut self, mut first: u64, events: Vec<Event>) -> (u64, io::Result<bool>) {
         let (begun, end) = (Instant::now(), first + events.len() as u64);
         let mut sent = Sent { failures: std::mem::take(&mut self.failures), ..Sent::default() };

@@ -73,13 +73,14 @@ impl Target {
         &self.name
     }
 
-    /// Returns whether this target is not sent `event`. Brokers get no test event, because MinIO sends none and
+    /// Returns whether `event` is withheld from this target. Brokers get no test event, because MinIO sends none and
     /// consumers written for MinIO expect records in every message.
     pub(crate) fn skips(&self, event: &Event) -> bool {
         event.kind == EventKind::Test && matches!(self.sink, Sink::Broker(_))
     }
 
-    /// Waits until another event may be in flight. The caller must hold the returned permit during `send`.
+    /// Waits until the limit on concurrent sends to this target allows one more. The caller must hold the returned
+    /// permit during `send`.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         match &self.sink {
             Sink::Broker(broker) => broker.turn().await,

@@ -108,7 +108,7 @@ fn redirected(from: &Url, headers: &HeaderMap) -> io::Result<Url> {
     if to.scheme() != from.scheme() || to.scheme() == "http" && !is_loopback_url(&to) {
         let origin = to.origin().ascii_serialization();
         return Err(io::Error::other(format!(
-            "the server redirects to {origin}; use https for it and for its api_addr"
+            "the server redirects to {origin}; use https for both the server's URL and its api_addr"
         )));
     }
     Ok(to)

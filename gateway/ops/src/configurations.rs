@@ -28,7 +28,8 @@ const ATTEMPTS: usize = 16;
 /// Format version, stored as the first byte of the setting.
 const VERSION: u8 = 1;
 
-/// Maximum stored bytes per configuration beyond its id and document: their lengths, and the due time.
+/// Maximum stored bytes per configuration beyond its id and document: their lengths, and the time when its next report
+/// is due.
 const OVERHEAD: usize = 20;
 
 pub struct Kind {

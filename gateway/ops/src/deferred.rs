@@ -42,7 +42,7 @@ pub(crate) async fn defer_if_slow(mut work: BoxFuture<'static, Reply>) -> Reply 
     Ok(response)
 }
 
-/// Waits for the final reply of a possibly deferred response, for callers that do not respond early.
+/// Waits for the final reply of a possibly deferred response, for callers that do not send a `200` ahead of the result.
 pub async fn final_reply(mut response: Response<Body>) -> Reply {
     let late = response.extensions_mut().remove::<Deferred>();
     match late.and_then(|late| late.0.lock().take()) {

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::object::group::{self, rejected};
 
-/// Delay after a read that reached the end of all feeds.
+/// Delay before the next read, after one that reached the end of every bucket's event feed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often an idle listener is re-authorized and its buckets are looked up again.
@@ -58,7 +58,7 @@ type Cursors = BTreeMap<GroupId, BTreeMap<BucketId, Option<Cursor>>>;
 pub(crate) struct Listener {
     gateway: Gateway,
     pass: Pass,
-    /// The user against whose limit on listeners this listener counts.
+    /// The user for whom this listener counts toward the per-user limit on listeners.
     user: UserId,
     request: Request,
     subscription: Subscription,
@@ -108,7 +108,8 @@ impl Listener {
     /// every write that starts after this returns.
     ///
     /// # Errors
-    /// `SlowDown` over the listener limits, `InvalidRequest` over [`MAX_FEEDS`] buckets, or an authorization error.
+    /// `SlowDown` if there are too many listeners, `InvalidRequest` for more than [`MAX_FEEDS`] buckets, or an
+    /// authorization error.
     pub(crate) async fn start(
         gateway: &Gateway,
         pass: Pass,
@@ -205,7 +206,8 @@ impl Listener {
     }
 
     /// Removes and returns the cursors of the buckets to keep following, leaving those of deleted buckets in
-    /// `self.cursors`. A bucket that denies the caller is excluded, so that its lease is neither started nor renewed.
+    /// `self.cursors`. A bucket that denies the caller is excluded, so that the lease on its event feed is neither
+    /// started nor renewed.
     async fn take_followed(&mut self, renews: bool) -> Result<Cursors, S3Error> {
         let (is_named, is_first) = (!self.request.bucket.is_empty(), self.cursors.is_empty());
         let mut kept = Cursors::new();

@@ -247,7 +247,8 @@ impl Condition {
         }
     }
 
-    /// Whether a value of the request matches one of the policy's. A value of another type matches none.
+    /// Whether a value of the request matches one of the policy's values. A value that is not of the operator's type
+    /// matches none.
     fn matches(&self, value: &Value, asked: &Asked) -> bool {
         if self.kms_names.iter().any(|name| value.with_text(|id| name.matches(kms::key_name(id), asked))) {
             return true;

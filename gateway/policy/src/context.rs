@@ -58,8 +58,8 @@ impl<'a> Context<'a> {
         self
     }
 
-    /// Marks the condition keys with this lowercase prefix as not known yet. A request that their values could allow is
-    /// provisionally allowed, and must be evaluated again once they are known.
+    /// Marks the values of the condition keys with this lowercase prefix as not known yet. A request that their values
+    /// could allow is provisionally allowed, and must be evaluated again once they are known.
     pub fn leave_open(&mut self, start: &'static str) {
         self.open.push(start);
     }
@@ -115,8 +115,8 @@ impl Asked<'_> {
         self.context.has_key.is_none_or(|has_key| has_key(self.action, key))
     }
 
-    /// Returns whether those conditions of a statement hold that are the same for the whole request. Uses the cached
-    /// result if there is one, and calls `evaluate` otherwise.
+    /// Returns whether a statement's request-wide conditions (those that do not depend on the object or bucket) hold.
+    /// Uses the cached result if there is one, and calls `evaluate` otherwise.
     pub(super) fn cached(&self, statement: StatementId, evaluate: impl FnOnce() -> bool) -> bool {
         match &self.context.results {
             Some(results) => results.get_or_evaluate(self.action, statement, evaluate),

@@ -6,10 +6,10 @@
 //!    Get-, Put- or DeleteBucketPolicy to the bucket's owner or its account's root. This exception does not extend to
 //!    the owner's sessions, just as it does not extend to root's sessions in AWS.
 //! 2. Within the bucket's account, one permission is enough: being root, owning the bucket, a user or group policy, an
-//!    ACL, or the bucket policy if it names the caller or everyone. An Allow for the account must be delegated by the
-//!    account's own policies.
-//! 3. A user of another account needs two: a policy of its own account, and the bucket policy or an ACL. Another
-//!    account's root, anonymous callers and services need only the latter.
+//!    ACL, or the bucket policy if it names the caller or everyone. An Allow that names only the account also needs an
+//!    Allow in the caller's own policies.
+//! 3. A user of another account needs two permissions: a policy of its own account, and the bucket policy or an ACL.
+//!    Another account's root, anonymous callers and services need only the bucket policy or an ACL.
 //! 4. Narrowing policies, those of the access key or the session, must also allow the request. For a session they do
 //!    not restrict what the bucket policy allows, within the account, to the session's own ARN or to everyone. For an
 //!    access key they restrict everything.
@@ -71,7 +71,8 @@ pub enum Because<'a> {
     Grant { key: &'a str, starts: bool },
     /// This statement denies the request, whatever else allows it.
     Denies(Source, StatementRef<'a>),
-    /// A policy or grant could allow a batch request for some object keys. Each key is authorized separately.
+    /// A policy or grant could allow a request on many objects, such as DeleteObjects, for some of its object keys.
+    /// Each key is authorized separately.
     SomeKeys,
     /// Nothing allows the request.
     Nothing,

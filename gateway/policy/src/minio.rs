@@ -13,7 +13,7 @@ use super::json::Json;
 /// parser to report.
 ///
 /// - `Principal` is removed: MinIO ignores it there.
-/// - A `Sid` keeps only its letters and digits, and is removed if an earlier statement has the same.
+/// - A `Sid` keeps only its letters and digits, and is removed if an earlier statement has that `Sid`.
 /// - A statement for `sts:` actions without a resource gets `*`.
 /// - `ID` becomes `Id`.
 pub fn standardize(policy: &mut Value) {

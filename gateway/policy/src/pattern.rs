@@ -8,10 +8,10 @@
 //! - The two ends of a pattern, and stretches without `?`, take time linear in the pattern plus the text.
 //! - An inner stretch that has a `?` or ignores case scans the remaining text once per 64 of its characters, rounded
 //!   up. The total is at most pattern × text / 64 steps, plus one pass over the text.
-//! - After variable substitution, a pattern is no longer than its source plus the text.
+//! - After variable substitution, a pattern is no longer than its source plus the text to match.
 //!
-//! A request pays this for each pattern that it is matched against. [`super::MAX_LEN`] bounds the patterns, and the
-//! caller must bound the texts.
+//! A request pays this cost for each pattern that it is matched against. [`super::MAX_LEN`] bounds the patterns, and
+//! the caller must bound the texts.
 //!
 //! A compiled pattern is one byte string, no longer than its source: UTF-8 text, with bytes that UTF-8 never uses as
 //! marks for wildcards and variables.

@@ -109,7 +109,7 @@ impl Session<'_> {
     }
 }
 
-/// How a statement matches the principal, from most to least specific.
+/// How a statement matches the request's principal. The variants go from most to least specific.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grantee {
     /// The statement names the principal's own ARN, canonical user id or service name. Also used for identity policies,
@@ -119,8 +119,7 @@ pub enum Grantee {
     Everyone,
     /// The principal is a session, and the statement names the role or user behind that session.
     Parent,
-    /// The statement names the account of a user or session. The account's own policies must still delegate the
-    /// permission.
+    /// The statement names the account of a user or session. The caller's own policies must allow the request too.
     Account,
 }
 

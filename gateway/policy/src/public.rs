@@ -40,8 +40,8 @@ pub fn is_public(policy: &Policy) -> bool {
     allowed.is_none_or(|networks| are_broad(networks.into_iter().flatten()))
 }
 
-/// Returns the networks from which the statement allows everyone. Empty if it does not allow everyone, and `None` if it
-/// allows everyone from anywhere.
+/// Returns the source IP ranges from which the statement allows everyone. Empty if it does not allow everyone, and
+/// `None` if it allows everyone from anywhere.
 fn allowed_from(statement: &Statement) -> Option<&[Network]> {
     // An identity provider is not a fixed principal: anyone may have an account with it.
     let fixed = |named: &Named| !matches!(named, Named::Everyone | Named::Federated(_));

@@ -12,7 +12,7 @@ use super::{Fault, Kind, Policy};
 #[derive(Default)]
 struct InUse {
     policies: HashMap<(Kind, blake3::Hash), Weak<Policy>>,
-    /// The number of entries at which the unused ones are removed.
+    /// The number of entries at which those of policies that are no longer in use are removed.
     prune_at: usize,
 }
 

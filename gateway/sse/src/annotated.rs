@@ -1,6 +1,6 @@
-//! Encryption of object annotations. Their data keys are sealed with the object's data key, so they need no update when
-//! the object's data key is resealed. If the object is not encrypted, the annotations' data keys are sealed with the
-//! bucket's key.
+//! Encryption of object annotations. Their data keys are sealed (encrypted) with the object's data key, so they need no
+//! update when the object's data key is resealed. If the object is not encrypted, the annotations' data keys are sealed
+//! with the bucket's key.
 //!
 //! Source: API Reference, PutObjectAnnotation.
 
@@ -28,7 +28,7 @@ impl Annotated {
         sealing.map(|sealing| check(&sealing.by).map(|()| sealing.key())).transpose().map(Self)
     }
 
-    /// Unseals the data key of an existing object.
+    /// Decrypts the data key of an existing object.
     ///
     /// # Errors
     /// As [`Self::new`], or if the data key is unavailable.

@@ -1,5 +1,5 @@
-//! A bucket's encryption keys. The first seals the data keys of new objects, and any of them can open a sealed data
-//! key. The keys are stored as a bucket setting, each sealed with a master key.
+//! A bucket's encryption keys. The first seals (encrypts) the data keys of new objects, and any of them can open
+//! (decrypt) a data key that it sealed. The keys are stored as a bucket setting, each sealed with a master key.
 
 use bytes::Bytes;
 use cairn_gateway_core::bucket::Bucket;
@@ -18,12 +18,12 @@ const MAX_KEYS: usize = 16;
 /// The format version, which is the first byte of the setting.
 const VERSION: u8 = 1;
 
-/// The result of resealing a bucket's encryption keys for `cairn key rotate`.
+/// The result of re-encrypting a bucket's encryption keys for `cairn key rotate`.
 #[derive(Debug, Default)]
 pub struct Resealed {
     /// The new value of the setting; `None` if no change is needed.
     pub value: Option<Bytes>,
-    /// Whether the bucket's current sealing key cannot be opened with this node's master keys.
+    /// Whether the bucket's current encryption key cannot be decrypted with this node's master keys.
     pub is_locked: bool,
 }
 
@@ -49,7 +49,7 @@ pub async fn keyring(access: &Access) -> Result<Keyring, S3Error> {
     }
 }
 
-/// Unseals a bucket's encryption keys with the master keys in `keyring`.
+/// Decrypts a bucket's encryption keys with the master keys in `keyring`.
 ///
 /// # Errors
 /// `ServiceUnavailable`.
@@ -69,11 +69,11 @@ pub fn open(keyring: &Keyring, found: &Bucket) -> Result<Keyring, S3Error> {
     Keyring::of_secrets(opened.iter().map(|key| &key[..])).map_err(locked)
 }
 
-/// Reseals a bucket's encryption keys with the first master key. If the bucket's current key cannot be opened and
-/// `replaces_lost` is set, inserts a new key before it.
+/// Re-encrypts a bucket's encryption keys with the first (current) master key. If the bucket's current key cannot be
+/// decrypted and `replaces_lost` is set, inserts a new key before it.
 ///
 /// # Errors
-/// Fails if the keyring cannot seal.
+/// Fails if encrypting with the master key fails.
 pub fn reseal(keyring: &Keyring, bucket: BucketId, kept: &Bytes, replaces_lost: bool) -> Result<Resealed, SealError> {
     let mut resealed = Vec::new();
     let mut is_locked = false;
@@ -113,8 +113,8 @@ fn encode(keys: &[Bytes]) -> Bytes {
     postcard::to_extend(keys, vec![VERSION]).unwrap_or_default().into()
 }
 
-/// Decodes the bucket setting into its sealed keys. An unreadable value is treated as a single key that cannot be
-/// opened.
+/// Decodes the bucket setting into its encrypted keys. An unreadable value is treated as a single key that cannot be
+/// decrypted.
 fn decode(kept: &Bytes) -> Vec<Bytes> {
     let keys = kept.strip_prefix(&[VERSION]).and_then(|keys| postcard::take_from_bytes::<Vec<Bytes>>(keys).ok());
     keys.filter(|(keys, rest)| !keys.is_empty() && rest.is_empty()).map_or_else(|| vec![kept.clone()], |(keys, _)| keys)

@@ -1,4 +1,4 @@
-//! Finds the keys that seal and open an object's data key, if the caller may use them.
+//! Finds the keys that seal (encrypt) and open (decrypt) an object's data key, if the caller may use them.
 
 use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::encryption::named::not_found;
@@ -13,7 +13,7 @@ use super::bucket;
 pub(crate) const DECRYPT: &str = "kms:Decrypt";
 pub(crate) const GENERATE_DATA_KEY: &str = "kms:GenerateDataKey";
 
-/// Unseals an object's data key. For an SSE-C object, `customer` must be the client's key.
+/// Decrypts an object's data key. For an SSE-C object, `customer` must be the client's key.
 ///
 /// # Errors
 /// `InvalidRequest` if the SSE-C key is wrong, missing or unexpected; `KMS.NotFoundException`; `AccessDenied` if a
@@ -60,8 +60,8 @@ pub(crate) fn admit(by: &SealedBy, access: &Access, action: &str) -> Result<(), 
     }
 }
 
-/// Returns the key that seals a new data key: the bucket's key or a named SSE-KMS key. A name in the operator's key
-/// file takes precedence over the key service.
+/// Returns the key that encrypts a new data key: the bucket's key or a named SSE-KMS key. A name in the operator's key
+/// file takes precedence over the same name in the external key service.
 ///
 /// # Errors
 /// `KMS.NotFoundException`, `AccessDenied`; `ServiceUnavailable` if the master key or key service is unavailable.
@@ -76,7 +76,7 @@ pub(crate) async fn sealer(by: &SealedBy, access: &Access) -> Result<Sealer, S3E
     }
 }
 
-/// Returns the keyring that opens a data key sealed by [`sealer`].
+/// Returns the keyring that decrypts a data key that was encrypted with the key from [`sealer`].
 async fn keyring_of(by: &SealedBy, access: &Access, wrapped: Option<&str>) -> Result<Keyring, S3Error> {
     let keys = &access.gateway().settings().named_keys;
     match (by.named(), wrapped) {

@@ -1,9 +1,9 @@
 //! Server-side encryption: selects the keys that encrypt objects, and manages their encryption metadata.
 //!
 //! Each object has its own data key (`cairn_gateway_data::DataKey`), which encrypts its bytes and metadata. The data
-//! key is stored with the object, sealed with another key: the bucket's, which the cluster's master key seals in turn
-//! (SSE-S3); one that the operator has named (SSE-KMS); or the client's, which is never stored (SSE-C). Rotating the
-//! master key therefore rewrites one record per bucket and no data.
+//! key is stored with the object, sealed (encrypted) with another key: the bucket's, which the cluster's master key
+//! seals in turn (SSE-S3); one that the operator has named (SSE-KMS); or the client's, which is never stored (SSE-C).
+//! Rotating the master key therefore rewrites one setting per bucket and no object data.
 //!
 //! Source: S3 User Guide, "Protecting data with encryption".
 
@@ -38,7 +38,7 @@ pub struct Sealing {
     key: DataKey,
     sealer: Sealer,
     data_key: Bytes,
-    /// The bucket whose key may have sealed the data key.
+    /// The object's bucket. With SSE-S3, the bucket's key encrypts the data key.
     bucket: BucketId,
     /// Whether the client requested encryption, and whether it named a KMS key; see [`StoredEncryption::asked`].
     asked: (bool, bool),
@@ -106,8 +106,8 @@ impl Sealing {
     }
 
     /// Returns whether a copied object with this encryption can share the source's bytes, which are encrypted with
-    /// `key`. Source and copy must agree on whether the ETag is the MD5. A copy that a key service protects never
-    /// shares a data key.
+    /// `key`. Source and copy must agree on whether the ETag is the MD5. A copy that an external key service protects
+    /// never shares the source's data key.
     pub fn takes(&self, key: &DataKey) -> bool {
         self.key.tells_md5() == key.tells_md5() && self.sealer.wrapped.is_none()
     }
@@ -330,8 +330,8 @@ pub async fn check_growth(access: &Access, attributes: &Attributes, headers: &He
     if fits { admit_write(access, attributes) } else { Err(Code::EncryptionTypeMismatch.into()) }
 }
 
-/// Reseals an object's data key with another SSE-KMS key, and returns the new encryption metadata. The object's bytes
-/// and ETag are unchanged.
+/// Re-encrypts an object's data key with another SSE-KMS key, and returns the new encryption metadata. The object's
+/// bytes and ETag are unchanged.
 ///
 /// # Errors
 /// `InvalidRequest` for an unencrypted or SSE-C object; `KMS.NotFoundException`.
@@ -407,7 +407,7 @@ pub fn insert_new(headers: &mut HeaderMap, attributes: &Attributes, request: &He
     }
 }
 
-/// Whether a request asks for some encryption.
+/// Whether a request asks for any kind of server-side encryption.
 pub fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.contains_key(SSE) || headers.contains_key(ALGORITHM)
 }

@@ -6,8 +6,8 @@
 //! key.
 //!
 //! The response is `{"user", "action", "resource", "allowed", "because", "statement"}`. `statement` is the text of the
-//! deciding statement, or `null` if there is none. Because there is no real request, conditions see only the address
-//! and the time, and TLS counts as absent.
+//! deciding statement, or `null` if there is none. Because there is no real request, conditions see only the source
+//! address (`from`) and the current time, and TLS counts as absent.
 
 use std::net::IpAddr;
 

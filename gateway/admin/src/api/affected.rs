@@ -20,7 +20,7 @@ use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{ChunkId, ManifestId, UploadId};
 use serde_json::{Value, json};
 
-/// The most entries that one query returns.
+/// The most entries (manifests, versions, chunks or parts) that one metadata query returns.
 const PAGE: u32 = 10_000;
 /// The number of metadata queries after which a page of versions ends, and the maximum number of uploads per page.
 const MAX_QUERIES: usize = 1000;
@@ -79,8 +79,8 @@ struct Search<'a> {
     client: &'a Client,
     bucket: &'a DirectoryEntry,
     hashes: HashSet<[u8; 32]>,
-    /// The manifests that list one of the chunks directly. This excludes the manifest of a multipart or appended
-    /// object, which lists only the object's parts.
+    /// The manifests (chunk lists) that list one of the requested chunks directly. This excludes the manifest of a
+    /// multipart or appended object, which lists only the object's parts.
     manifests: BTreeSet<ManifestId>,
     queries: usize,
     checked: usize,

@@ -1,6 +1,7 @@
 //! Cluster-wide settings. `GET /_cairn/admin/v1/config` returns `{"gc_grace_ms", "gc_pressure_percent",
 //! "gc_pressure_grace_ms", "out_after_ms"}`. `POST .../config/gc-grace`, `.../gc-pressure-grace` and `.../out-after`
-//! with `?ms=N`, and `.../gc-pressure` with `?percent=N` or `?percent=off`, change one setting and return the same.
+//! with `?ms=N`, and `.../gc-pressure` with `?percent=N` or `?percent=off`, change one setting and return the same JSON
+//! as `GET`.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use serde_json::{Value, json};
 
 /// The maximum number of attempts to change the cluster map when concurrent changes conflict.
 const ATTEMPTS: usize = 5;
-/// Timeout for sending a new grace period to a Raft group. If the group misses it, the group's leader applies the
-/// setting later.
+/// Timeout for sending a changed grace time (how soon deleted data is collected) to a Raft group. After a timeout, the
+/// group's leader applies the setting later.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The valid range of durations, in milliseconds: one second to ten years.
 const BOUNDS_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
@@ -62,8 +63,8 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
     Err(Code::OperationAborted.into())
 }
 
-/// Changes a setting that shortens the grace period when disks are nearly full. `rule` is the error message if the root
-/// group rejects the value.
+/// Changes a setting that makes garbage collection run sooner when disks are nearly full. `rule` is the error message
+/// if the root group rejects the value.
 async fn change_pressure(
     gateway: &Gateway,
     pass: Pass,
@@ -98,7 +99,8 @@ pub async fn newest(gateway: &Gateway, pass: Pass) -> Result<ClusterMap, S3Error
     }
 }
 
-/// Sends the new grace period to all metadata groups now, instead of waiting for each group's leader to apply it.
+/// Sends the new grace time of garbage collection to all metadata groups now, instead of waiting for each group's
+/// leader to apply it.
 async fn notify_groups(gateway: &Gateway, pass: Pass, map: &ClusterMap, grace: Grace) {
     let grace_ms = grace.chunks_ms();
     let sent = map.metadata_groups().map(|group| async move {

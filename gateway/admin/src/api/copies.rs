@@ -44,7 +44,7 @@ pub struct Copies {
     pub chunk: ChunkId,
     pub homes: Vec<(DiskId, Copy)>,
     pub elsewhere: Vec<(DiskId, Copy)>,
-    /// The mask of bad blocks of each corrupt copy.
+    /// For each corrupt copy, a bit mask of its bad 64 KiB blocks.
     pub bad_blocks: Vec<u128>,
 }
 

@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use super::cluster;
 use super::copies::{self, Copies, Copy};
 
-/// How long a disk may take to report its condition, and (below) how long examining a Raft group's chunks may take.
+/// How long a disk may take to report its problems, and (below) how long examining a Raft group's chunks may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of repair queue entries examined per Raft group. The same limit applies separately to the group's
 /// corrupt chunks that the disks report.
 const MAX_EXAMINED: usize = 1000;
-/// How many lost segment files of a disk a warning names.
+/// The maximum number of a disk's deleted or truncated segment files that a warning names.
 const NAMED_FILES: usize = 3;
 
 /// Counts of damaged chunks, by severity. Only chunks that an object or upload still needs are counted.
@@ -95,7 +95,7 @@ async fn add_damage_report(client: &Client, map: &ClusterMap, status: &mut Value
     }
 }
 
-/// Queries each disk that is up for its condition. Disks that do not report one in time are omitted.
+/// Queries each disk that is up for its problems, such as corrupt copies. Disks that do not report in time are omitted.
 async fn conditions(client: &Client, map: &ClusterMap) -> Vec<(DiskEntry, DiskCondition)> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let asked = up.map(|disk| async move {

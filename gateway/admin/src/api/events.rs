@@ -1,5 +1,5 @@
 //! Event queue sizes per target for the cluster status: `[{"target", "waiting", "lost"}]`, summed over all Raft groups
-//! that respond.
+//! that respond. `lost` counts the events that were dropped because a queue was full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

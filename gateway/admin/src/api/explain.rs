@@ -5,8 +5,10 @@
 //! "length", "hash", "copies": [{"disk", "node", "home", "state"}]}], "next", "nodes": [{"node", "lost", "last_copy",
 //! "groups"}]}`.
 //!
-//! `next` is the offset of the next page. `nodes` reports, for the loss of each node, how many of these chunks would be
-//! lost or down to one copy, and whether the object's Raft group or the root group would lose its majority.
+//! `home` is true if the cluster map assigns the chunk to that disk. `next` is the offset of the next page. `nodes`
+//! reports, for the loss of each node, how many of these chunks would be lost or down to one copy, and whether the
+//! object's Raft group or the root group (the Raft group with the cluster map, users and bucket names) would lose its
+//! majority.
 
 use std::collections::BTreeMap;
 
@@ -105,7 +107,8 @@ fn chunk(map: &ClusterMap, span: &ChunkSpan, copies: &Copies) -> Value {
     json!({ "offset": span.offset, "length": span.len, "hash": hex::encode(span.hash), "copies": copies })
 }
 
-/// Reports, for each node, what its loss would do to these chunks and to the majority of `group` and the root group.
+/// Reports, for each node, how many of these chunks its loss would leave with no copy or only one, and whether `group`
+/// or the root Raft group would lose its majority.
 fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies], is_up: impl Fn(DiskId) -> bool) -> Vec<Value> {
     let node_of = |disk: DiskId| map.disk(disk).map(|entry| entry.node);
     let mut without: BTreeMap<NodeId, (u64, u64)> = map.nodes.iter().map(|node| (node.id, (0, 0))).collect();

@@ -3,16 +3,16 @@
 //! - `POST /_cairn/admin/v1/fsck/groups/ID[?after=HASH][&verify][&repair]`: are all chunks that the Raft group's
 //!   manifests refer to on their assigned disks? With `verify` every copy is read. With `repair` missing copies are
 //!   queued for repair.
-//! - `POST /_cairn/admin/v1/fsck/disks/ID[?after=CHUNK]`: are the disk's chunks still referenced?
+//! - `POST /_cairn/admin/v1/fsck/disks/ID[?after=CHUNK]`: does the metadata still refer to the disk's chunks?
 //! - `POST /_cairn/admin/v1/fsck/metadata/ID[?after=running][&verify]`: is the disk's metadata database damaged? With
-//!   `verify` every record is read. The response also has `"damaged"`, the objects whose bodies are affected.
+//!   `verify` the whole database is read. The response also has `"damaged"`, the objects whose bodies are affected.
 //!
 //! Without `repair` nothing is changed. The `affected` module names the objects that need a lost chunk.
 //!
 //! The response is `{"checked", "next", "position", "unreachable_copies", "garbage_chunks", "garbage_bytes",
 //! "misplaced", "findings": [{"problem", "chunk", "disks"}]}`. `next` is the cursor of the next page, and `position`
-//! the progress from 0 to 1. Garbage and misplaced chunks are not findings: garbage is collected after its grace
-//! period, and misplaced chunks are moved.
+//! the progress from 0 to 1. Garbage and misplaced chunks are not findings: garbage is collected within the grace time
+//! (`gc-grace`), and misplaced chunks are moved to their assigned disks.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -32,17 +32,17 @@ use super::copies::{self, Copies, Copy};
 /// Chunks per page, without and with `verify`.
 const PAGE: u32 = 1000;
 const PAGE_TO_READ: u32 = 32;
-/// The delay before findings are rechecked, because a copy may have been in flight.
+/// The delay before a chunk with a missing copy is checked again, because the copy may still have been on its way.
 const RECHECK_DELAY: Duration = Duration::from_secs(3);
 
-/// Options of a check.
+/// The `verify` and `repair` options of an fsck request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CheckOptions {
     pub verify: bool,
     pub repair: bool,
 }
 
-/// Checks one page of a Raft group's chunk references.
+/// Checks, for one page of the chunks that a Raft group refers to, whether they are on their assigned disks.
 ///
 /// # Errors
 /// `InvalidArgument`, or the group does not respond. An unreachable disk is reported in the response instead.
@@ -127,7 +127,7 @@ fn finding(copies: &Copies) -> Value {
     json!({ "problem": problem(copies), "chunk": copies.chunk.to_string(), "disks": disks })
 }
 
-/// Checks one page of a disk's chunks.
+/// Checks, for one page of a disk's chunks, whether the metadata still refers to them.
 ///
 /// # Errors
 /// `InvalidArgument`, or `ServiceUnavailable` if the disk or a group does not respond.

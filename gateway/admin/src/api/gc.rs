@@ -1,9 +1,10 @@
-//! On-demand garbage collection. It collects what is due now, and does not shorten any grace period.
+//! On-demand garbage collection. It collects what is due now, and does not shorten the time for which deleted data is
+//! kept.
 //!
 //! - `GET /_cairn/admin/v1/gc`: the current state; docs/operations/space.md has the fields.
 //! - `POST .../gc/groups`: runs one bounded step in each Raft group. Returns `{"taken", "more", "complete"}`. Repeat it
 //!   while `more` is true. `complete` is false if a group did not respond.
-//! - `POST .../gc/disks`: starts a scan on each disk. Returns the same as `GET`.
+//! - `POST .../gc/disks`: makes each disk scan its chunks for garbage. Returns the same as `GET`.
 
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::config;
 
-/// The maximum number of references or records that one command removes.
+/// The maximum number of chunk references or expired metadata entries that one garbage collection command removes.
 const STEP: u32 = 1000;
 
 pub async fn collect(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {

@@ -1,6 +1,6 @@
-//! Distinguishes missing copies from copies in flight. A commit does not wait for the third copy and queues the chunk
-//! for repair, so under steady writes the queues are never empty even though nothing is wrong. This module checks the
-//! disks themselves.
+//! Distinguishes missing copies from copies in flight. A commit does not wait for a chunk's third copy, and queues the
+//! chunk for repair, so under steady writes the queues are never empty even though nothing is wrong. This module checks
+//! the disks themselves.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// unreadable).
 const STUCK_MS: u64 = 60_000;
 
-/// Returns whether every queued chunk reaches all its assigned disks within [`ARRIVAL_TIMEOUT`].
+/// Returns whether every chunk that is queued for repair reaches all its assigned disks within [`ARRIVAL_TIMEOUT`].
 pub async fn are_only_in_flight(client: &Client, map: &ClusterMap) -> bool {
     let groups = join_all(map.metadata_groups().map(|group| all_arrive(client, map, group)));
     timeout(ARRIVAL_TIMEOUT, groups).await.is_ok_and(|arrived| !arrived.contains(&false))
@@ -48,7 +48,8 @@ async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
     !join_all(by_home.into_iter().map(|(home, queued)| arrive_at(client, group, home, queued))).await.contains(&false)
 }
 
-/// Waits until the disk `home` has a trusted copy of every queued chunk. Returns `false` if the disk does not respond.
+/// Waits until the disk `home` has a good copy (see [`counts`]) of every chunk in `queued`. Returns `false` if the disk
+/// does not respond.
 async fn arrive_at(client: &Client, group: GroupId, home: DiskId, mut queued: Vec<RepairEntry>) -> bool {
     let Some(disk) = client.repair_disk(home) else { return false };
     loop {

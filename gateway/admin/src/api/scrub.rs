@@ -1,6 +1,7 @@
-//! Admin routes for scrubbing: `GET /_cairn/admin/v1/scrub`, and `POST /_cairn/admin/v1/scrub/start`, which starts a
-//! new round on each disk. Both return `{"disks": [{"disk", "node", "reached", "running", "started", "finished",
-//! "checked", "corrupt", "chunks"}]}`; the last six fields are `null` if the disk was not reached.
+//! Admin routes for scrubbing (reading every copy to find corruption): `GET /_cairn/admin/v1/scrub`, and `POST
+//! /_cairn/admin/v1/scrub/start`, which starts a new round on each disk. Both return `{"disks": [{"disk", "node",
+//! "reached", "running", "started", "finished", "checked", "corrupt", "chunks"}]}`; the last six fields are `null` if
+//! the disk was not reached.
 
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;

@@ -13,10 +13,12 @@ pub async fn status(client: &Client) -> Value {
     render(&upgrade::survey(client).await)
 }
 
-/// Finishes an upgrade by raising the cluster level, and returns the new upgrade status.
+/// Finishes an upgrade by raising the cluster level, which enables newer storage formats, and returns the new upgrade
+/// status.
 ///
 /// # Errors
-/// `OperationAborted` with the reasons, or the error of a root group that does not respond.
+/// `OperationAborted` with the reasons why the level cannot be raised, or the error of a root group that does not
+/// respond.
 pub async fn finish(client: &Client) -> Result<Value, S3Error> {
     match upgrade::finish(client).await {
         Ok(survey) => Ok(render(&survey)),

@@ -17,7 +17,7 @@ use crate::identities::{checked, checked_path, renaming};
 /// The longest description, in characters.
 const MAX_DESCRIPTION_LEN: usize = 1_000;
 
-/// Returns the second action and resource that the caller must be allowed, if the request needs one. Creating an entity
+/// Returns a second IAM action and its resource, if the request needs permission for one. Creating an entity
 /// with tags requires permission to tag it, and renaming requires permission on the new ARN too.
 pub(super) fn additional_permission(ask: &CallInput<'_>, action: &str) -> Result<Option<(String, String)>, S3Error> {
     if matches!(ask.about, ActionTarget::New(_)) && !ask.members("Tags.member.").is_empty() {
@@ -46,7 +46,7 @@ pub(super) fn facts(ask: &CallInput<'_>) -> Result<Facts, S3Error> {
 }
 
 /// Returns the target's name, path and tags as authorization saw them. The root group applies the command only if they
-/// are still the same.
+/// have not changed since then.
 pub(super) fn authorized_entity(ask: &CallInput<'_>) -> Option<Box<AuthorizedEntity>> {
     let (entity, name) = subject(ask)?;
     let Details { path, tags, .. } = ask.details(entity, name);

@@ -37,7 +37,7 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// A call of an admin API whose `admin:` action, `called`, was allowed.
+/// An admin API call that has passed authorization for its own `admin:` action, `called`.
 pub(crate) struct AdminCall<'a> {
     pub gateway: &'a Gateway,
     pub request: &'a Request,

@@ -176,7 +176,7 @@ impl<'a> CallInput<'a> {
         Ok((check_len(name.ok_or_else(|| invalid(format!("ARN {} is not a valid {kind} ARN.", start(arn))))?)?, arn))
     }
 
-    /// Returns the validated path for a new entity.
+    /// Returns the validated `Path` parameter for a new user, IAM group, role or policy.
     pub fn path(&self) -> Result<String, S3Error> {
         checked_path(self.optional("Path").unwrap_or("/"))
     }

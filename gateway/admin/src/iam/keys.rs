@@ -69,8 +69,8 @@ pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
     Ok(RootCommand::RemoveKey { access_key: added(ask)?.access_key.clone() })
 }
 
-/// Returns the user's additional access key that `AccessKeyId` names. Fails for the user's first key, which is part of
-/// the user's record and cannot be changed separately.
+/// Returns the user's additional access key that `AccessKeyId` names. Fails for the user's first key, which was created
+/// with the user, is stored with it, and cannot be changed separately.
 fn added<'a>(ask: &CallInput<'a>) -> Result<&'a AccessKey, S3Error> {
     let (user, access_key) = (ask.user_or_caller()?, ask.name("AccessKeyId")?);
     if user.access_key == access_key {

@@ -82,7 +82,7 @@ fn context<'a>(ask: &CallInput<'a>) -> Result<(Context<'a>, usize), S3Error> {
         let texts = ask.members(&format!("{entry}Values.member."));
         let of_list = kind.strip_suffix("List");
         if key.len() > MAX_LEN || keys.contains(&key) || texts.is_empty() || of_list.is_none() && texts.len() > 1 {
-            return Err(invalid(format!("{entry}Name must be unique and have a value. Only a List type takes more.")));
+            return Err(invalid(format!("{entry}Name must be unique and have one value, or more for a List type.")));
         }
         for text in &texts {
             let unfit = || invalid(format!("One of {entry}Values is too long or does not match its type."));

@@ -209,7 +209,7 @@ rows! {
     IAM DeleteLoginProfile User ("UserName") Does(users::no_password);
 }
 
-/// The remaining actions of both services, to distinguish unimplemented actions from unknown ones.
+/// The IAM and STS actions that Cairn does not implement, to distinguish unimplemented actions from unknown ones.
 pub(super) const UNIMPLEMENTED: &[&str] = &[
     "AddRoleToInstanceProfile",
     "AssumeRoleWithSAML",

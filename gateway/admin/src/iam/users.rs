@@ -1,6 +1,6 @@
 //! IAM user actions, and `GetCallerIdentity`.
 //!
-//! Every user record contains an access key, the user's first key. For users created here it is an unusable
+//! Every user is stored with one access key, the user's first key. For users created here it is an unusable
 //! placeholder: see [`NO_KEY`].
 
 use cairn_gateway_core::identity::{ACCOUNT, NO_KEY, NO_KEY_NOR_BUCKETS};
@@ -14,7 +14,7 @@ use super::input::CallInput;
 use super::{Change, details, show};
 use crate::new_user::{NewUser, new_user};
 
-/// Returns whether the access key in a user's record is a real key rather than a placeholder.
+/// Returns whether the access key that is stored with a user is a real key rather than a placeholder.
 pub(super) fn has_first_key(user: &UserRecord) -> bool {
     !user.access_key.starts_with(NO_KEY)
 }

@@ -69,7 +69,8 @@ impl Attempt {
         Ok((format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' }), sealed))
     }
 
-    /// Decrypts an attempt from its cookie. Returns `None` if it is invalid or expired, or if `state` does not match.
+    /// Decrypts a login attempt from its cookie. Returns `None` if it is invalid or expired, or if `state`, which the
+    /// provider sent back, is not the attempt's.
     pub fn open(keyring: &Keyring, sealed: &str, state: &str) -> Option<Self> {
         let attempt: Self = postcard::from_bytes(&keyring.open_text(PURPOSE, sealed).ok()?).ok()?;
         let is_same = bool::from(attempt.state.as_bytes().ct_eq(state.as_bytes()));
@@ -106,7 +107,7 @@ impl Attempt {
     }
 }
 
-/// Returns the provider and the console's client ID, which is the first one configured.
+/// Returns the operator's OpenID Connect provider and the console's client ID, which is the first one configured.
 fn client(gateway: &Gateway) -> Result<(&Provider, &str), S3Error> {
     let provider = gateway.providers().of_operator.as_ref().ok_or(Code::InvalidRequest)?;
     Ok((provider, provider.settings.client_ids.first().ok_or(Code::InvalidRequest)?))

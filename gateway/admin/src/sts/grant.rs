@@ -56,7 +56,7 @@ impl Grant {
     }
 }
 
-/// The session parameters that all actions share.
+/// The request parameters shared by all STS actions that create a session.
 pub(super) struct SessionRequest<'a> {
     /// The role name in `RoleArn`, if that ARN names a role in this cluster's account.
     pub role: Option<&'a str>,

@@ -1,4 +1,4 @@
-//! The contents of a session token, and how it is sealed. Does no I/O, but uses the clock and randomness.
+//! The contents of a session token, and how it is encrypted (sealed). Does no I/O, but uses the clock and randomness.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
@@ -8,14 +8,16 @@ use serde::{Deserialize, Serialize};
 use super::tags::SessionTags;
 use crate::new_user::new_keys;
 
-/// The maximum length of a session token, in bytes. Only a session with [`Extras`] can exceed it.
+/// The maximum length of a session token, in bytes. Only a session with tags or managed policies ([`Extras`]) can
+/// exceed it.
 const MAX_TOKEN_LEN: usize = 24 << 10;
 
 /// The prefix of temporary access keys in AWS. Some clients check for it.
 const PREFIX: &str = "ASIA";
 
 /// The name of the entry of [`Session::facts`] that holds a [`KeyInstance`]. It is not a field of its own because
-/// gateways of cluster level 1 refuse a token with unknown fields, whereas they ignore a fact that no policy can name.
+/// gateways of cluster level 1 refuse a token with unknown fields, whereas they ignore an entry of `facts` that no
+/// policy can name.
 const KEY_FACT: &str = "cairn:key";
 
 /// How far a gateway's clock may lag behind the root group's, in milliseconds, when the start of a session without
@@ -62,7 +64,8 @@ pub(super) struct Extras {
     pub policy_arns: Vec<String>,
 }
 
-/// The issuer of a session. The session ends when its issuer is removed.
+/// The issuer of a session: the access key, identity provider or LDAP directory with which it was obtained. The session
+/// ends when its issuer is removed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SessionIssuer {
     /// A user's access key, with a digest of its secret, so that a new secret ends the session. See also
@@ -70,18 +73,18 @@ pub(super) enum SessionIssuer {
     Key { access_key: String, secret: [u8; 16] },
     /// The identity provider or LDAP directory that the operator configured.
     Provider { issuer: String },
-    /// A provider created through IAM. A later provider with the same name does not match.
+    /// A provider created through IAM. Recreating it under the same name does not revive the session.
     IamProvider { name: String, created_ms: u64 },
 }
 
-/// The identity that a session has.
+/// The identity that a session acts as.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SessionIdentity {
     /// The user who owns the issuing access key.
     User,
-    /// A role. A later role with the same name does not match.
+    /// A role. Recreating it under the same name does not revive the session.
     Role { name: String, id: UserId, session: String },
-    /// A subject of the identity provider or directory, with these policies.
+    /// A user whom the identity provider or LDAP directory authenticated, with the names of that user's policies.
     Subject { name: String, policies: Vec<String> },
     /// A federated user, created with `GetFederationToken` by the user who owns the issuing access key.
     Federated { name: String },
@@ -96,7 +99,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Returns the token's size as a percentage of the maximum.
+    /// Returns the token's size as a percentage of the maximum token length.
     pub fn packed_size(&self) -> usize {
         (100 * self.token.len()).div_ceil(MAX_TOKEN_LEN)
     }
@@ -169,7 +172,7 @@ impl Session {
         self
     }
 
-    /// Generates an access key for the session, and seals the session into a token.
+    /// Generates an access key for the session, and encrypts the session into a token.
     ///
     /// # Errors
     /// `InternalError` if there is no master key; `PackedPolicyTooLarge`.
@@ -209,7 +212,7 @@ impl Session {
 }
 
 pub(super) fn failed(error: &dyn std::fmt::Display) -> S3Error {
-    tracing::error!(%error, "failed to seal a session");
+    tracing::error!(%error, "failed to encrypt a session token or console login");
     Code::InternalError.into()
 }
 

@@ -15,8 +15,8 @@ use super::session::{KeyInstance, Session, SessionIdentity, SessionIssuer, diges
 /// is at most a second old while the root group responds.
 ///
 /// # Errors
-/// `InvalidAccessKeyId` if the access key does not exist, or if the session's issuer, its role or one of its policies
-/// has been removed; `InvalidToken`, `ExpiredToken`, `ServiceUnavailable`.
+/// `InvalidAccessKeyId` if the access key does not exist, or if the session's role, one of its policies, or the access
+/// key or identity provider that it came from has been removed; `InvalidToken`, `ExpiredToken`, `ServiceUnavailable`.
 pub async fn resolve_signer(signer: &Signer, gateway: &Gateway) -> Result<Arc<KnownKey>, S3Error> {
     let unknown = || unknown_key(signer);
     let Some(session) = session_of(signer, gateway)? else {
@@ -35,7 +35,8 @@ pub async fn resolve_signer(signer: &Signer, gateway: &Gateway) -> Result<Arc<Kn
 }
 
 /// Begins a session for `caller`, who signed with `signer`. The new session ends when the signer's access key is
-/// removed or, if the signer is itself a session, that session's issuer.
+/// removed. If the signer is itself a session, the new one ends when the access key or identity provider that the
+/// signer's session came from is removed.
 ///
 /// # Errors
 /// `InvalidAccessKeyId` if the access key was removed or replaced after the request was authenticated.
@@ -94,8 +95,9 @@ pub(super) async fn issuing_key(
     Ok(is_same.then_some(known))
 }
 
-/// Returns the identity behind a session's issuer: the access key's user, restricted by the key's policy, or the
-/// anonymous identity for a provider. Returns `None` if the key or provider has been removed or replaced.
+/// Returns the identity of whoever obtained a session: the access key's user, restricted by the key's policy, or the
+/// anonymous identity if the session came from an identity provider. Returns `None` if the key or provider has been
+/// removed or replaced.
 pub(super) async fn maker(
     gateway: &Gateway,
     by: &SessionIssuer,
@@ -116,7 +118,7 @@ pub(super) async fn maker(
     }
 }
 
-/// Returns the identity that a session has, or `None` if its role has been removed.
+/// Returns the identity that a session acts as, or `None` if its role has been removed.
 async fn caller(gateway: &Gateway, session: &Session, maker: &Caller) -> Result<Option<Identity>, S3Error> {
     let mut facts = session.condition_keys();
     facts.push(("aws:tokenissuetime".to_owned(), iso_8601(session.began_ms)));

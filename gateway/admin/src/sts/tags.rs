@@ -64,7 +64,8 @@ impl SessionTags {
         Self::new(tags.collect::<Option<_>>()?, &transitive.into_iter().collect::<Option<Vec<_>>>()?).ok()
     }
 
-    /// Returns these tags plus the transitive tags of the calling session, `before`. Fails if one would be overridden.
+    /// Returns these tags plus the transitive tags of the calling session, `before`. Fails if one of these tags would
+    /// override a transitive tag.
     pub fn after(&self, before: &Self) -> Result<Self, S3Error> {
         let inherited = before.all.iter().filter(|(key, _)| before.transitive.contains(key));
         let transitive: Vec<_> = before.transitive.iter().chain(&self.transitive).map(String::as_str).collect();

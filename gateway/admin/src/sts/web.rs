@@ -19,7 +19,7 @@ use super::tags::SessionTags;
 /// The maximum length of an identity provider's token, in bytes.
 const MAX_TOKEN_LEN: usize = 20_000;
 
-/// The maximum length of a subject, in bytes, as in OpenID Connect.
+/// The maximum length of a token's subject (`sub` claim), in bytes, as in OpenID Connect.
 const MAX_SUBJECT_LEN: usize = 255;
 
 /// The maximum total size, in bytes, of the claims that policies may use. It is limited because every request carries

@@ -125,7 +125,7 @@ impl Options {
         value.ok_or_else(|| format!("the parameter `{name}` is missing or not valid").into())
     }
 
-    /// Consumes a parameter that must be one of `among`. The first entry is the default.
+    /// Takes a URL parameter whose value must be one of `among`. The first entry is the default.
     pub(super) fn choice<T: Copy, const N: usize>(&mut self, name: &str, among: [(&str, T); N]) -> Result<T> {
         let given = self.optional(name);
         match among.iter().find(|(word, _)| given.as_deref().is_none_or(|given| given == *word)) {

@@ -83,7 +83,7 @@ impl Broker {
         Ok((kind, Self { address, protocol, turns: Semaphore::new(MAX_CONNECTIONS), idle: Mutex::default() }))
     }
 
-    /// Waits for a connection permit, which the caller must hold during `send`.
+    /// Waits for a permit to use one of the target's connections, which the caller must hold during `send`.
     pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.acquire().await.ok()
     }
@@ -99,7 +99,7 @@ impl Broker {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => self.address.without_password(crate::webhook::with_causes(&*error)),
             Ok(Err(_)) => "the client library panicked".to_owned(),
-            Err(_) => "the target did not acknowledge in time".to_owned(),
+            Err(_) => "the target did not acknowledge the event in time".to_owned(),
         };
         // Close the idle connections, because they may hang as this one did. Keep them if only connecting failed, which
         // says nothing about them.

@@ -83,9 +83,9 @@ impl Writer {
         if exists().await? { Ok(()) } else { created.map(drop) }
     }
 
-    /// Runs a statement in a transaction with a timeout, and returns whether it produced rows. Without both, a
-    /// statement that still waits for a lock when its connection is abandoned could apply after later events, or keep a
-    /// server process busy.
+    /// Runs a statement in a transaction with a timeout, and returns whether it produced rows. Without the transaction
+    /// and the timeout, a statement that still waits for a lock when its connection is abandoned could apply after
+    /// later events, or keep a server process busy.
     async fn commit(&self, statement: &str, values: &[&String]) -> Result<bool> {
         let begin = format!("BEGIN; SET LOCAL statement_timeout = {}", RESPONSE_TIMEOUT.as_millis());
         self.client.batch_execute(&begin).await?;

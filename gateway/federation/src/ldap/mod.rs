@@ -84,14 +84,14 @@ impl Directory {
         self
     }
 
-    /// Returns the URL to connect to, with `ldap://` in place of `ldap+starttls://`. Sessions record this URL as their
-    /// issuer, so they stay valid after a switch to StartTLS.
+    /// Returns the URL to connect to, with `ldap://` in place of `ldap+starttls://`. STS sessions record this URL to
+    /// identify the directory that they came from, so they stay valid after a switch to StartTLS.
     pub fn server_url(&self) -> String {
         self.url.strip_prefix(STARTTLS_SCHEME).map_or_else(|| self.url.clone(), |rest| format!("ldap://{rest}"))
     }
 
-    /// Authenticates a user. Returns `None` for an unknown or ambiguous name, or a wrong password. `count` rate-limits
-    /// password attempts by DN.
+    /// Authenticates a user. Returns `None` for an unknown or ambiguous name, or a wrong password. `count` is called
+    /// with the user's DN before the password is tried, and can refuse the attempt to enforce a rate limit.
     pub async fn sign_in(
         &self,
         name: &str,

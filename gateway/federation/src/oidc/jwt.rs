@@ -124,7 +124,8 @@ impl Key {
     }
 }
 
-/// Checks that a token has a subject, comes from `issuer`, and is valid at `now` (seconds since 1970).
+/// Checks that a token has a subject (`sub`), comes from the provider with the URL `issuer`, and is valid at `now`
+/// (seconds since 1970).
 ///
 /// # Errors
 /// `InvalidIdentityToken`, `ExpiredTokenException`.

@@ -40,7 +40,8 @@ pub struct Oidc {
 }
 
 impl Oidc {
-    /// Returns the issuer without its scheme, which is how IAM names a provider in ARNs and condition keys.
+    /// Returns the provider's issuer URL without its scheme, which is how IAM names a provider in ARNs and condition
+    /// keys.
     pub fn name(&self) -> &str {
         let issuer = self.issuer.split_once("://").map_or(self.issuer.as_str(), |(_, rest)| rest);
         issuer.trim_end_matches('/')
@@ -65,7 +66,7 @@ pub struct Provider {
     discovered: Arc<Mutex<Option<Discovered>>>,
 }
 
-/// The result and time of the last endpoint discovery.
+/// The result and time of the last lookup of the provider's authorization and token endpoints.
 struct Discovered {
     endpoints: Result<(String, String), String>,
     at: Instant,
@@ -184,7 +185,7 @@ impl Provider {
         let at = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let discovery: Discovery = get(&at, self.fence.as_ref()).await?;
         if discovery.issuer != *issuer {
-            return Err(format!("{at} names a different issuer: {:?}", discovery.issuer));
+            return Err(format!("{at} names an issuer other than the configured one: {:?}", discovery.issuer));
         }
         Ok(discovery)
     }

@@ -21,7 +21,7 @@ use http::{HeaderMap, HeaderValue, Response, header};
 
 use super::{free, free_if_sealed};
 
-/// Maximum attempts at a creation that races with deletes.
+/// Maximum attempts to create a bucket while other requests delete a bucket of that name.
 const ATTEMPTS: usize = 4;
 
 pub async fn handle(gateway: &Gateway, _: Pass, mut request: Request) -> Reply {
@@ -76,8 +76,8 @@ async fn create(
     finish(gateway, pass, entry, requested).await
 }
 
-/// Handles a name that is already in the bucket directory: resumes the caller's interrupted creation, completes an
-/// interrupted delete, or reports that the bucket exists. Returns false if the creation must be retried.
+/// Handles a name that is already in the cluster's list of buckets: resumes the caller's interrupted creation,
+/// completes an interrupted delete, or reports that the bucket exists. Returns false if the creation must be retried.
 async fn taken(
     gateway: &Gateway,
     pass: Pass,
@@ -112,10 +112,10 @@ async fn taken(
 /// Creates the reserved bucket in its Raft group and activates the name. Each step may have been done already. Returns
 /// false if the creation must be retried.
 ///
-/// Another request may have started the creation with different settings. That request's response must remain true, and
-/// if that request never finishes, its settings must not take effect. So the bucket's settings are never modified.
-/// Instead, if the bucket is not yet active, its name is released and a new bucket is created. Each request releases
-/// the name at most once, so that two requests cannot livelock.
+/// Another request may have started the creation with different settings. A response sent to that request must still
+/// describe the bucket, and if that request never finishes, its settings must not take effect. So the bucket's settings
+/// are never modified. Instead, if the bucket is not yet active, its name is released and a new bucket is created. Each
+/// request releases the name at most once, so that two requests cannot livelock.
 async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested: &NewBucket) -> Result<bool, S3Error> {
     let bucket = BucketRecord {
         id: entry.id,

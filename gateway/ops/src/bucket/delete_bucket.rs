@@ -1,5 +1,5 @@
 //! DeleteBucket, in three steps: the bucket's Raft group seals (closes) the bucket if it is empty, the root Raft group
-//! frees the name, and the bucket's group later purges the remaining records.
+//! frees the name, and the bucket's group later purges the bucket's remaining metadata.
 
 use axum::body::Body;
 use cairn_gateway_core::gate::Access;
@@ -25,7 +25,7 @@ pub async fn handle(access: Access, _: Request) -> Reply {
     Ok(response)
 }
 
-/// Handles a bucket that its Raft group no longer has. If the name is still reserved, an earlier delete sealed the
+/// Handles a bucket that its Raft group no longer has. If the name is still reserved, an earlier delete closed the
 /// bucket and was interrupted, so this request frees the name.
 async fn finish(access: &Access, no_such_bucket: S3Error) -> Result<(), S3Error> {
     // Authorize again: the name may belong to another user by now.

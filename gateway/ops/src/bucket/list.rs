@@ -213,7 +213,7 @@ impl Owners {
     }
 }
 
-/// Writes the version fields common to all listings, from `LastModified` to `Size`.
+/// Writes the XML elements that describe an object version in all listings, from `LastModified` to `Size`.
 pub fn write_version(document: &mut Document, record: &VersionRecord) {
     document.time("LastModified", record.modified_ms).etag("ETag", record.etag);
     if let Some(checksum) = &record.checksum {

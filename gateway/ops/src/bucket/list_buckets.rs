@@ -17,7 +17,8 @@ use crate::{token, write_user};
 /// Maximum buckets per page.
 const MAX_BUCKETS: u32 = 10_000;
 
-/// Number of buckets read from the bucket directory per query, when policies decide which buckets the caller sees.
+/// Number of buckets read from the cluster's list of buckets per query, when policies decide which buckets the caller
+/// sees.
 const SCAN_BATCH: u32 = 1_000;
 
 pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
@@ -37,8 +38,8 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
 
 /// Returns up to `limit` buckets that the caller may see, and whether there are more.
 ///
-/// The scan continues until the page is full. A short page would lose buckets for clients that do not paginate, and its
-/// continuation token would reveal the name of a bucket that the caller may not see.
+/// The scan continues until the page is full. A short page would hide buckets from clients that do not paginate, and
+/// its continuation token would reveal the name of a bucket that the caller may not see.
 async fn page(
     gateway: &Gateway,
     pass: Pass,

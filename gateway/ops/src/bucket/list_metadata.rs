@@ -1,6 +1,6 @@
 //! MinIO's `metadata=true` extension to ListObjectsV2 and ListObjectVersions. Each entry includes the results of
-//! HeadObject and GetObjectTagging, subject to the same permissions. The extension costs one point query per object;
-//! listings without it are unaffected.
+//! HeadObject and GetObjectTagging, subject to the same permissions. The extension costs one metadata lookup per
+//! object; listings without it are unaffected.
 
 use std::collections::HashMap;
 

@@ -51,7 +51,7 @@ use cairn_gateway_protocol::error::{S3Error, no_such_bucket, unexpected};
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
 use cairn_storage_api::meta::{Answer, Query, RootCommand};
 
-/// Fetches the bucket's record from its Raft group.
+/// Fetches the bucket's basic metadata (name, owner, region and creation time) from its Raft group.
 async fn bucket_record(access: &Access) -> Result<BucketRecord, S3Error> {
     let (_, answer) = access.query(|bucket| Query::Bucket { bucket }).await?;
     match answer {
@@ -61,7 +61,7 @@ async fn bucket_record(access: &Access) -> Result<BucketRecord, S3Error> {
     }
 }
 
-/// Frees the name of a bucket that its Raft group has sealed (closed for deletion).
+/// Frees, for reuse, the name of a bucket that its Raft group has sealed (closed as the first step of its deletion).
 async fn free(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
     gateway.forget_bucket(&entry.name);
     let free = RootCommand::FreeBucket { name: entry.name.clone(), bucket: entry.id };
@@ -69,8 +69,8 @@ async fn free(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(
     Ok(())
 }
 
-/// Returns whether an interrupted DeleteBucket has sealed the bucket but left its directory `entry` active. If so,
-/// completes that delete by freeing the name.
+/// Returns whether an interrupted DeleteBucket has closed the bucket but left its `entry` in the list of buckets
+/// active. If so, completes that delete by freeing the name.
 async fn free_if_sealed(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<bool, S3Error> {
     let known = gateway.client(pass).query(entry.group, Query::Bucket { bucket: entry.id }).await?;
     let sealed = matches!(known, Answer::Bucket(None));

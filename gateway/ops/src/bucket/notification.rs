@@ -50,7 +50,8 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
 /// and MinIO takes them literally.
 ///
 /// The state machine compares literally and uses the first matching rule, so the copies are stored after all submitted
-/// rules. They have no `element`, which keeps them out of GetBucketNotificationConfiguration.
+/// rules. Their `element` (the kind of target that the client declared) is empty, which keeps them out of
+/// GetBucketNotificationConfiguration.
 fn decoded_variants(rule: &Rule) -> Vec<Rule> {
     let mut variants = vec![Rule { element: String::new(), arn: String::new(), ..rule.clone() }];
     for (index, (_, value)) in rule.filters.iter().enumerate() {

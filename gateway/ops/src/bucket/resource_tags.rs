@@ -31,7 +31,7 @@ pub async fn untag(access: Access, request: Request) -> Reply {
     replace(access, &named, &Tags::default()).await
 }
 
-/// Removes the tags whose keys are in `named` and adds `new`. The request is authorized against `named`.
+/// Removes the tags whose keys are in `named` and adds `new`. Policy conditions see `named` as the request's tags.
 async fn replace(access: Access, named: &Tags, new: &Tags) -> Reply {
     let changed = |bucket: &Bucket| {
         let kept = bucket.tags.iter().filter(|(key, _)| named.iter().all(|(other, _)| other != *key));

@@ -40,7 +40,8 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Lists the bucket and writes the report's data files and manifests, renewing `lease` as needed.
+    /// Lists the bucket and writes the report's data files and manifests, renewing `lease`, this gateway's exclusive
+    /// claim on the report, as needed.
     ///
     /// # Errors
     /// Any read or write error, or loss of the lease. Files already written remain, but no manifest lists them.

@@ -19,7 +19,7 @@ const LEASE_MS: u64 = 60 * 60 * 1000;
 /// Days from Sunday, on which weeks begin, to Thursday, the weekday of 1 January 1970.
 const THURSDAY: u64 = 4;
 
-/// Generates due reports, one at a time, forever. A `day` shorter than 24 hours is for testing.
+/// Generates the inventory reports that are due, one at a time, forever. A `day` shorter than 24 hours is for testing.
 pub async fn run(gateway: Gateway, day: Duration) {
     let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX).max(1);
     let mut rest = Duration::from_secs(1);
@@ -36,8 +36,8 @@ pub async fn run(gateway: Gateway, day: Duration) {
     }
 }
 
-/// Generates at most one of a bucket's reports, so that a bucket with hundreds cannot starve the others. Returns
-/// whether one was due.
+/// Generates at most one of a bucket's reports, so that a bucket with hundreds of them cannot starve other buckets.
+/// Returns whether one was due.
 async fn run_one_report(gateway: &Gateway, bucket: &BucketRecord, day_ms: u64) -> Result<bool, S3Error> {
     let access = &owner::admit(gateway, bucket, &["s3:GetInventoryConfiguration"]).await?;
     for (id, seen) in INVENTORY.read(access).await? {
@@ -91,7 +91,7 @@ pub struct Lease<'a> {
 }
 
 impl Lease<'_> {
-    /// Renews the lease if half of it has elapsed.
+    /// Renews the lease if half of its duration has elapsed.
     ///
     /// # Errors
     /// `PreconditionFailed` if the lease was lost.

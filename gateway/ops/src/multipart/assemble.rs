@@ -90,8 +90,8 @@ pub fn check_order(asked: &[CompletedPart]) -> Result<(), S3Error> {
     Err(Code::InvalidPartOrder.into())
 }
 
-/// Returns a digest that identifies retries of a request: the same parts and expectations give the same digest.
-/// Checksums are hashed only if `with_checksums` is set.
+/// Returns a digest that identifies retries of a request: requests with the same parts and the same declared checksum
+/// and size have the same digest. Checksums are hashed only if `with_checksums` is set.
 pub fn digest(asked: &[CompletedPart], expected: &Expected, with_checksums: bool) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for part in asked {
@@ -143,7 +143,7 @@ pub fn assemble(
     })
 }
 
-/// Returns the uploaded record of each requested part, after checking its ETag and checksums.
+/// Returns the stored metadata of each requested part, after checking its ETag and checksums.
 fn matched<'a>(asked: &[CompletedPart], uploaded: &'a [PartRecord]) -> Result<Vec<&'a PartRecord>, S3Error> {
     asked
         .iter()
@@ -267,7 +267,7 @@ pub(super) fn check_expected(
     let Some(made) = checksum.filter(|made| made.algorithm == *algorithm) else {
         return Err(S3Error::with(
             Code::InvalidRequest,
-            format!("The upload was not created with the checksum algorithm {name}, so it cannot be verified."),
+            format!("The {name} checksum cannot be verified: the upload was not created with that algorithm."),
         ));
     };
     if *text == checksum::encode(made, None) || *text == checksum::encode(made, u16::try_from(count).ok()) {

@@ -32,7 +32,8 @@ const MAX_TRIES: usize = 4;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
 ///
-/// A retry within a day, with the same parts and the same declared checksum and size, gets the same response.
+/// A retry within a day, with the same parts and the same declared checksum and size, gets the same response as the
+/// first request.
 pub async fn handle(access: Access, mut request: Request) -> Reply {
     let gateway = access.gateway();
     let condition = conditions::write_condition(&request.headers)?;

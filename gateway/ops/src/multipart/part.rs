@@ -14,8 +14,8 @@ use crate::object::group;
 /// Identifies the part to write.
 pub struct Slot<'a> {
     pub access: &'a Access,
-    /// The bucket's directory entry at the time the upload was looked up. The body was stored for that entry's Raft
-    /// group.
+    /// The bucket's entry in the list of buckets at the time the upload was looked up. The body was stored for that
+    /// entry's Raft group.
     pub opened: &'a DirectoryEntry,
     pub upload: UploadId,
     pub number: u16,

@@ -1,5 +1,5 @@
-//! Conditional requests. Read conditions are evaluated here, against the record from one query. Write conditions are
-//! only parsed here; the state machine evaluates them when it applies the command.
+//! Conditional requests. Read conditions are evaluated here, against the object's metadata from one query. Write
+//! conditions are only parsed here; the state machine evaluates them when it applies the command.
 //!
 //! Sources: RFC 9110, section 13; Amazon S3 API Reference, GetObject, CopyObject, PutObject, DeleteObject.
 
@@ -86,7 +86,7 @@ struct ReadConditions<'a> {
     unmodified_since: Option<&'a str>,
 }
 
-/// The condition that failed. The variant order is used to index arrays of header names.
+/// The conditional header whose condition failed. The variant order is used to index arrays of header names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Failed {
     Match,

@@ -3,8 +3,8 @@
 //! checksum or kind of encryption changes, or if the source is multipart or annotated.
 //!
 //! A copy is always a single-part object: its ETag is the MD5 of its bytes, and it has a full-object checksum in the
-//! source's algorithm unless the request names another (API Reference, CopyObject). The copy is therefore the same
-//! whichever Raft group the target is in.
+//! source's algorithm unless the request names another (API Reference, CopyObject). The copy therefore has the same
+//! ETag and checksum whichever Raft group the target is in.
 
 use std::sync::Arc;
 
@@ -186,7 +186,7 @@ struct Copy<'a> {
 }
 
 impl Copy<'_> {
-    /// Opens the source, and checks its conditions and size limit.
+    /// Fetches and decrypts the source's metadata, and checks its conditions and size limit.
     async fn find_source(&self, wanted: Wanted) -> Result<(Arc<DirectoryEntry>, Opened), S3Error> {
         let (mut entry, mut object) = group::open(self.source, wanted, self.customer).await?;
         if self.options.tags.is_none() && object.record.attributes.label(Label::Tags).is_some() {

@@ -50,7 +50,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     Ok(response)
 }
 
-/// Sends the delete command to the bucket's Raft group and returns one result per target.
+/// Sends the delete command to the bucket's Raft group and returns one result per object or version to delete.
 pub(super) async fn send(
     access: &Access,
     targets: &[(DeleteTarget, VersionSelector)],
@@ -67,7 +67,8 @@ pub(super) async fn send(
     }
 }
 
-/// Maps a target's result to S3 semantics: a missing key is not an error unless `If-Match` was given.
+/// Maps the result of deleting one object or version to S3 semantics: a missing key is not an error unless `If-Match`
+/// was given.
 pub(super) fn check_outcome(result: Result<Deletion, Rejection>, target: &DeleteTarget) -> Result<Deletion, S3Error> {
     match result {
         Ok(deletion) => Ok(deletion),

@@ -86,7 +86,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     Ok(build_response(&asked, key_results).reply())
 }
 
-/// Validates and authorizes one entry, and converts it to a delete target.
+/// Validates and authorizes one entry of the request, and returns the object or version that it deletes.
 fn target(
     object: &ObjectToDelete,
     authorize: impl Fn(&'static str, &Version) -> Result<(), S3Error>,

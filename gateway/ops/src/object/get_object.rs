@@ -1,4 +1,4 @@
-//! GetObject: fetches the record and the location of its bytes in one query, then streams the bytes.
+//! GetObject: fetches the object's metadata and the location of its bytes in one query, then streams the bytes.
 
 use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;

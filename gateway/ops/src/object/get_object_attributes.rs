@@ -22,7 +22,7 @@ use super::{group, version};
 /// Maximum parts per response.
 const MAX_PARTS: u32 = 1_000;
 
-/// Maximum attempts when the object changes between the query for its record and the query for its parts.
+/// Maximum attempts when the object changes between the query for its metadata and the query for its parts.
 const MAX_TRIES: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

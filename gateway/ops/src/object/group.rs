@@ -26,8 +26,8 @@ use super::version;
 /// fetches the rest of the list.
 const FIRST_SPANS: u32 = 64;
 
-/// Maximum attempts at a commit. A commit is retried if its chunks' protection from garbage collection had to be
-/// renewed, or if its bucket was recreated.
+/// Maximum attempts to commit an object or part. A commit is retried if its chunks' protection from garbage collection
+/// had to be renewed, or if its bucket was recreated.
 const MAX_TRIES: usize = 4;
 
 /// Fetches the requested version and the location of the `wanted` bytes. A missing version is `NoSuchKey` or
@@ -204,7 +204,7 @@ async fn has_room(access: &Access, usage: &Usage, growth: (u64, u64)) -> bool {
     usage.has_room(growth, (0, 0)) && of_owner.await.unwrap_or(true)
 }
 
-/// Returns the (objects, bytes) that a new object or part would replace.
+/// Returns the quota usage, as (objects, bytes), of the object or part that a new one would overwrite.
 async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<(u64, u64), S3Error> {
     let query = |bucket| {
         let key = access.key().to_owned();

@@ -42,7 +42,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// Returns the number of bytes.
+    /// Returns the length of the requested range, in bytes.
     pub fn len(&self) -> u64 {
         self.span.map_or(0, |(first, last)| last - first + 1)
     }
@@ -57,8 +57,8 @@ impl Found {
     }
 }
 
-/// Locates the `bytes` that an object query returned. The caller must handle unsatisfiable ranges first. `key` is the
-/// data key, if the chunks are encrypted.
+/// Locates the `bytes` that an object query returned. The caller must already have rejected an unsatisfiable range.
+/// `key` is the data key, if the chunks are encrypted.
 ///
 /// # Errors
 /// `InternalError` if `bytes` is inconsistent with `record`.

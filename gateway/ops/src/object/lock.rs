@@ -87,7 +87,8 @@ async fn change(access: &Access, request: &Request, change: LockChange) -> Reply
 /// Returns the retention to store when `asked` replaces `current`. The date is rounded up to a whole second in two
 /// cases:
 ///
-/// - at cluster level 1, because a gateway of release 0.2.0 shows only whole seconds, and must show the date enforced;
+/// - at cluster level 1, because a gateway of release 0.2.0 shows only whole seconds, and the date that it shows must
+///   be the one that is enforced;
 /// - if rounding gives `current`'s date, because 0.2.0 rounded every date, and repeating a request must not count as
 ///   shortening the retention.
 pub(super) fn retention_to_store(asked: Retention, current: Option<Retention>, level: Level) -> Retention {

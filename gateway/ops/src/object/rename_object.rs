@@ -29,7 +29,8 @@ const TOKEN: &str = "x-amz-client-token";
 /// Maximum attempts when the source or destination changes concurrently.
 const MAX_TRIES: usize = 5;
 
-/// Conditional headers on the destination. The first three always require permission to read the destination.
+/// Conditional headers on the destination. The first three always require permission to read the destination;
+/// `if-none-match` requires it unless its value is `*`.
 const CONDITIONS: [&str; 4] = ["if-match", "if-modified-since", "if-unmodified-since", "if-none-match"];
 
 /// Digests of a client's idempotency token and of the request that it was sent with.
@@ -129,7 +130,7 @@ fn source(headers: &HeaderMap, bucket: &str) -> Result<CopySource, S3Error> {
 }
 
 /// Returns the id under which a bucket records an idempotency token. All buckets of a Raft group share one index of
-/// these records by expiry, so ids must differ between buckets.
+/// these tokens by expiry, so ids must differ between buckets.
 fn id_in(bucket: BucketId, token: &[u8; 32]) -> UploadId {
     let mut id = [0; 16];
     blake3::Hasher::new().update(&bucket.0.to_be_bytes()).update(token).finalize_xof().fill(&mut id);

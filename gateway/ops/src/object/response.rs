@@ -25,7 +25,7 @@ const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type")
 const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
 const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
 
-/// The calendar used for the expiration dates that are reported to clients.
+/// The day length (24 hours) used to compute the lifecycle expiration and abort dates that are reported to clients.
 const CALENDAR: Calendar = Calendar { now_ms: 0, day_ms: 24 * 60 * 60 * 1000 };
 
 /// Which bytes a request asks for.

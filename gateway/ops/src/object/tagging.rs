@@ -50,7 +50,7 @@ pub async fn replace(access: &Access, tags: &Tags, headers: &mut HeaderMap) -> R
     Err(Code::OperationAborted.into())
 }
 
-/// Returns whether the caller may also read the object's tags.
+/// Returns whether the caller may read the object's tags, in addition to the action that was already authorized.
 pub fn may_read(access: &Access, version: &Version, object: &VersionRecord) -> bool {
     let action = match version {
         Version::Current => "s3:GetObjectTagging",

@@ -35,7 +35,8 @@ pub enum Change {
     ForceDrain,
     /// Lets drained disks accept data again.
     Undrain,
-    /// Removes the disks from the cluster permanently. Without `force`, only empty or lost disks can be removed.
+    /// Removes the disks from the cluster permanently. Without `force`, only disks that are fully drained or marked
+    /// `out` can be removed.
     Remove { force: bool },
 }
 
@@ -82,7 +83,7 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     Ok(status)
 }
 
-/// Builds the status JSON. Its `health` ignores the repair queues.
+/// Builds the status JSON. Its `health` does not yet account for chunks that are queued for repair.
 fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -> Value {
     let map = &*overview.map;
     let news: HashMap<DiskId, (bool, &DiskNews)> = overview
@@ -198,8 +199,8 @@ fn render(overview: &Overview, statistics: &HashMap<GroupId, GroupStatistics>) -
     })
 }
 
-/// Returns warnings about risky layouts. The check looks at the nodes that can take voters, not at the current voters,
-/// so a warning appears before any voter moves.
+/// Returns warnings about layouts in which the loss of one node stops the cluster. The check looks at the nodes that
+/// can take voters, not at the current voters, so a warning appears before any voter moves.
 fn warnings(map: &ClusterMap) -> Vec<&'static str> {
     let active = map.disks.iter().filter(|disk| disk.state == DiskState::Active && disk.weight > 0);
     let nodes: HashSet<NodeId> = active.map(|disk| disk.node).collect();
@@ -349,7 +350,7 @@ fn check_removable(map: &ClusterMap, overview: &Overview, disk: DiskId) -> Resul
             refuse("is still looking for chunks that have to move; wait until it is done.")
         }
         (Some(DiskState::Draining), Some((true, _, DiskNews { misplaced, .. }))) => {
-            refuse(&format!("still has {misplaced} chunks that have to move; wait until they have."))
+            refuse(&format!("still has {misplaced} chunks that have to move; wait until they have moved."))
         }
         (Some(DiskState::Draining), _) => {
             refuse("is down, so it may still hold data; bring it back, or remove it with --force if it is lost.")

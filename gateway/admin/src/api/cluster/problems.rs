@@ -1,4 +1,5 @@
-//! Adds the diagnosis to the status: `problems`, each disk's `path` and `reason`, and their effect on `health`.
+//! Adds diagnosed problems to the cluster status: `problems`, each disk's `path` and `reason` for being down, and their
+//! effect on `health`.
 
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
 use serde_json::{Value, json};

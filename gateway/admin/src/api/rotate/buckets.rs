@@ -1,5 +1,5 @@
-//! Reseals the buckets' encryption keys, each stored as a bucket setting, that are sealed under a master key other than
-//! this gateway's first (current) one.
+//! Reseals (re-encrypts) the buckets' encryption keys, each stored as a bucket setting, that are sealed under a master
+//! key other than this gateway's first (current) one.
 
 use bytes::Bytes;
 use cairn_gateway_core::gate::Pass;
@@ -15,7 +15,7 @@ use futures::{StreamExt, TryStreamExt};
 const CONCURRENT_QUERIES: usize = 32;
 const KEYS_PER_REQUEST: usize = 1_000;
 
-/// The result of resealing one batch of bucket keys.
+/// The result of re-encrypting one batch of bucket keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rotated {
     pub sealed: usize,
@@ -25,8 +25,8 @@ pub struct Rotated {
     pub locked: Vec<String>,
 }
 
-/// Reseals one batch of bucket keys. With `replaces_lost`, a bucket whose key cannot be decrypted gets a new one; data
-/// sealed under the old key stays unreadable.
+/// Re-encrypts one batch of bucket keys under the current master key. With `replaces_lost`, a bucket whose key cannot
+/// be decrypted gets a new one; data encrypted under the old key stays unreadable.
 pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Result<Rotated, S3Error> {
     let (client, keyring) = (gateway.client(pass), &gateway.settings().keyring);
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
@@ -63,7 +63,8 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
     Ok(rotated)
 }
 
-/// Returns a bucket's sealed key and the epoch of its settings, or `None` if either no longer exists.
+/// Returns the version number of a bucket's settings and the bucket's encrypted key, or `None` if either no longer
+/// exists.
 async fn key_of(
     gateway: &Gateway,
     pass: Pass,

@@ -1,10 +1,11 @@
-//! Master key rotation: `POST /_cairn/admin/v1/keys/rotate` reseals users' secret keys and bucket keys that are in
-//! plaintext, or sealed under a master key other than this gateway's first (current) one.
+//! Master key rotation: `POST /_cairn/admin/v1/keys/rotate` reseals (re-encrypts) users' secret keys and bucket keys
+//! that are in plaintext, or sealed under a master key other than this gateway's first (current) one.
 //!
-//! Each request handles one batch and returns `{"sealed", "more", "locked", "locked_keys"}`: how many keys it sealed,
-//! whether to call again, how many keys this gateway cannot decrypt, and the first of their names. `"warning"` is added
-//! while the cluster level keeps a misread master key in use. With `?replace-lost`, buckets whose keys cannot be
-//! decrypted get new ones. Progress is durable, and the operation is idempotent.
+//! Each request handles one batch of keys and returns `{"sealed", "more", "locked", "locked_keys"}`: how many keys it
+//! sealed, whether to call again, how many keys this gateway cannot decrypt, and the first few of their names.
+//! `"warning"` is added while a master key that release 0.1.0 misread is in use, which lasts until the cluster reaches
+//! level 2. With `?replace-lost`, buckets whose keys cannot be decrypted get new ones. Progress is durable, and the
+//! operation is idempotent.
 
 mod buckets;
 
@@ -17,14 +18,14 @@ use cairn_storage_api::meta::{Outcome, Rejection, RootCommand};
 use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
 use serde_json::{Value, json};
 
-/// The maximum number of secret keys resealed per Raft command, and (below) per request.
+/// The maximum number of secret keys re-encrypted per Raft command, and (below) per request.
 const KEYS_PER_COMMAND: usize = 500;
 const KEYS_PER_REQUEST: usize = 5_000;
 
 /// The maximum number of names in `locked_keys`, the response's list of keys that cannot be decrypted.
 const MAX_REPORTED_KEYS: usize = 20;
 
-/// The secret keys to reseal, and those that cannot be decrypted.
+/// The secret keys to re-encrypt under the current master key, and those that cannot be decrypted.
 #[derive(Debug, Default)]
 struct Plan {
     resealed: Vec<ResealedSecret>,

@@ -58,8 +58,8 @@ pub struct Copied {
 }
 
 impl Copied {
-    /// Stores the annotations of `object` for a copy encrypted with `sealing`. Call [`admit`] first. Returns `None` if
-    /// the source changed in the meantime.
+    /// Stores the annotations of `object` for a copy encrypted with `sealing`. Call [`admit`] first, which authorizes
+    /// this. Returns `None` if the source changed in the meantime.
     ///
     /// # Errors
     /// `AccessDenied`, `InvalidRequest` for an SSE-C copy, or any read or write error.

@@ -34,7 +34,7 @@ use super::{group, version};
 
 const OBJECT_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-object-version-id");
 
-/// Maximum attempts at a change when the object keeps being replaced concurrently.
+/// Maximum attempts to change an annotation when the object keeps being replaced concurrently.
 const ATTEMPTS: usize = 4;
 
 /// A consistent snapshot of some of a version's annotations.
@@ -89,8 +89,9 @@ impl<'a> Change<'a> {
         Ok(Self { access, name, if_match, bypass })
     }
 
-    /// Returns the object version to annotate, if it meets `x-amz-object-if-match`. The later command names that
-    /// version, whose ETag never changes, so the precondition still holds when the command is applied.
+    /// Returns the object version to annotate, if it meets `x-amz-object-if-match`. The command that changes the
+    /// annotation names that version, whose ETag never changes, so the precondition still holds when the command is
+    /// applied.
     async fn object(&self) -> Result<VersionRecord, S3Error> {
         let object = group::get(self.access, Wanted::Nothing).await?.1.record;
         let holds = self.if_match.as_ref().is_none_or(|etag| etag == "*" || parse_etag(etag) == Some(object.etag));
