@@ -8,9 +8,9 @@ use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, policy_allows_creating
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::settings::Settings;
-pub use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::acl::EXACT_OWNER;
 use cairn_gateway_protocol::acl::{self, Ownership};
+pub use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_gateway_protocol::tags::{Of, Tags};
 use cairn_gateway_protocol::xml::CreateBucketConfiguration;

@@ -242,7 +242,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
     (
         "PUT",
         "groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
-         groups/g/inline/p unknown",
+         groups/g/inline/p users/new keys/K unknown",
     ),
     ("PATCH", "users/ben groups/g keys/K unknown"),
     (

@@ -55,6 +55,10 @@ pub enum StartError {
 impl StartError {
     /// Wraps a file system error with the path on which it occurred.
     pub fn io(path: impl Into<PathBuf>, error: &std::io::Error) -> Self {
-        Self::Directory { path: path.into(), message: error.to_string() }
+        let mut message = error.to_string();
+        if error.kind() == std::io::ErrorKind::PermissionDenied {
+            message.push_str("; run Cairn as the owner of the data directory, or change its owner");
+        }
+        Self::Directory { path: path.into(), message }
     }
 }
