@@ -181,9 +181,9 @@ pub struct SettingArgs {
 
     /// Address on which this node listens for other nodes and gateways [default: 127.0.0.1:9001]
     ///
-    /// `cairn server` defaults to a free loopback port instead with `--console-address`, `--ephemeral` or S3 on port 0.
+    /// `cairn server` defaults to a free loopback port instead with `--console-address` or `--ephemeral`.
     ///
-    /// It also does so if another of its addresses has port 9001.
+    /// It also does so with `--ready-file` and S3 on port 0, or if another of its addresses has port 9001.
     #[arg(long, env = "CAIRN_RPC", value_name = "ADDR", help_heading = section::CLUSTER)]
     #[serde(deserialize_with = "text")]
     pub rpc: Option<Address>,

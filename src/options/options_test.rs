@@ -23,14 +23,18 @@ fn only_a_server_gives_up_the_default_internal_port_and_it_stays_on_loopback() {
         let (settings, _) = toml::from_str::<SettingArgs>(file).unwrap().load(None, role).unwrap();
         settings.rpc.to_string()
     };
-    for file in
-        ["console_address = ':9003'", "console = ':9001'", "listen = ':9001'", "metrics = ':9001'", "listen = ':0'"]
-    {
+    for file in [
+        "console_address = ':9003'",
+        "console = ':9001'",
+        "listen = ':9001'",
+        "metrics = ':9001'",
+        "listen = ':0'\nready_file = 'r'",
+    ] {
         assert_eq!(internal(file, Role::Server), "127.0.0.1:0", "{file}");
         assert_eq!(internal(file, Role::Storage), "127.0.0.1:9001", "{file}");
         assert_eq!(internal(&format!("{file}\nrpc = 'localhost:7'"), Role::Server), "127.0.0.1:7", "{file}");
     }
-    for file in ["", "listen = ':9000'", "console = ':9090'"] {
+    for file in ["", "listen = ':9000'", "listen = ':0'", "console = ':9090'"] {
         assert_eq!(internal(file, Role::Server), "127.0.0.1:9001", "{file}");
         assert_eq!(internal(file, Role::EphemeralServer), "127.0.0.1:0", "{file}");
     }

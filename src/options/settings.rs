@@ -244,7 +244,7 @@ impl SettingArgs {
         // MinIO's users put a console on port 9001, possibly that of another server on the same host.
         let yields = is_taken
             || self.console.console_address.is_some()
-            || self.listen.is_some_and(|address| address.0.port() == 0);
+            || (self.startup.ready_file.is_some() && self.listen.is_some_and(|address| address.0.port() == 0));
         if role == Role::EphemeralServer || (role == Role::Server && yields) {
             self.rpc.get_or_insert(super::Address(SocketAddr::from(([127, 0, 0, 1], 0))));
         }

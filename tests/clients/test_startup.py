@@ -109,6 +109,13 @@ def test_cairns_own_root_keys_win_over_minios(tmp_path):
         assert re.search("ignoring these MinIO.*MINIO_ROOT_PASSWORD MINIO_ROOT_USER", server.log.read_text())
 
 
+def test_an_applications_minio_keys_do_not_become_roots(tmp_path):
+    keys = {"MINIO_ACCESS_KEY": "application", "MINIO_SECRET_KEY": "application-secret"}
+    with started(tmp_path, "server", "data", *FREE_PORT, **keys) as server:
+        assert server.ready["access_key"] != "application"
+        assert re.search("ignoring these MinIO.*MINIO_ACCESS_KEY MINIO_SECRET_KEY", server.log.read_text())
+
+
 def test_fallback_variables_yield_to_every_other_source(tmp_path):
     (tmp_path / "cairn.toml").write_text("listen = ':3'")
     image, minio = {"CAIRN_DEFAULT_LISTEN": ":1"}, {"CAIRN_DEFAULT_LISTEN": ":1", "MINIO_ADDRESS": ":2"}

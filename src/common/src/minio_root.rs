@@ -7,9 +7,11 @@ use cairn_storage_base::text_file::{self, TextFile};
 
 use crate::secret_file::MAX_LEN;
 
-/// The variables for the access key and the secret key: the current names, then the deprecated ones. Each also has a
-/// `_FILE` form that names a file with the value.
-const PAIRS: [(&str, &str); 2] = [("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")];
+/// The variables for the access key and the secret key. Each also has a `_FILE` form that names a file with the value.
+/// MinIO's deprecated `MINIO_ACCESS_KEY` is not accepted: applications use that name for their own keys, which must not
+/// become root's.
+const USER: &str = "MINIO_ROOT_USER";
+const PASSWORD: &str = "MINIO_ROOT_PASSWORD";
 
 /// Where Docker mounts secrets. MinIO looks here for a `_FILE` that is given as a relative path.
 const DOCKER_SECRETS: &str = "/run/secrets";
@@ -24,23 +26,19 @@ pub struct Key {
 
 /// Returns whether `name` is one of the variables that [`read`] considers.
 pub fn is_variable(name: &str) -> bool {
-    let name = name.strip_suffix("_FILE").unwrap_or(name);
-    PAIRS.iter().any(|(access, secret)| name == *access || name == *secret)
+    matches!(name.strip_suffix("_FILE").unwrap_or(name), USER | PASSWORD)
 }
 
 /// Returns the access key and the secret key, if MinIO's variables set them. As in MinIO, a `_FILE` form wins.
 ///
 /// # Errors
-/// Only one of a pair is set, or a file is unreadable or empty.
+/// Only one of the two is set, or a file is unreadable or empty.
 pub fn read() -> Result<Option<(Key, Key)>> {
-    for (access, secret) in PAIRS {
-        match (key(access)?, key(secret)?) {
-            (Some(access), Some(secret)) => return Ok(Some((access, secret))),
-            (None, None) => {}
-            _ => bail!("set both {access} and {secret}, or neither"),
-        }
+    match (key(USER)?, key(PASSWORD)?) {
+        (Some(access), Some(secret)) => Ok(Some((access, secret))),
+        (None, None) => Ok(None),
+        _ => bail!("set both {USER} and {PASSWORD}, or neither"),
     }
-    Ok(None)
 }
 
 fn key(name: &str) -> Result<Option<Key>> {
