@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 
 /// Values by name, each with an expiry time.
 pub struct Cache<V> {
-    /// Maximum total weight of the entries.
+    /// Maximum total weight of the entries. An ordinary entry weighs 1.
     capacity: usize,
     entries: RwLock<Entries<V>>,
 }

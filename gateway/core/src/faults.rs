@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of rules, including those whose count is used up.
+/// Maximum number of rules, including those that have already affected their `count` of requests.
 const MAX_RULES: usize = 100;
 
 /// Maximum delay of one request.
@@ -29,11 +29,11 @@ pub struct RuleSpec {
     pub bucket: Option<String>,
     /// The start of the object key, or of a listing's `prefix` parameter.
     pub prefix: Option<String>,
-    /// Maximum number of hits.
+    /// Maximum number of requests that the rule affects.
     pub count: Option<u64>,
-    /// The chance that a matching request is hit: above 0 and at most 1.
+    /// The chance that the rule affects a matching request: above 0 and at most 1.
     pub probability: Option<f64>,
-    /// Seeds the draws for `probability`. Chosen at random if absent.
+    /// Seeds the random numbers for `probability`. Chosen at random if absent.
     pub seed: Option<u64>,
     pub delay_ms: Option<u64>,
     /// An S3 error code.
@@ -42,7 +42,7 @@ pub struct RuleSpec {
     pub drop_response: bool,
 }
 
-/// A rule with its id and the number of requests that it has hit.
+/// A rule with its id and the number of requests that it has affected.
 #[derive(Debug, Clone, Serialize)]
 pub struct RuleStatus {
     pub id: u64,
@@ -62,7 +62,7 @@ pub enum Failure {
     Drop,
 }
 
-/// The effect of a rule on a request that it hits.
+/// The effect of a rule on a request that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fault {
     pub rule_id: u64,
@@ -99,7 +99,7 @@ impl Rule {
         Ok(Self { status: RuleStatus { id, spec, hits: 0 }, operations, failure, random })
     }
 
-    /// Returns the fault, and counts a hit, if the rule applies to this request.
+    /// If the rule applies to this request, counts the request as affected and returns the fault to inject.
     fn hit(&mut self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
         let RuleStatus { id, spec, hits } = &mut self.status;
         let is_hit = (self.operations.is_empty() || self.operations.contains(&operation))
@@ -194,7 +194,7 @@ impl Faults {
         before - rules.len()
     }
 
-    /// Returns the fault of the oldest rule that hits this request, and counts the hit.
+    /// Returns the fault of the oldest rule that applies to this request, and counts the request against that rule.
     pub fn hit(&self, operation: Operation, bucket: &str, key: &str) -> Option<Fault> {
         self.0.lock().rules.iter_mut().find_map(|rule| rule.hit(operation, bucket, key))
     }

@@ -1,5 +1,5 @@
-//! Selects the OpenID Connect provider for a token's claimed issuer: the one that the operator configured, or one
-//! created through IAM.
+//! Selects the OpenID Connect provider for the issuer URL in a web identity token's `iss` claim: the one that the
+//! operator configured, or one created through IAM.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,8 @@ use crate::users::Users;
 /// The OpenID Connect providers, with the signing keys that this gateway has cached for them.
 pub struct Providers {
     pub of_operator: Option<Provider>,
-    /// Providers created through IAM, by issuer. An entry is used only while its record matches the user table.
+    /// Providers created through IAM, by issuer URL. An entry is used only while its configuration matches the one in
+    /// the user table.
     of_iam: Mutex<HashMap<String, Provider>>,
 }
 
@@ -26,8 +27,8 @@ impl Providers {
         Self { of_operator: oidc.map(|oidc| Provider::new(oidc, None)), of_iam: Mutex::default() }
     }
 
-    /// Returns the provider that must verify a token. Nothing is fetched for an unknown issuer. A provider created
-    /// through IAM may be on the public internet or in `networks`.
+    /// Returns the provider that must verify a token. Nothing is fetched if the token's `iss` claim names an unknown
+    /// provider. A provider created through IAM may be on the public internet or in `networks`.
     ///
     /// # Errors
     /// `InvalidIdentityToken`, `ServiceUnavailable`.

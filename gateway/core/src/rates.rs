@@ -16,7 +16,7 @@ const MAX_HOLDERS: usize = 64 << 10;
 /// How often idle access keys and addresses are evicted while the table is full.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The subject of a rate limit.
+/// The access key or address whose requests a rate limit counts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Holder {
     /// The access key of a request with a valid signature.

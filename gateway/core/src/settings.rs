@@ -97,8 +97,8 @@ impl Default for Settings {
 /// The operator's settings for the web console.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConsoleOptions {
-    /// The scheme and host of the links that the console creates for sharing objects. By default, those of the console
-    /// with the S3 port.
+    /// The scheme and host of the links that the console creates for sharing objects. By default, the console's own
+    /// scheme and host, with the S3 port.
     pub s3_url: Option<String>,
     /// How long a login lasts, in whole seconds: twelve hours by default.
     pub session: Duration,

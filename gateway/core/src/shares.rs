@@ -3,11 +3,11 @@
 //! then retried.
 //!
 //! The shares never add up to more than the quota. To enlarge a group's share, a gateway first stores a ticket (a
-//! random number) in that group. It then lowers the shares of all other groups, each of which returns the most that it
-//! can still come to hold. Finally it allots the rest of the quota to the first group. The last step is rejected if
+//! random number) in that group. It then lowers the shares of all other groups, each of which returns the highest usage
+//! that it can still reach. Finally it allots the rest of the quota to the first group. The last step is rejected if
 //! another gateway has replaced the ticket in the meantime. So if two gateways succeed, the one with the later ticket
-//! has seen the other's allotment. A gateway that dies midway has only reclaimed quota, which the next rejected write
-//! allots again.
+//! has seen the other's allotment. A gateway that dies midway has only taken quota away from groups, and the next
+//! rejected write allots that quota again.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, MutexGuard};
 /// A number of objects and a number of bytes.
 type Amount = (u64, u64);
 
-/// Maximum backoff after a conflict with another gateway, in milliseconds.
+/// Maximum backoff after conflicting with another gateway's change to the quota shares, in milliseconds.
 const PAUSE_MS: u64 = 50;
 
 /// Locks that serialize changes to each user's quota shares within this process, so that concurrent changes do not

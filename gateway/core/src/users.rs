@@ -2,8 +2,8 @@
 //! user's request needs no query and is not blocked while the root group has no leader.
 //!
 //! Changes are pushed by long polling: the root group's leader holds one query from each gateway until the users change
-//! ([`listen`]), and the gateway then fetches the table. No guarantee relies on this, because silence may also mean a
-//! lost connection.
+//! ([`listen`]), and the gateway then fetches the table. No guarantee relies on long polling, because the lack of a
+//! response may also mean a lost connection.
 //!
 //! A change takes effect on every gateway within one second. A response reflects everything committed before its query
 //! was sent, so the table's age is measured from the start of the last query that confirmed it. The gateway polls every
@@ -40,7 +40,7 @@ use zeroize::Zeroizing;
 
 use crate::identity::{self, Caller, Identity, Library, Rights, Role};
 
-/// The interval of background polls.
+/// The interval at which the user table is polled in the background.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum age at which the cached user table is used without a new query, while the root group is responding.
@@ -56,7 +56,7 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(3_600);
 /// How long a request waits if it cannot continue without a response from the root group.
 const QUERY_WAIT: Duration = Duration::from_secs(5);
 
-/// Minimum time between the end of one query and the start of the next.
+/// Minimum time between the end of one query for the user table and the start of the next.
 const QUERY_GAP: Duration = Duration::from_millis(20);
 
 /// A cached access key: its user, restricted by the key's policy, and its secret, which only signature verification
@@ -131,7 +131,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     table: Option<Table>,
-    /// Sequence number of the last query sent.
+    /// Sequence number of the last query sent for the user table.
     asked: u64,
     /// Sequence number of the last query that got a response.
     answered: u64,
@@ -145,7 +145,7 @@ struct Table {
     /// because a disaster recovery reuses the numbers.
     epoch: u64,
     generation: Stamp,
-    /// When the last query that confirmed this table was sent.
+    /// When the last query was sent that confirmed this table to be current.
     confirmed: Instant,
     by_access_key: HashMap<String, Arc<KnownKey>>,
     by_id: HashMap<UserId, Caller>,
@@ -327,8 +327,8 @@ impl Users {
         }
     }
 
-    /// Returns the rights that the named policies give to a caller who is not a user, and those of the names that
-    /// exist.
+    /// Returns the rights that the named policies give to a caller who is not a user, and the names of those policies
+    /// that exist.
     ///
     /// # Errors
     /// As [`Self::find_by_id`].

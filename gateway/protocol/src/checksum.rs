@@ -1,4 +1,4 @@
-//! S3's additional checksums: parsing requests, computing checksums, and combining those of parts. No I/O.
+//! S3's additional checksums: parsing requests, computing checksums, and combining the checksums of parts. No I/O.
 //!
 //! Source: Amazon S3 User Guide, "Checking object integrity", and the API pages of PutObject, UploadPart and
 //! CompleteMultipartUpload.

@@ -261,7 +261,8 @@ impl From<Code> for S3Error {
 }
 
 impl From<ServiceError> for S3Error {
-    /// Converts a failed call to a Raft group. Whether a failed command took effect is unknown.
+    /// Converts the error of a failed call to a Raft group into an S3 error. Whether a failed command took effect is
+    /// unknown.
     fn from(error: ServiceError) -> Self {
         match error {
             ServiceError::Unavailable => Code::ServiceUnavailable.into(),

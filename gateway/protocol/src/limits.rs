@@ -79,8 +79,8 @@ pub fn check_new_labels(command: Command) -> Result<Command, S3Error> {
     Ok(command)
 }
 
-/// Checks that a version with `attributes` has space for a new value of its tags, ACL or encryption label. A value that
-/// is no longer than the current one always fits.
+/// Checks that a version with `attributes` has space for a new value of its tags, ACL or encryption metadata. A value
+/// that is no longer than the current one always fits.
 pub fn check_label_change(attributes: &Attributes, label: Label, value: Option<&Bytes>) -> Result<(), S3Error> {
     let (old, new) = (attributes.label(label).map_or(0, Bytes::len), value.map_or(0, Bytes::len));
     if new <= old {

@@ -121,13 +121,14 @@ impl Asked {
         }
     }
 
-    /// Encodes the lock for storage with a multipart upload. The bucket's default retention is applied at completion.
+    /// Encodes the retention and legal hold for storage with a multipart upload. The bucket's default retention is
+    /// applied when the upload completes.
     pub fn label_of_upload(&self) -> Option<Bytes> {
         Lock { legal_hold: self.legal_hold, retention: self.retention }.encode()
     }
 
-    /// Encodes the lock for storage with an object written now, applying the bucket's default retention if none was
-    /// requested. Returns `None` if the bucket has no Object Lock configuration.
+    /// Encodes the retention and legal hold for storage with an object written now, applying the bucket's default
+    /// retention if none was requested. Returns `None` if the bucket has no Object Lock configuration.
     pub fn label(&self, of_bucket: Option<&ObjectLock>, now_ms: u64) -> Option<Bytes> {
         let by_default = of_bucket?.default.map(|default| default.since(now_ms));
         Lock { legal_hold: self.legal_hold, retention: self.retention.or(by_default) }.encode()

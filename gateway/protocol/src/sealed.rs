@@ -106,7 +106,7 @@ fn seal_as(secret: &str, head: &[u8; HEAD_LEN], plain: &[u8]) -> Option<Vec<u8>>
     Some(sealed)
 }
 
-/// Decrypts a payload. Returns `None` if it is malformed or sealed with another secret. Costs as much as [`seal`].
+/// Decrypts a payload. Returns `None` if it is malformed or encrypted with another secret. Costs as much as [`seal`].
 pub fn open(secret: &str, sealed: &[u8]) -> Option<Vec<u8>> {
     let (head, body) = sealed.split_first_chunk::<HEAD_LEN>()?;
     if body.len() < TAG_LEN {

@@ -8,7 +8,7 @@ use http::HeaderMap;
 use crate::error::{Code, S3Error};
 use crate::operation::parse_query;
 
-/// Maximum length of a tag key, in characters. `MAX_VALUE_LEN` is the same for a value.
+/// Maximum length of a tag key, in characters. `MAX_VALUE_LEN` is the limit for a tag value.
 const MAX_KEY_LEN: usize = 128;
 const MAX_VALUE_LEN: usize = 256;
 

@@ -1,4 +1,5 @@
-//! Accepts TCP connections, and caps the number of overflow connections by evicting the oldest.
+//! Accepts TCP connections, and caps the number of overflow connections (such as those beyond the connection limit) by
+//! evicting the oldest.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -13,7 +13,7 @@ use crate::tls::Tls;
 pub struct Hooks {
     /// Returns whether every Raft group has a leader.
     pub ready: Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
-    /// Renders `/_cairn/metrics`. The enclosing process must run the recorder's periodic upkeep.
+    /// Renders `/_cairn/metrics`. The enclosing process must run the metrics recorder's periodic upkeep.
     pub metrics: Option<PrometheusHandle>,
     pub limits: Limits,
     /// The TLS configuration, or `None` to serve plain HTTP.
@@ -30,7 +30,7 @@ pub struct Limits {
     pub connections_per_address: usize,
     /// Maximum concurrent overflow (health-only) connections. A new one evicts the oldest.
     pub lane: usize,
-    /// Maximum lifetime of an overflow connection.
+    /// Maximum lifetime of a connection that was accepted beyond the connection limit.
     pub lane_time: Duration,
     /// Maximum size of a request head, in bytes. A larger one gets `RequestHeaderSectionTooLarge`.
     pub head_bytes: usize,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The time that a client may still keep the server waiting. It starts at one window, shrinks during each wait, and is
-/// refilled by transferred bytes.
+/// The time that a client may still keep the server waiting. It starts at the length of the averaging window, shrinks
+/// during each wait, and is refilled by transferred bytes.
 pub(crate) struct Pace {
-    /// Minimum rate in bytes per second. With 0, one byte per window is enough.
+    /// Minimum rate in bytes per second. With 0, one byte per averaging window is enough.
     rate: u64,
     window: Duration,
     left: Duration,

@@ -139,8 +139,8 @@ impl Audit {
         tokio::task::spawn_blocking(search).await?
     }
 
-    /// Starts the trail of a new request. If the request could not be parsed, only the address that it came from is
-    /// known.
+    /// Starts the audit trail of a new request. If the request could not be parsed, only the address that it came from
+    /// is known.
     pub fn begin(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
         let Some(inner) = &self.0 else { return Trail::default() };
         let (peer, headers) = from;

@@ -28,7 +28,7 @@ struct Backlog {
     /// Total size of the lines in bytes.
     len: usize,
     is_closed: bool,
-    /// Lines dropped since the last report.
+    /// The number of lines dropped since the server log last reported dropped lines.
     dropped: u64,
     reported_at: Option<Instant>,
 }

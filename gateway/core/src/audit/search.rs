@@ -1,5 +1,5 @@
 //! Searches this process's audit log, newest line first. Reads the log files or, without files, recent lines kept in
-//! memory. Each search scans a bounded window and returns a cursor for the next one.
+//! memory. Each search scans a bounded window and returns a cursor for the next, older window.
 
 use std::collections::VecDeque;
 use std::io;
@@ -82,7 +82,7 @@ impl Source {
     }
 }
 
-/// Reads up to `WINDOW_LEN` bytes of the log that end at the cursor. The window is empty if the cursor's file no longer
+/// Reads up to `WINDOW_LEN` bytes of the log that end at the cursor. The result is empty if the cursor's file no longer
 /// exists.
 fn read(paths: &[PathBuf], before: Option<Cursor>) -> io::Result<Window> {
     let mut paths = paths.iter().filter(|path| path.is_file());

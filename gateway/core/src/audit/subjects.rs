@@ -76,7 +76,8 @@ impl Trail {
         }
     }
 
-    /// Records the identities and policies that a command changes. `table` is needed only to find an access key's user.
+    /// Records, for the audit line, the identities and policies that a command changes. `table` is needed only to find
+    /// an access key's user.
     pub fn command(&self, table: &UserTable, command: &RootCommand) {
         match command {
             RootCommand::AddUser { user } => self.subject(Subject::User, &user.name),

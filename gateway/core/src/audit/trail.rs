@@ -94,7 +94,7 @@ struct Entry {
     cut_off: bool,
 }
 
-/// The outcome of a response.
+/// The facts for the audit line that are known once the response has ended.
 pub struct End {
     pub operation: &'static str,
     pub status: u16,
@@ -155,8 +155,8 @@ impl Trail {
         });
     }
 
-    /// Removes the subjects recorded so far. A console page makes several calls under one audit line, and the line
-    /// describes only one of those calls.
+    /// Removes the subjects (the identities and policies acted on) recorded so far. A console page makes several calls
+    /// under one audit line, and the line describes only one of those calls.
     pub(super) fn clear_subjects(&self) {
         self.note(|entry| entry.subjects.clear());
     }
@@ -257,7 +257,7 @@ impl Trail {
         noted.log.push(entry.into_line());
     }
 
-    /// Returns a trail, with its own line, for an additional operation performed by the same request.
+    /// Returns a trail, with its own audit line, for an additional operation performed by the same request.
     pub fn further(&self) -> Self {
         let Some(noted) = &self.0 else { return Self::default() };
         let noted = noted.lock();
@@ -269,7 +269,7 @@ impl Trail {
         Self(Some(Arc::new(Mutex::new(further))), None)
     }
 
-    /// Suppresses this request's line. Used for health checks, which arrive every second.
+    /// Suppresses this request's audit line. Used for health checks, which arrive every second.
     pub fn forget(&self) {
         if let Some(noted) = &self.0 {
             noted.lock().is_forgotten = true;

@@ -67,7 +67,7 @@ pub enum Of<'a> {
 }
 
 impl<'a> Of<'a> {
-    /// Parses a target. A trailing `*` denotes a prefix.
+    /// Parses the object key or prefix that a grant applies to. A trailing `*` denotes a prefix.
     pub fn named(name: &'a str) -> Self {
         name.strip_suffix('*').map_or(Self::Key(name), Self::Start)
     }
@@ -79,7 +79,7 @@ impl<'a> Of<'a> {
         }
     }
 
-    /// Whether the two targets have an object key in common.
+    /// Whether some object key is covered by both `self` and `other`.
     fn overlaps(self, other: Self) -> bool {
         match (self, other) {
             (Self::Key(one), Self::Key(other)) => one == other,
@@ -99,7 +99,8 @@ impl std::fmt::Display for Of<'_> {
 }
 
 impl Grants {
-    /// Decodes a bucket's stored grants. Returns `None` if they are unreadable, in which case do not overwrite them.
+    /// Decodes a bucket's stored grants. Returns `None` if they are unreadable, in which case the caller must not
+    /// overwrite them.
     pub fn decode(bytes: Option<&Bytes>) -> Option<Self> {
         match bytes.map(|bytes| bytes.split_first()) {
             None => Some(Self::default()),
@@ -135,7 +136,8 @@ impl Grants {
         self.0.keys().copied()
     }
 
-    /// Replaces a user's grant on a target, or removes it if `grant` is `None`. Returns whether one existed.
+    /// Replaces a user's grant on an object key or prefix, or removes it if `grant` is `None`. Returns whether the user
+    /// already had a grant on it.
     pub fn set(&mut self, user: UserId, of: Of<'_>, grant: Option<Grant>) -> bool {
         let held = self.0.entry(user).or_default();
         let (grants, name) = match of {

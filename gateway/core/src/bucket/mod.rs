@@ -27,10 +27,11 @@ use crate::identity::Identity;
 /// How long a cached bucket may be used to deny anonymous requests before it is reloaded.
 const MAX_FRESH_AGE: Duration = Duration::from_secs(1);
 
-/// Settings that weigh more than this (see [`Bucket::weight`]) count as large.
+/// A cached bucket counts as large if it uses more than this many KiB of memory (see [`Bucket::weight`]).
 const LARGE_WEIGHT: usize = 16;
 
-/// A snapshot of a bucket and its settings at one settings epoch. The epoch changes whenever a setting does.
+/// A snapshot of a bucket and its settings at one settings epoch: a version number that changes whenever a setting
+/// does.
 pub struct Bucket {
     pub entry: Arc<DirectoryEntry>,
     /// The owner's canonical id.
@@ -224,7 +225,8 @@ impl Bucket {
         self.asked.lock().elapsed() < MAX_FRESH_AGE
     }
 
-    /// Whether the snapshot was loaded in the given cluster generation, that is, with no disaster recovery in between.
+    /// Whether the snapshot was loaded in the given cluster generation, that is, with no disaster recovery since it was
+    /// loaded.
     #[inline]
     pub fn is_of(&self, generation: Stamp) -> bool {
         self.generation == generation

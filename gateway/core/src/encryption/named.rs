@@ -26,8 +26,8 @@ pub struct NamedKeys {
 }
 
 impl NamedKeys {
-    /// Parses lines of the form `NAME:KEY`, ignoring empty lines. If a name has several keys, the first seals new data
-    /// keys, and any of them can open a sealed one. The first name is the default key.
+    /// Parses lines of the form `NAME:KEY`, ignoring empty lines. If a name has several keys, the first encrypts new
+    /// data keys, and any of them can decrypt a stored data key. The first name is the default key.
     ///
     /// # Errors
     /// Reports the number of the first invalid line, and never any key material.

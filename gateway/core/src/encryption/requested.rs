@@ -100,7 +100,7 @@ impl Customer {
         Self::read(headers, OF_SOURCE, is_confidential)
     }
 
-    /// Returns the keyring that seals and opens data keys with this SSE-C key.
+    /// Returns the keyring that encrypts and decrypts objects' data keys with this SSE-C key.
     pub fn keyring(&self) -> Result<Keyring, S3Error> {
         Ok(Keyring::of_secrets([&self.0[..]]).map_err(|_| Code::InternalError)?)
     }

@@ -27,7 +27,7 @@ use super::stored::Sealer;
 use super::token::{Token, Tokens};
 use crate::cache::Cache;
 
-/// Total timeout for queueing, fetching the token and receiving the response.
+/// Total timeout of one call to the key service: queueing, fetching the Vault token and receiving the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum concurrent requests to the service.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
@@ -104,7 +104,7 @@ impl KeyService {
         }
         let identity = Identity::from_pem(identity);
         let identity =
-            identity.map_err(|_| io::Error::other("the identity must be a PEM certificate with its private key"))?;
+            identity.map_err(|_| io::Error::other("the KES identity must be a PEM certificate with its private key"))?;
         // With HTTP/2, all requests could hang on one connection that has silently died.
         let client = Client::builder().identity(identity).http1_only();
         Ok(Self::new(Webhook::by(client, url, REQUEST_TIMEOUT, trusted)?, Api::Kes))

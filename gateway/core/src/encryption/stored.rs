@@ -39,7 +39,7 @@ pub enum SealedBy {
     },
 }
 
-/// The keys that seal a data key.
+/// The keys that seal (encrypt) an object's data key.
 #[derive(Clone)]
 pub struct Sealer {
     pub keyring: Keyring,
@@ -65,10 +65,10 @@ pub struct StoredEncryption {
     pub by: SealedBy,
     /// Whether the client requested encryption, and whether it named a KMS key. Policies can test both.
     pub asked: (bool, bool),
-    /// Whether the ETag is the MD5. This does not change when the data key is resealed.
+    /// Whether the ETag is the MD5 of the object's content. This does not change when the data key is re-encrypted.
     pub tells_md5: bool,
     pub data_key: Bytes,
-    /// The nonce and tag of an inline body, which is one stored in the object's metadata record.
+    /// The nonce and tag of the object's body, if the body is stored inline with the metadata instead of in chunks.
     pub seal: Option<Seal>,
     /// The object's encrypted metadata.
     pub attributes: Bytes,
@@ -102,7 +102,7 @@ impl StoredEncryption {
         Ok(encoded.map_err(|_| Code::InternalError)?.into())
     }
 
-    /// Opens the data key with the keyring that sealed it.
+    /// Decrypts the object's data key with the keyring that encrypted it.
     pub fn open_with_keyring(&self, keyring: &Keyring) -> Result<DataKey, S3Error> {
         let secret = keyring.open(&self.by.purpose(), &self.data_key).map_err(|error| match self.by {
             SealedBy::Customer => S3Error::with(
@@ -137,7 +137,7 @@ impl SealedBy {
         }
     }
 
-    /// Returns whether the ETag is the MD5 with this kind of encryption (API Reference, "Object").
+    /// Returns whether the ETag is the content's MD5 with this kind of encryption (API Reference, "Object").
     pub fn tells_md5(&self) -> bool {
         matches!(self, Self::Bucket | Self::Object { tells_md5: true })
     }

@@ -123,8 +123,8 @@ pub fn check_iam_equivalent(
     check_not_denied(gateway, request, (caller, Some(called)), (action, resource), facts)
 }
 
-/// Checks that no policy of the caller denies an `admin:` action. Used where a different route has the same effect as
-/// that action, and would otherwise bypass the Deny.
+/// Checks that no policy of the caller denies an `admin:` action. Used where a different admin API route has the same
+/// effect as that action, and would otherwise bypass the Deny.
 ///
 /// # Errors
 /// `AccessDenied`.

@@ -10,7 +10,8 @@ use super::access::Access;
 use crate::bucket::Bucket;
 
 impl Access {
-    /// Sends a command to the bucket's metadata group. `judged` lists the settings epochs that authorization used.
+    /// Sends a command to the bucket's metadata group. `judged` lists the buckets that authorization used, each with
+    /// the version number of its settings.
     pub(super) async fn send(
         &self,
         found: &Bucket,

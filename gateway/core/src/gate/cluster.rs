@@ -34,7 +34,8 @@ impl Gateway {
         Ok(self.client(pass).query(ROOT_GROUP, query).await?)
     }
 
-    /// Sends a command to the root group, sealing any secret access key in the command first.
+    /// Sends a command to the root group, first encrypting any secret access key in it so that the secret is not stored
+    /// in plaintext.
     pub async fn root_command(&self, pass: Pass, command: RootCommand) -> Result<Result<Outcome, Rejection>, S3Error> {
         Ok(self.client(pass).command(ROOT_GROUP, Command::Root(self.sealed(command)?)).await?)
     }
@@ -56,7 +57,7 @@ impl Gateway {
         };
         if let Some((access_key, secret_key)) = keys {
             *secret_key = self.settings().keyring.seal_secret_key(access_key, secret_key).map_err(|error| {
-                tracing::error!(%error, "failed to seal secret key");
+                tracing::error!(%error, "failed to seal secret key with the master key; rejecting the request");
                 Code::InternalError
             })?;
         }

@@ -18,8 +18,8 @@ use crate::bucket::Bucket;
 use crate::bucket::grants::Of as Granted;
 use crate::identity::{ACCOUNT, Identity};
 
-/// The actions of DeleteObjects, whose keys are unknown until the body is read. The second applies to entries that
-/// name a version.
+/// The actions of DeleteObjects, whose keys are unknown until the body is read. The second action applies to entries
+/// that name a version.
 const BATCH_DELETE_ACTIONS: [&str; 2] = ["s3:DeleteObject", "s3:DeleteObjectVersion"];
 
 /// Prefix of the condition keys for an existing object's tags.
@@ -38,7 +38,7 @@ pub struct Explained {
     pub statement: Option<String>,
 }
 
-/// The result of authorizing an action before its object has been read.
+/// The result of authorizing an action before the metadata of the object that it applies to has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Allowed,

@@ -1,7 +1,7 @@
 //! Authorizes IAM, STS and MinIO admin requests on users, IAM groups, roles and policies.
 //!
 //! Root is allowed if no policy restricts its access key. Other callers need an Allow from the policies of their user
-//! or IAM groups, and from that of their access key if it has one, because these resources have no owner. As in AWS, a
+//! or IAM groups, and from their access key's policy if it has one, because these resources have no owner. As in AWS, a
 //! role session can use IAM, but a user's session cannot.
 
 use std::sync::Arc;
@@ -59,8 +59,9 @@ pub fn admit_to_identities(
     if allowed { Ok(Pass(())) } else { Err(denied(caller, action, resource)) }
 }
 
-/// Authorizes reading the user table, which [`admit_to_identities`] needs first because ARNs contain stored paths.
-/// The read is costly, so it is denied to callers whose policies cannot allow the action on any resource.
+/// Authorizes reading the user table, which [`admit_to_identities`] needs first because an entity's ARN contains its
+/// IAM path, which is stored in that table. The read is costly, so it is denied to callers whose policies cannot allow
+/// the action on any resource.
 ///
 /// # Errors
 /// `AccessDenied`, which names `resource`.

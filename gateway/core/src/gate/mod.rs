@@ -251,8 +251,8 @@ pub fn admit_to_buckets(gateway: &Gateway, request: &Request) -> Result<Pass, S3
     admit_to_service(gateway, row, request, None)
 }
 
-/// Authorizes reading the source of a copy. `target` proves that the caller may write the copy, so a caller who may not
-/// cannot probe the source.
+/// Authorizes reading the source of a copy. `target` proves that the caller may write the copy, so a caller without
+/// that permission cannot probe the source.
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
@@ -306,7 +306,7 @@ pub fn is_confidential(gateway: &Gateway, request: &Request) -> bool {
     RequestContext::of(request, Version::Current).is_confidential(&gateway.settings().trusted_proxies)
 }
 
-/// Authorizes an operation that is reserved to root, and only with an access key that no policy restricts, not with
+/// Authorizes an operation that is reserved to root. Root must use an access key that no policy restricts, not
 /// temporary credentials.
 ///
 /// # Errors

@@ -12,7 +12,8 @@ use super::access::Access;
 use crate::bucket::Bucket;
 use crate::shares;
 
-/// Maximum attempts to enlarge the metadata group's quota share, which competing writes may use up or take back.
+/// Maximum attempts to enlarge the metadata group's share of the owner's quota. Competing writes may use up the
+/// enlarged share or move it to another group.
 const MAX_TRIES: usize = 16;
 const WIDEN_TIMEOUT: Duration = Duration::from_secs(10);
 

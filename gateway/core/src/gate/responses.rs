@@ -1,4 +1,5 @@
-//! Extracts what authorization needs from a metadata group's responses: the object and the settings epoch.
+//! Extracts what authorization needs from a metadata group's responses: the object and the settings epoch (the version
+//! number of the bucket's settings).
 
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::error::S3Error;

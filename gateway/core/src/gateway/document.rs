@@ -28,10 +28,11 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Memory budget for all documents, in units of 1 KiB (64 MiB).
 const UNITS: usize = 64 << 10;
 
-/// One user's share of the budget, so that a user who sends many documents slowly cannot block others.
+/// One user's share of the memory budget for documents, so that a user who sends many documents slowly cannot block
+/// others.
 const UNITS_PER_USER: usize = UNITS / 4;
 
-/// The memory budget for documents.
+/// The memory budget for documents (XML and JSON request bodies).
 pub struct Documents {
     all: Arc<Semaphore>,
     /// Per-user budgets. Each exists only while its user has documents in memory.

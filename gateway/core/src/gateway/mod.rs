@@ -32,13 +32,13 @@ use crate::users::{KnownKey, Users};
 /// metadata group reports whether the bucket still exists and whether its settings have changed.
 const BUCKET_LIFETIME: Duration = Duration::from_secs(600);
 
-/// How long a missing bucket name is cached for anonymous requests.
+/// How long the absence of a bucket is cached for anonymous requests.
 const MISSING_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Maximum bucket lookups per second, and per burst, for anonymous requests.
 const ANONYMOUS_LOOKUP_RATE: u32 = 50;
 
-/// Maximum number of cached missing bucket names.
+/// Maximum number of bucket names that are cached as nonexistent.
 const MISSING_CAPACITY: usize = 10_000;
 
 /// Maximum number of (user, metadata group) pairs cached as being well below the limit on open uploads.
@@ -68,7 +68,7 @@ pub(crate) struct Inner {
     status_key: std::sync::OnceLock<(String, Arc<crate::users::KnownKey>)>,
     providers: Providers,
     buckets: Cache<Arc<Bucket>>,
-    /// Bucket names that anonymous requests recently found missing.
+    /// Names of buckets that anonymous requests recently found not to exist.
     missing: Cache<()>,
     /// Rate limit on anonymous requests that reload a cached bucket.
     anonymous_reloads: Mutex<Budget>,
@@ -229,7 +229,7 @@ impl Gateway {
         self.0.users.find_by_id(id).await
     }
 
-    /// Returns the ids of those users that no longer exist.
+    /// Returns those of `ids` whose users no longer exist.
     ///
     /// # Errors
     /// `ServiceUnavailable` if the root group cannot confirm the current users.

@@ -34,7 +34,7 @@ pub const NO_KEY_NOR_BUCKETS: &str = "no key: by policy: ";
 /// The last 8 bytes of a user id that mark the user as having only the rights that policies give, as in MinIO.
 ///
 /// The mark is in the id because the user record's format is frozen and its access key field, which marks users created
-/// through IAM, holds a real access key for this user. No API can change an id. A random id has the mark with a
+/// through IAM, holds a real access key for such a user. No API can change an id. A random id has the mark with a
 /// probability of 2^-64.
 const POLICY_ONLY: [u8; 8] = *b"byPolicy";
 
@@ -78,7 +78,7 @@ pub struct Identity {
     /// The policies that apply to the caller. For root, user and IAM group policies are not evaluated.
     rights: Rights,
     session: Option<Arc<Session>>,
-    /// Session tags, then user or role tags. If a key occurs twice, the first wins.
+    /// Session tags, then user or role tags. If a tag key occurs twice, the first wins.
     tags: Arc<[(String, String)]>,
     needs_policy: bool,
     /// The credentials that the caller presented. Set only for requests to the admin API.
@@ -88,7 +88,7 @@ pub struct Identity {
 /// The attributes of temporary credentials.
 #[derive(Debug, Default)]
 pub struct Session {
-    /// The access key that created the credentials, or a placeholder if no key was used.
+    /// The access key with which the temporary credentials were requested, or a placeholder if no key was used.
     pub by: String,
     /// The ARN of a guest's role, or of the user who created a federated user. Otherwise empty.
     pub parent: String,

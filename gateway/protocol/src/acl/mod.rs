@@ -155,7 +155,7 @@ impl Acl {
         })
     }
 
-    /// Whether anything is granted to the public.
+    /// Whether the ACL grants anything to the public.
     pub fn is_public(&self) -> bool {
         self.0.iter().any(|(grantee, _)| grantee.is_public())
     }

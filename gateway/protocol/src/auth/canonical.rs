@@ -32,7 +32,7 @@ pub(super) struct Forms {
 }
 
 impl Canonical<'_> {
-    /// Returns both forms, for verification.
+    /// Returns the canonical request and its as-sent variant, for verification.
     pub(super) fn forms(&self) -> Forms {
         let (mut path, mut query) = (Vec::with_capacity(self.raw_path.len() + 16), Vec::new());
         self.write_target(&mut path, &mut query);

@@ -53,7 +53,8 @@ impl std::fmt::Debug for ChunkedPayload {
     }
 }
 
-/// The state of a body's chain of signatures. Each signature covers the previous one, starting from the request's own.
+/// The state of a body's chain of signatures. Each signature covers the previous one, starting from the request's own
+/// signature.
 #[derive(Clone)]
 pub(super) struct Chain {
     key: Key,

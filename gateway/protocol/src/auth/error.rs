@@ -56,7 +56,7 @@ pub enum AuthError {
     /// Headers that must be signed are not. Holds their names, separated by commas.
     #[error("There were headers present in the request which were not signed")]
     HeadersNotSigned(String),
-    /// The first sentence is S3's. The rest has no quotation marks, which XML would escape.
+    /// The message's first sentence is S3's own. The rest has no quotation marks, which XML would escape.
     #[error(
         "Missing required header for this request: x-amz-content-sha256. Set it to the SHA-256 of the body in \
          hexadecimal, or leave the body unsigned with x-amz-content-sha256: UNSIGNED-PAYLOAD. With curl, add \

@@ -179,7 +179,7 @@ fn as_header(name: &str, value: &[u8]) -> Result<Option<(HeaderName, HeaderValue
     Ok(Some((header, HeaderValue::from_bytes(value).map_err(|_| bad())?)))
 }
 
-/// Whether `signature` is valid for one of the strings under `secret`.
+/// Whether `signature` is valid under `secret` for one of the candidate strings to sign.
 pub(super) fn is_signature(signature: &str, strings: &[Vec<u8>], secret: &str) -> bool {
     strings.iter().any(|string| {
         let Ok(mut mac) = Hmac::<Sha1>::new_from_slice(secret.as_bytes()) else { return false };

@@ -31,7 +31,7 @@ pub fn check(policy: &str, fields: &Fields, now_ms: u64) -> Result<RangeInclusiv
     let invalid = |problem: &str| S3Error::with(Code::InvalidPolicyDocument, format!("Invalid Policy: {problem}"));
     let denied =
         |problem: String| Err(S3Error::with(Code::AccessDenied, format!("Invalid according to Policy: {problem}")));
-    let document = BASE64.decode(policy.trim()).map_err(|_| invalid("it is not Base64."))?;
+    let document = BASE64.decode(policy.trim()).map_err(|_| invalid("the policy is not Base64."))?;
     let document: Value = serde_json::from_slice(&document).map_err(|_| invalid("Invalid JSON."))?;
     let expiration = document.get("expiration").ok_or_else(|| invalid("Policy missing expiration."))?;
     let expiration =

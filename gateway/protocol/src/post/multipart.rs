@@ -45,7 +45,7 @@ pub fn delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
 pub struct Parser {
     delimiter: Vec<u8>,
     buffer: BytesMut,
-    /// The number of buffered bytes that have already been searched without a match.
+    /// The number of buffered bytes that have already been searched without finding the end marker.
     searched: usize,
     /// The total number of bytes consumed.
     taken: usize,
@@ -252,7 +252,8 @@ impl File {
         }
     }
 
-    /// Scans the held bytes plus `piece`. Returns the part that belongs to the file, and whether the file ends there.
+    /// Scans the held-back bytes plus `piece` for the delimiter. Returns the part that belongs to the file, and whether
+    /// the file ends there.
     fn scan(&mut self, piece: Bytes) -> (Bytes, bool) {
         let mut piece = match std::mem::take(&mut self.held) {
             held if held.is_empty() => piece,

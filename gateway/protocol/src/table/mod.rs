@@ -82,8 +82,8 @@ pub struct Row {
     /// The condition keys whose values the operation uses. All other keys of a [`KeySet`] are absent when policies are
     /// evaluated.
     pub keys: KeySet,
-    /// The subset of `keys` whose values are not in the request's head, but for example in its body. The handler must
-    /// supply these values for authorization.
+    /// The subset of `keys` whose values come not from the request's head but from elsewhere, such as its body. The
+    /// handler must supply these values for authorization.
     pub deferred: KeySet,
     pub handler: Handler,
 }

@@ -31,7 +31,7 @@ struct Filter {
 ///
 /// # Errors
 /// `MalformedXML`, `InvalidArgument`, `InvalidTag`; `InvalidRequest` for a rule without an action, or a tag filter on
-/// an action whose targets have no tags; `NotImplemented` for transitions to archive classes.
+/// an action that applies to things without tags; `NotImplemented` for transitions to archive classes.
 pub fn read_lifecycle(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
     Reader::of_setting(document, "LifecycleConfiguration")?.read(|reader| {
         let mut rules: Vec<Rule> = Vec::new();

@@ -10,7 +10,7 @@ const MAX_NAME_LEN: usize = 64;
 /// The path to the element that was most recently opened or closed, such as `Delete/Object[2]/Size`.
 #[derive(Default)]
 pub(super) struct Position {
-    /// Each element's name, and its number within a run of siblings of that name.
+    /// Each element's name, and its position among consecutive siblings of that name.
     path: Vec<(String, usize)>,
     /// Whether the last element of the path has been closed. A closed element stays in the path, because its text is
     /// validated afterwards and an error must still name it.

@@ -41,7 +41,7 @@ fn too_deep(most: usize) -> S3Error {
 pub struct Reader<'a> {
     inner: quick_xml::Reader<&'a [u8]>,
     depth: usize,
-    /// Whether any event has been read, after which an XML declaration is invalid.
+    /// Whether any parser event has been read, after which an XML declaration is invalid.
     has_begun: bool,
     /// Whether the document is a stored setting, whose text will be written back in responses.
     is_setting: bool,
@@ -49,8 +49,8 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Like [`Self::new`], for a document that is stored and later returned. A reference such as `&#x1;` in its text is
-    /// `MalformedXML`, because no response could represent it.
+    /// Like [`Self::new`], for a document that is stored and later returned. A character reference such as `&#x1;` in
+    /// its text is `MalformedXML`, because no response could represent it.
     pub fn of_setting(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
         Ok(Self { is_setting: true, ..Self::new(document, root)? })
     }
@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the next event, after checking that it is well formed.
+    /// Returns the next parser event, after checking that it is well formed.
     pub(super) fn event(&mut self) -> Result<Event<'a>, S3Error> {
         let event = self.inner.read_event().map_err(|_| malformed())?;
         let is_first = !std::mem::replace(&mut self.has_begun, true);

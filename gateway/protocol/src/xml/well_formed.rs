@@ -32,7 +32,7 @@ fn continues_name(character: char) -> bool {
     matches!(character, '-' | '.' | '0'..='9' | '\u{b7}' | '\u{300}'..='\u{36f}' | '\u{203f}'..='\u{2040}')
 }
 
-/// Whether the text between references is valid character data (production 14).
+/// Whether the text between entity or character references is valid character data (production 14).
 pub(super) fn is_text(text: &str) -> bool {
     !text.contains("]]>")
 }

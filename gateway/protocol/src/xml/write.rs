@@ -303,7 +303,7 @@ fn is_of_xml(character: char) -> bool {
 
 /// Appends `text`, escaped so that it parses back unchanged. Characters that XML 1.0 forbids become U+FFFD. S3 writes a
 /// reference such as `&#x1;` instead, which makes parsers reject the whole document (API Reference, ListObjectsV2,
-/// `encoding-type`). Listings with such keys are percent-encoded, so they lose nothing.
+/// `encoding-type`). Listings with such keys are percent-encoded, so no character of a key is replaced there.
 fn escape(out: &mut Vec<u8>, text: &str) {
     if is_plain(text) { out.extend_from_slice(text.as_bytes()) } else { escape_by_character(out, text) }
 }

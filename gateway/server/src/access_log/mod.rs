@@ -19,12 +19,13 @@ use parking_lot::Mutex;
 
 pub use self::line::{Ended, Seen};
 
-/// The cached record, if any, of a bucket that may have access logging enabled. It is captured when the request starts,
-/// because a request that changes the bucket's settings evicts the record from the cache.
+/// The cached settings, if any, of a bucket that may have access logging enabled. They are captured when the request
+/// starts, because a request that changes the settings evicts them from the cache.
 pub struct Log(Option<Arc<Bucket>>);
 
 impl Log {
-    /// Captures the record of `bucket`. Returns `None` if no bucket has logging enabled, or this one is known not to.
+    /// Captures the cached settings of `bucket`. Returns `None` if no bucket has logging enabled, or if this bucket is
+    /// known to have it disabled.
     pub fn of(gateway: &Gateway, bucket: &str) -> Option<Self> {
         if !gateway.access_logs().are_wanted() {
             return None;
@@ -73,7 +74,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Creates an entry that is not attached to any log yet.
+    /// Creates an entry that is not attached to any bucket's access log yet.
     pub fn new(gateway: Gateway, notes: Arc<Mutex<Notes>>, seen: Seen, ended: Ended) -> Self {
         Self { gateway, notes, log: None, source: None, seen, ended }
     }

@@ -36,7 +36,7 @@ pub(super) struct Signed {
     /// Whether the request uses Signature Version 2.
     pub version2: bool,
     pub signature: Option<SignatureFacts>,
-    /// The cached record of the access key.
+    /// The access key's cache entry, with its user and secret.
     pub known: Option<Arc<KnownKey>>,
     /// The access key and session token, with which `known` can be looked up again.
     pub signer: Option<Signer>,

@@ -13,8 +13,8 @@ use http::{HeaderMap, header, request};
 use crate::tls::ClientCertificate;
 
 /// Returns the client certificate that may authenticate this request. The certificate of a trusted proxy is ignored,
-/// because it does not identify the proxy's clients. So is a browser's, because a browser presents it no matter which
-/// page triggers the request.
+/// because it does not identify the proxy's clients. A browser's certificate is ignored too, because a browser presents
+/// it no matter which page triggers the request.
 pub(super) fn of<'h>(gateway: &Gateway, head: &'h request::Parts) -> Option<&'h ClientCertificate> {
     let certificate = head.extensions.get::<Arc<ClientCertificate>>()?;
     let address = head.extensions.get::<Peer>()?.address.to_canonical();

@@ -312,7 +312,7 @@ fn check_origin<'h>(headers: &'h HeaderMap, is_tls: bool) -> Result<(), S3Error>
     Err(S3Error::with(Code::AccessDenied, problem))
 }
 
-/// Rate-limits login attempts per source address, leaving enough for a user who has to try a few secrets.
+/// Rate-limits login attempts per source address, leaving enough attempts for a user who has to try a few secrets.
 pub(super) fn count_attempt(service: &Inner, head: &request::Parts) -> Result<(), S3Error> {
     let Some(origin) = from(service, head) else { return Ok(()) };
     let counted = service.gateway.count_login(|| Holder::Address(holder(origin.address)));
@@ -331,7 +331,7 @@ pub(super) fn next_page(form: &Params) -> &str {
     form.get("next").filter(|next| console::is_page(next)).unwrap_or("/_cairn/console")
 }
 
-/// Adds the cookies of a new login to `response` and records the login.
+/// Adds the cookies of a new login to `response` and records the login in the server log and the audit trail.
 pub(super) async fn complete_login(
     service: &Inner,
     mut response: Response<Body>,

@@ -19,10 +19,11 @@ use tokio::time::{Sleep, sleep};
 
 use super::{Inner, Progress};
 
-/// The response header that names the rule that hit the request.
+/// The response header that names the fault rule that affected the request.
 const RULE_ID: HeaderName = HeaderName::from_static("x-cairn-fault");
 
-/// The pause between the last byte of a cut body and the abort, which discards whatever has not been written yet.
+/// The pause between sending the last byte of a truncated body and aborting the response. The abort discards whatever
+/// has not been written yet.
 const FLUSH_TIME: Duration = Duration::from_millis(50);
 
 /// A response extension, and the error that it causes: the server closes the connection, or resets the HTTP/2 stream,
@@ -70,7 +71,8 @@ pub(super) async fn dispatch(
     })
 }
 
-/// Returns the fault for a request. Anonymous requests get none, so that they cannot use up a rule's count.
+/// Returns the fault for a request. Anonymous requests get none, so that they cannot use up the number of requests that
+/// a rule may affect.
 fn select(gateway: &Gateway, row: &Row, request: &Request) -> Option<Fault> {
     let faults = gateway.faults().filter(|_| !request.caller.is_anonymous())?;
     let key = if request.key.is_empty() { request.query.get("prefix").unwrap_or_default() } else { &request.key };

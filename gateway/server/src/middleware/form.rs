@@ -4,8 +4,8 @@
 //! These services have no `x-amz-content-sha256` header, so the form must be read before its signature can be verified.
 //! Until then the form is not acted on, and all unverified forms together share the memory budget that one user has for
 //! request documents. A request with an unknown access key is rejected before its form is read. If an identity provider
-//! or an LDAP directory is configured, unsigned requests may present credentials for those, with a lower size limit and
-//! a shorter timeout.
+//! or an LDAP directory is configured, unsigned requests may present credentials for that provider or directory, with a
+//! lower size limit and a shorter timeout.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use super::{Inner, Progress, authenticate};
 /// Maximum form size in bytes: the largest policy, percent-encoded, plus as much again.
 const MAX_FORM_LEN: usize = 128 << 10;
 
-/// Maximum size of an unsigned form in bytes: the largest token, a policy and the parameter names.
+/// Maximum size of an unsigned form in bytes: the largest web identity token, a policy and the parameter names.
 const MAX_UNSIGNED_FORM_LEN: usize = 32 << 10;
 
 /// How many unsigned forms may be read concurrently, and the timeout for reading one.

@@ -1,4 +1,4 @@
-//! Request body wrapper. Counts bytes, enforces a minimum transfer rate, and recovers the body from an operation that
+//! Request body wrapper. Counts bytes, enforces a minimum transfer rate, and takes the body back from an operation that
 //! did not finish reading it, so that the remainder can be drained before the connection is reused or closed.
 
 use std::pin::Pin;

@@ -130,7 +130,7 @@ impl Progress {
 }
 
 impl Drop for Progress {
-    /// Records the operation, even if the client disconnected before the response.
+    /// Records the operation's name in the audit trail, even if the client disconnected before the response.
     fn drop(&mut self) {
         self.trail.operation(self.operation);
     }

@@ -35,7 +35,7 @@ pub struct Outbound {
     sent: u64,
     failed: bool,
     ended: bool,
-    /// Budget reserved for an in-memory body, held until the client has received it.
+    /// Memory reserved from the response budget for an in-memory body, held until the client has received it.
     room: Option<ResponseReservation>,
     account: RequestRecord,
 }

@@ -30,7 +30,8 @@ const CERTIFICATE_FILE: &str = "certificate.pem";
 /// The file that holds the last [`Attempt`] while a renewal is due.
 const BACKOFF_FILE: &str = "backoff.json";
 
-/// Exponential backoff between attempts, reset once no renewal is due. CAs allow only a few failures per hour.
+/// Exponential backoff between attempts to order a certificate, reset once no renewal is due. CAs allow only a few
+/// failures per hour.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 const BACKOFF_FACTOR: u32 = 4;
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
@@ -38,7 +39,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
 /// How often the renewal time is rechecked, because the system clock may be adjusted.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Timeouts for one request, for the server to process an order, and for a whole attempt.
+/// Timeouts for one request, for the ACME server to process an order, and for a whole attempt to get a certificate.
 const REQUEST_TIME: Duration = Duration::from_secs(30);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 const ATTEMPT_TIME: Duration = Duration::from_secs(10 * 60);
@@ -152,7 +153,7 @@ impl Acme {
             }
             if left.is_zero() {
                 if let Err(error) = self.save_attempt(pause).await {
-                    tracing::warn!(%error, "failed to save the ACME backoff state");
+                    tracing::warn!(%error, "failed to save the ACME backoff state; a restart may order too early");
                 }
                 let renewed = self.renew(tls).await;
                 let outcome = if renewed.is_ok() { "issued" } else { "failed" };
@@ -266,7 +267,7 @@ impl Acme {
         self.publish_challenges(&mut order).await?;
         if order.poll_ready(&POLLING).await? != OrderStatus::Ready {
             self.check_size(&mut order)?;
-            return Err(challenge_error(&mut order).await.unwrap_or_else(|| "the order is invalid".into()));
+            return Err(challenge_error(&mut order).await.unwrap_or_else(|| "the ACME order is invalid".into()));
         }
         let key = order.finalize().await?;
         Ok(key + &order.poll_certificate(&POLLING).await?)
@@ -274,7 +275,7 @@ impl Acme {
 
     fn check_size(&self, order: &mut Order) -> Result<(), Failure> {
         if order.state().authorizations.len() > self.settings.domains.len() * MAX_AUTHORIZATIONS_PER_NAME {
-            return Err("the server asks for too many authorizations".into());
+            return Err("the ACME server asks for too many authorizations".into());
         }
         Ok(())
     }
@@ -287,7 +288,7 @@ impl Acme {
             }
             let kind = if self.listener.is_some() { ChallengeType::Http01 } else { ChallengeType::TlsAlpn01 };
             let mut challenge =
-                authorization.challenge(kind).ok_or("the server does not offer this type of challenge")?;
+                authorization.challenge(kind).ok_or("the ACME server does not offer the configured challenge type")?;
             let proof = challenge.key_authorization();
             match self.listener {
                 Some(_) => self.challenges.add_http(&challenge.token, &proof),
@@ -298,7 +299,7 @@ impl Acme {
         Ok(())
     }
 
-    /// Loads the stored account, or registers a new one.
+    /// Loads the stored ACME account, or registers a new one.
     async fn account(&self) -> Result<Account, Failure> {
         let file = self.state.join(ACCOUNT_FILE);
         let read = move || {
@@ -371,7 +372,7 @@ impl HttpClient for Transport {
             let (head, body) = request.into_parts();
             // RFC 8555, 6.1. The server supplies the URLs, and could otherwise point us at any internal service.
             if head.uri.scheme_str() != Some("https") {
-                return Err(Error::Other("the server names a URL that is not https".into()));
+                return Err(Error::Other("the ACME server names a URL that is not https".into()));
             }
             let Ok(body) = body.collect().await;
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body.to_bytes());

@@ -51,10 +51,11 @@ const CHACHA: [CipherSuite; 3] = [
     CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 ];
 
-/// Polling interval for the certificate files. A change is loaded once two consecutive polls see the same content.
+/// Polling interval for the certificate files. A change is loaded once two consecutive polls see the same content, so
+/// that half-written files are skipped.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long before a certificate's expiry warnings start. They repeat once per [`DAY`].
+/// How long before a certificate expires the warnings about it start. They repeat once per [`DAY`].
 const EXPIRY_NOTICE_SECONDS: u64 = 14 * DAY.as_secs();
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -29,7 +29,8 @@ impl Access {
     }
 
     /// Like [`Self::also`], for a given object version, and without reloading the bucket's settings after a denial.
-    /// Meant for batches, which should call [`Self::settings`] once beforehand.
+    /// Meant for requests on many objects, which should call [`Self::settings`] once beforehand so that the settings
+    /// are current.
     ///
     /// # Errors
     /// `AccessDenied`.

@@ -114,7 +114,7 @@ pub struct Access {
 
 impl Access {
     /// Looks up the bucket and authorizes the request. The cache may be stale, so a denial is confirmed against the
-    /// metadata groups, and the cache is bypassed if the request has an expected owner.
+    /// metadata groups, and the cache is bypassed if the request has `x-amz-expected-bucket-owner`.
     pub(super) fn open(
         gateway: &Gateway,
         caller: (&Caller, RequestContext),
@@ -481,7 +481,8 @@ impl Access {
         result.map(drop).map_err(|_| unexpected("SetBucketSetting"))
     }
 
-    /// Marks the further actions allowed so far as complete, so that they are not authorized again.
+    /// Marks the further actions allowed so far as carried out, so that a change of the bucket's settings does not
+    /// cause them to be authorized again.
     pub fn done(&self) {
         self.further_actions.lock().clear();
     }
@@ -563,8 +564,8 @@ impl Access {
         self.context.get_or_init(|| self.request_context.context_for(self.gateway.settings()))
     }
 
-    /// Returns the audit trail if `key` is the request's own object key. Decisions on other keys, as in a batch, are
-    /// not recorded.
+    /// Returns the audit trail if `key` is the request's own object key. Decisions on other keys, as in DeleteObjects,
+    /// are not recorded.
     fn trail(&self, key: &str) -> Option<&Trail> {
         (*key == self.key).then(|| self.request_context.trail())
     }

@@ -162,7 +162,8 @@ pub struct RequestContext {
     way: EventOrigin,
     /// Whether the request creates a bucket, and its body has not been read yet.
     awaits_location: bool,
-    /// Cached results of policy conditions. Set for operations that are authorized once for each of many objects.
+    /// Cached results of evaluating policy conditions. Set for operations that are authorized once for each of many
+    /// objects.
     results: Option<ConditionResults>,
 }
 

@@ -50,8 +50,8 @@ const RECOGNIZABLE_CANNED_ACLS: [&str; 6] = [
 ];
 
 impl RequestContext {
-    /// Returns a copy of the context for a request whose result keeps the stored attributes of an upload or of a
-    /// renamed object.
+    /// Returns a copy of the context for a request whose resulting object keeps the stored attributes of a multipart
+    /// upload or of the object being renamed.
     ///
     /// # Errors
     /// `InternalError` for tags that cannot be read.

@@ -1,7 +1,8 @@
 //! Divides the memory for undelivered access logs among bucket owners and their buckets. No I/O.
 //!
-//! An owner may hold no more than is still free, so a single owner gets at most half of the budget, and `n` busy owners
-//! together leave `1 / (n + 1)` of it for the others. The same rule divides an owner's allowance among its buckets.
+//! An owner may hold no more memory than is still free, so a single owner gets at most half of the budget, and `n` busy
+//! owners together leave `1 / (n + 1)` of it for the others. The same rule divides an owner's allowance among its
+//! buckets.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,7 +12,7 @@ use cairn_storage_base::types::{BucketId, UserId};
 /// Maximum number of bytes buffered or being delivered, across all buckets.
 const MAX_LEN: usize = 32 << 20;
 
-/// The bytes that are buffered or being delivered.
+/// Counts the bytes of access log lines that are buffered or being delivered.
 #[derive(Default)]
 pub(super) struct Budget {
     total: usize,

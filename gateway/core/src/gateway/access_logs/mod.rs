@@ -25,10 +25,11 @@ use crate::bucket::Bucket;
 use crate::bucket::logging::Logging;
 use crate::gateway::Gateway;
 
-/// A batch is delivered as soon as it reaches this many bytes.
+/// A batch of log lines is delivered as soon as it reaches this many bytes.
 const OBJECT_LEN: usize = 1 << 20;
 
-/// A batch of this many bytes is delivered early if its bucket's share of the budget is running out.
+/// A batch of log lines with this many bytes is delivered early if its bucket's share of the memory budget is running
+/// out.
 const EARLY_OBJECT_LEN: usize = 16 << 10;
 
 /// Number of attempts to write a log object, and the delay before the first retry.
@@ -45,8 +46,8 @@ pub struct AccessLogs {
     next_id: AtomicU64,
 }
 
-/// Identifies a batch: the source bucket and, if the log object's key includes the event date, the day since the Unix
-/// epoch.
+/// Identifies a batch of log lines: the source bucket and, if the log object's key includes the event date, the day
+/// since the Unix epoch.
 type BatchKey = (String, Option<u64>);
 
 /// Writes a log object as a bucket's owner. Its arguments are the owner, the target bucket and key, the headers and the
@@ -77,7 +78,7 @@ impl AccessLogs {
         self.wanted.load(Ordering::Relaxed)
     }
 
-    /// Buffers a line without blocking. Drops the line if the bucket has used up its share of the budget.
+    /// Buffers a line without blocking. Drops the line if the bucket has used up its share of the memory budget.
     pub fn push(
         &self,
         gateway: &Gateway,
@@ -136,7 +137,7 @@ impl AccessLogs {
     }
 }
 
-/// Delivers a batch after the flush interval, unless the batch has already been delivered.
+/// Delivers a batch of log lines after the flush interval, unless the batch has already been delivered.
 async fn deliver_later(gateway: Gateway, place: BatchKey, id: u64) {
     sleep(gateway.settings().access_log_every).await;
     let batch = {

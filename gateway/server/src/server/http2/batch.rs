@@ -1,5 +1,5 @@
 //! Coalesces HTTP/2 frames into large writes. h2 flushes after each DATA frame, which is slightly longer than a TLS
-//! record, so every 16 KiB would otherwise cost two records and a system call.
+//! record, so every 16 KiB would otherwise cost two TLS records and a system call.
 
 use std::future::poll_fn;
 use std::io;

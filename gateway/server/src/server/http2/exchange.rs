@@ -32,7 +32,7 @@ pub(super) enum Outcome {
     Reset,
 }
 
-/// Serves a stream until it ends. A reset cancels the request, as closing an HTTP/1.1 connection does.
+/// Serves a stream until it ends. A stream reset cancels the request, as closing an HTTP/1.1 connection does.
 pub(super) async fn exchange<F, B>(
     request: Request<RecvStream>,
     mut respond: SendResponse<Piece>,

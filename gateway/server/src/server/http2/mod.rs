@@ -168,7 +168,7 @@ impl Connection {
     }
 }
 
-/// The permits that a stream holds until its response has been sent.
+/// The connection-limit permits that a stream holds until its response has been sent.
 struct Admitted {
     manner: ServiceLevel,
     _permit: Option<OwnedSemaphorePermit>,

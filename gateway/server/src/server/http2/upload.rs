@@ -29,7 +29,7 @@ pub(super) fn length(request: &Request<RecvStream>) -> Option<u64> {
     announced.or_else(|| request.body().is_end_stream().then_some(0))
 }
 
-/// Data that has been received but not yet read. Bounded by the stream's window.
+/// Data that has been received but not yet read. Bounded by the stream's flow-control window.
 #[derive(Default)]
 struct Inbox {
     blocks: VecDeque<Vec<u8>>,
