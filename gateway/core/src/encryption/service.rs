@@ -103,8 +103,8 @@ impl KeyService {
             return Err(io::Error::other("KES requires TLS: use an https URL"));
         }
         let identity = Identity::from_pem(identity);
-        let identity =
-            identity.map_err(|_| io::Error::other("the KES identity must be a PEM certificate with its private key"))?;
+        let identity = identity
+            .map_err(|_| io::Error::other("the KES identity must be a PEM certificate with its private key"))?;
         // With HTTP/2, all requests could hang on one connection that has silently died.
         let client = Client::builder().identity(identity).http1_only();
         Ok(Self::new(Webhook::by(client, url, REQUEST_TIMEOUT, trusted)?, Api::Kes))
