@@ -19,7 +19,7 @@ const MIN_INODES: u64 = 32;
 /// The maximum ballast size in bytes, however large the reserve.
 const MAX_LEN: u64 = 64 << 20;
 
-/// The ballast of one disk.
+/// The ballast of one disk: a file that is deleted to free space when the disk is full.
 #[derive(Debug)]
 pub struct Ballast {
     path: PathBuf,
@@ -30,7 +30,7 @@ pub struct Ballast {
 }
 
 impl Ballast {
-    /// Adopts an existing ballast in `directory`, but does not create one. `reserve` is the bytes to keep free.
+    /// Adopts an existing ballast file in `directory`, but does not create one. `reserve` is the bytes to keep free.
     pub fn new(directory: &Path, reserve: u64) -> Self {
         remove(&directory.join(TRIAL_FILE));
         let path = directory.join(FILE);
@@ -44,8 +44,9 @@ impl Ballast {
         Self { path, reserve, held: AtomicBool::new(held), is_unsupported: AtomicBool::new(false) }
     }
 
-    /// Releases or recreates the ballast, given the file system's `free` bytes. Returns the usable free space, which is
-    /// the same with and without the ballast so that releasing it does not look like new space. Blocks the thread.
+    /// Deletes or recreates the ballast file, given the file system's `free` bytes. Returns the usable free space,
+    /// which is the same with and without the ballast so that deleting it does not look like new space. Blocks the
+    /// thread.
     pub fn keep(&self, free: u64) -> u64 {
         let len = len(self.reserve);
         if len == 0 || self.is_unsupported.load(Ordering::Relaxed) {
@@ -84,8 +85,8 @@ impl Ballast {
     }
 }
 
-/// Releases the ballast before a disk is opened if less than half of the reserve is free, because opening may need that
-/// much. Returns the free bytes afterwards. Blocks the thread.
+/// Deletes the ballast file before a disk is opened if less than half of the reserve is free, because opening may need
+/// that much. Returns the free bytes afterwards. Blocks the thread.
 ///
 /// # Errors
 /// The free space cannot be determined.

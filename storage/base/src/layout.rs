@@ -1,14 +1,16 @@
-//! The sizes in a chunk's on-disk record. They are part of the segment format, and senders align their buffers by them.
+//! The sizes in a chunk's record: its header and bytes in a segment file. They are part of the segment format, and
+//! senders align their buffers by them.
 
 use crate::types::ChunkId;
 
-/// Record alignment, in bytes: the smallest unit that a disk writes or a file system frees.
+/// The alignment of chunks' records in a segment file, in bytes: the smallest unit that a disk writes or a file system
+/// frees.
 pub const PAGE: u64 = 4096;
 /// The bytes covered by one checksum, and so the smallest unit that a read verifies (64 KiB).
 pub const BLOCK: usize = 64 << 10;
-/// The length of the keyed hash that ends a header, in bytes.
+/// The length of the keyed hash that ends a chunk's on-disk header, in bytes.
 pub const MAC_LEN: usize = 16;
-/// The length of a record header's fixed fields, in bytes: magic, version, length, time and chunk id.
+/// The length of the fixed fields of a chunk's on-disk header, in bytes: magic, version, length, time and chunk id.
 pub const RECORD_FIXED: usize = 8 + 4 + 4 + 8 + ChunkId::LEN;
 
 /// How many blocks a chunk of `len` bytes has.
@@ -17,7 +19,7 @@ pub fn blocks(len: u32) -> usize {
     (len as usize).div_ceil(BLOCK)
 }
 
-/// The length of the record header for a chunk of `len` bytes, in bytes: where the chunk's bytes begin. A multiple of a
+/// The length of the on-disk header of a chunk of `len` bytes, in bytes: where the chunk's bytes begin. A multiple of a
 /// cache line, so that copies of the bytes are aligned; less than a page.
 #[inline]
 pub fn header_len(len: u32) -> usize {

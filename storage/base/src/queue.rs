@@ -14,7 +14,7 @@ use crate::types::MAX_CHUNK_LEN;
 const LARGE: u64 = 2 << 20;
 /// The bytes that one queue may process per turn.
 const SHARE: usize = MAX_CHUNK_LEN;
-/// The minimum cost of any work, in bytes: even tiny work needs system calls and a record.
+/// The minimum cost of any work, in bytes: even tiny work needs system calls and a record on disk.
 const MIN_COST: usize = 64 << 10;
 
 /// Selects the queue for small work or the queue for large work.

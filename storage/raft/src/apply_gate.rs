@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A pause expires this long after its holder last renewed it.
+/// A pause of the state machine expires this long after the repair that needs it last renewed it.
 pub(super) const PAUSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Decides which log entries a state machine may apply now, by holding back those after a pause.
@@ -68,7 +68,7 @@ impl ApplyGate {
         Some(limit)
     }
 
-    /// Ends the pause of `holder`, or any pause if `holder` is `None`.
+    /// Ends the pause that the repair `holder` started, or any pause if `holder` is `None`.
     pub(crate) fn resume(&self, holder: Option<u64>) {
         self.state.lock().pause.take_if(|pause| holder.is_none_or(|holder| holder == pause.holder));
         self.changed.notify_waiters();

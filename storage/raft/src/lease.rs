@@ -63,7 +63,7 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The maximum number of scopes (buckets and object keys) tracked per Raft group. Beyond it, no new scope is leased.
 const MAX_SCOPES: usize = 16_384;
 
-/// The start of a ReadIndex round.
+/// The start of a ReadIndex round, from which a leader lease counts if a majority confirms the round.
 #[derive(Clone, Copy)]
 pub(crate) struct Round {
     began: Moment,
@@ -72,7 +72,7 @@ pub(crate) struct Round {
 
 #[derive(Default)]
 struct Tracked {
-    /// The number of pending commands that may change this scope.
+    /// The number of pending commands that may change this scope (a bucket or an object key).
     writers: usize,
     /// The time by which this scope's leases have expired at every gateway.
     leased_until: Option<Instant>,
@@ -85,7 +85,7 @@ struct Tracked {
 struct Ledger {
     /// When the replica restarted, unless no leader lease from before then can remain.
     restarted: Option<Instant>,
-    /// A time after the last grant of a key lease that preceded the restart.
+    /// A time by which the replica's previous run had stopped, and so had granted its last object key lease.
     stopped_by: Option<Instant>,
     /// When the last ReadIndex round that a majority confirmed began.
     confirmed: Option<Moment>,
@@ -259,7 +259,8 @@ impl Leases {
     }
 
     /// Grants a gateway a lease on a response about the object key, and returns its duration. Returns `None` if no
-    /// lease can be granted now. The response must be read after this call.
+    /// lease can be granted now. The response must be read after this call, so that it reflects every write that the
+    /// lease does not delay.
     pub(crate) fn grant(&self, bucket: BucketId, key: &str) -> Option<Duration> {
         let scopes = [Scope::Bucket(bucket), Scope::Key(bucket, key)].map(|scope| self.hasher.hash_one(scope));
         self.ledger.lock().grant(scopes, Moment::now())

@@ -43,7 +43,7 @@ struct State {
     /// Whether `vote` was saved since the replica started, rather than loaded from disk.
     vote_is_new: bool,
     committed: Option<LogId>,
-    /// Whether `committed` has changed and must be written with the next batch.
+    /// Whether `committed` has changed and must be written with the log's next write to disk.
     committed_changed: bool,
     purged: Option<LogId>,
     /// The index of the first entry, or of the first that will be appended.
@@ -210,8 +210,8 @@ impl Log {
         Ok(Change::PutState { key: self.state_key(keys::PROMISED), value: codec::encode_log_id(last)? })
     }
 
-    /// Adds the committed index to a batch that is written anyway. The index needs no fsync of its own, because the
-    /// state machine's last applied entry, in the same write-ahead log, is known to be committed.
+    /// Adds the committed index to a batch of changes that is written anyway. The index needs no fsync of its own,
+    /// because the state machine's last applied entry, in the same write-ahead log, is known to be committed.
     fn add_committed(&self, state: &mut State, changes: &mut Vec<Change>) -> Result<(), FormatError> {
         if std::mem::take(&mut state.committed_changed) {
             let value = codec::encode_log_id(state.committed.as_ref())?;

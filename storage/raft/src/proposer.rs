@@ -150,7 +150,7 @@ impl ProposerMetrics {
     }
 }
 
-/// The delay per entry once the log has reached its size limit.
+/// The delay before proposing each entry once the log has reached its size limit.
 const MAX_THROTTLE_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns the backpressure delay for the next entry: zero up to half of `bound`, then growing linearly. A log grows
@@ -165,7 +165,7 @@ struct Task {
     log: Log,
     log_bound: u64,
     queue: mpsc::Receiver<Pending>,
-    /// The command that did not fit into the previous entry.
+    /// The command that did not fit into the previous log entry, and starts the next one.
     held: Option<Pending>,
     max_commands: usize,
     max_bytes: usize,

@@ -22,7 +22,7 @@ pub(crate) type Raft = openraft::Raft<Consensus, StateMachine>;
 /// The contents of a snapshot, for both sender and receiver.
 pub type SnapshotData = Box<dyn SnapshotFrames>;
 
-/// Limits on the entries applied in one write.
+/// Limits on the log entries that are applied in one database write.
 const RUN_ENTRIES: usize = 256;
 const RUN_BYTES: usize = 4 << 20;
 
@@ -160,7 +160,7 @@ fn is_only_member(membership: &StoredMembership, disk: &DiskDb) -> bool {
     membership.nodes().map(|(_, member)| *member).eq([disk.disk()])
 }
 
-/// Entries that are applied in one write.
+/// Log entries that are applied in one database write.
 #[derive(Default)]
 struct Run {
     entries: Vec<(u64, Proposal)>,

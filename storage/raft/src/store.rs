@@ -55,7 +55,7 @@ pub trait StateMachineStore: Send + Sync + 'static {
     /// old state or the new one. May block for minutes.
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError>;
 
-    /// Removes the state and the marker.
+    /// Removes the state and its marker (last applied entry and membership).
     fn wipe(&self) -> Result<(), StoreError>;
 }
 

@@ -17,8 +17,8 @@ use crate::store::SnapshotFrames;
 /// The maximum frame size, in bytes.
 const MAX_FRAME: u32 = 16 << 20;
 
-/// How long the log is still retained after a transfer ends. By then the following entries are being replicated, and
-/// openraft itself does not purge those.
+/// How long the log is still retained after a snapshot transfer ends. By then the entries that follow the snapshot are
+/// being replicated, and openraft itself does not purge those.
 const RETAIN_AFTER_TRANSFER: Duration = Duration::from_secs(5);
 
 /// The snapshots that a replica is sending. A receiver needs the entries after its snapshot. If they were purged
@@ -49,7 +49,7 @@ impl OutgoingSnapshots {
     }
 }
 
-/// Guard that retains a replica's log for one transfer.
+/// Guard that keeps a replica's log from being purged during one snapshot transfer.
 pub(crate) struct LogRetentionGuard {
     sending: Arc<OutgoingSnapshots>,
     number: u64,
@@ -72,14 +72,14 @@ pub(crate) struct Incoming {
     digest: Digest,
 }
 
-/// The frame count and digest that the receiver must have at the end of a transfer.
+/// The frame count and digest that the receiver must have at the end of a snapshot transfer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
     pub(crate) frames: u64,
     pub(crate) digest: [u8; 32],
 }
 
-/// BLAKE3 of the frames and their lengths.
+/// BLAKE3 of a snapshot's frames and their lengths.
 #[derive(Default)]
 pub(crate) struct Digest(blake3::Hasher);
 

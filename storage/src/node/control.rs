@@ -18,14 +18,14 @@ use super::disk::LocalDisk;
 use super::form::{self, SettleError};
 use super::inner::{Inner, View};
 
-/// The interval between reconciliations while the cluster map is unchanged.
+/// How often local replicas and group memberships are brought in line with the cluster map while it is unchanged.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between leadership transfers, long enough for all nodes to learn of the last one.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a replica that was offered leadership is not offered it again, in case it cannot keep it.
+/// How long a replica that was offered leadership is not offered it again, in case it cannot stay leader.
 const HAND_OVER_COOLDOWN: Duration = Duration::from_secs(5 * 60);
 
-/// Starts and retires this node's replicas as the cluster map changes. Runs until cancelled.
+/// Starts and deletes this node's replicas as the cluster map changes. Runs until cancelled.
 pub async fn follow(view: Arc<View>) {
     let inner = &view.inner;
     let mut epoch = inner.epoch.subscribe();
@@ -56,7 +56,7 @@ fn running(inner: &Inner) -> HashSet<(GroupId, ReplicaId)> {
     inner.replicas.local_replicas().iter().map(|status| (status.group, status.replica)).collect()
 }
 
-/// Retires the disk's replicas that the cluster map no longer lists, and starts those newly assigned to it.
+/// Deletes the disk's replicas that the cluster map no longer lists, and starts those newly assigned to it.
 async fn place_replicas(inner: &Inner, disk: &Arc<LocalDisk>, map: &ClusterMap) -> Result<(), String> {
     let db = disk.db.clone();
     let records = tokio::task::spawn_blocking(move || db.replicas()).await;
@@ -134,8 +134,8 @@ pub async fn spread_leaders(view: Arc<View>) {
     }
 }
 
-/// Runs the leader tasks until cancelled: updates the cluster map if this node leads the root group, and reconciles the
-/// membership of each Raft group that it leads.
+/// Runs the leader tasks until cancelled: updates the cluster map if this node leads the root group, and brings the
+/// membership of each Raft group that it leads in line with that map.
 pub async fn lead(view: Arc<View>) {
     let busy: Arc<Mutex<HashSet<GroupId>>> = Arc::default();
     let mut epoch = view.inner.epoch.subscribe();

@@ -1,5 +1,5 @@
-//! Cluster formation at the first start, and the updates that every start commits: cluster map, grace time and root
-//! user.
+//! Cluster formation at the first start, and the updates that every start commits: cluster map, garbage collection
+//! grace time and root user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,8 +94,8 @@ fn weight(disk: &LocalDisk) -> u32 {
     u32::try_from(disk.store.usage().capacity >> 30).unwrap_or(u32::MAX).max(1)
 }
 
-/// Commits what every start updates: this node's part of the cluster map, the cluster level, the grace time and the
-/// root user. Retries until it succeeds, which needs a leader in every Raft group.
+/// Commits what every start updates: this node's part of the cluster map, the cluster level, the garbage collection
+/// grace time and the root user. Retries until it succeeds, which needs a leader in every Raft group.
 pub async fn settle(view: Arc<View>, root: Option<RootCredentials>) {
     let mut warned = false;
     let directories = view.inner.options.directories.clone();
@@ -153,8 +153,8 @@ pub async fn settle_once(
     }
 }
 
-/// Waits until the current cluster map is saved in a data directory. Once the recovery record is deleted, only the
-/// saved map tells which disks were excluded.
+/// Waits until the current cluster map is saved in a data directory. Once the file that records the `cairn recover` run
+/// is deleted, only the saved map tells which disks were excluded.
 async fn wait_until_saved(view: &View) {
     let map = view.inner.map();
     let wait = async {

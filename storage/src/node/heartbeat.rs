@@ -35,14 +35,14 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Rejected heartbeats are logged once in this many rounds.
 const LOG_REJECTION_ROUNDS: u32 = 60;
 
-/// Timeout of the initial heartbeat round, which precedes any local vote.
+/// Timeout of the initial heartbeat round, which precedes any local Raft vote so that stale disks are found first.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for connecting to a node's previous address. Well within the timeout of the heartbeat that waits for it.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Lets a node that restarted on another port rejoin immediately. Its heartbeats are rejected while its previous
-/// process counts as up, because one of the two may be a clone. If the previous address refuses connections, that
-/// process cannot respond to heartbeats. Any other result leaves the decision to the liveness timeout.
+/// process counts as up, because one of the two processes may be a clone. If the previous address refuses connections,
+/// that process cannot respond to heartbeats. Any other result leaves the decision to the liveness timeout.
 pub async fn check_previous_address(inner: &Inner, hello: &Hello) {
     if hello.cluster != inner.cluster {
         return;

@@ -21,9 +21,9 @@ use parking_lot::Mutex;
 use super::blocking;
 use super::options::NodeOptions;
 
-/// Pause between polling rounds.
+/// Pause between rounds of polling the `--join` addresses.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// How often the node logs that it is still waiting.
+/// How often the node logs that it is still waiting for a cluster.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const SERVER_GRACE: Duration = Duration::from_secs(1);
 
@@ -92,7 +92,7 @@ pub async fn found(
     Ok(found)
 }
 
-/// Formats a ballot for the log.
+/// Formats a ballot (a node's vote on which node forms the cluster) for the log.
 fn describe_ballot(ballot: &Ballot) -> String {
     let granted = ballot.granted.map_or_else(|| "no node".to_owned(), |candidate| format!("{:x}", candidate.node));
     format!("candidate {:x} in round {} votes for {granted}", ballot.own.node, ballot.own.round)
@@ -146,7 +146,7 @@ impl Waiting {
     }
 }
 
-/// The result of polling one address.
+/// The result of polling one `--join` address.
 enum PollResult {
     Cluster(Box<View>),
     /// The polled node is also waiting for a cluster to form.
@@ -213,7 +213,8 @@ fn refused(address: &str, text: &str) -> StartError {
         format!("the node at {address} runs an incompatible release of Cairn")
     } else {
         format!(
-            "the cluster secret differs from that of the node at {address}; set CAIRN_CLUSTER_SECRET, and --rpc-ca if it has one"
+            "the cluster secret differs from that of the node at {address}; set CAIRN_CLUSTER_SECRET, and \
+             --rpc-ca if that node uses it"
         )
     })
 }

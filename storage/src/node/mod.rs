@@ -102,7 +102,7 @@ impl Node {
         };
         let announcement = if options.mdns || mdns::is_among(&options.join) { announce(&reached_at) } else { None };
         if let Some(path) = Recovery::unreadable(&options.directories) {
-            let message = "this record of a recovery is damaged; delete it and run `cairn recover` again".to_owned();
+            let message = "this recovery file is damaged; delete it and run `cairn recover` again".to_owned();
             return Err(StartError::Directory { path, message });
         }
         let (founding, known) = introduce(&options, &sockets).await?;

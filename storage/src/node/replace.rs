@@ -18,7 +18,7 @@ use super::inner::View;
 use super::{control, report};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before retrying a removal that was blocked by a chunk without a good copy on another disk.
+/// The delay before retrying a replaced disk's removal that was blocked by a chunk without a good copy on another disk.
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// How many chunks [`has_every_chunk`] looks up at once.
 const PAGE: u32 = 4096;
@@ -65,7 +65,7 @@ async fn retire(view: &View, disk: DiskId) -> Result<(), SettleError> {
     Ok(())
 }
 
-/// Whether every referenced chunk has a copy on a disk that is up, and that is not known to be damaged.
+/// Whether every chunk that the metadata references has a copy, not known to be damaged, on a disk that is up.
 async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, SettleError> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();

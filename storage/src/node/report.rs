@@ -21,7 +21,7 @@ use super::inner::Inner;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a conflict (another cluster lists this node's address) is reported after it was last confirmed.
 const CONFLICT_LIFETIME: Duration = Duration::from_secs(30);
-/// An address conflict is logged once in this many confirmations.
+/// An address conflict is logged once in this many checks that confirm it.
 const LOG_CONFLICT_EVERY: u32 = 30;
 
 /// The state from which this node's diagnostic report is built, and the cached reports of other nodes.
@@ -41,7 +41,7 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// Creates the state and resolves the paths of `directories`. Blocks on the file system.
+    /// Creates the state for diagnostic reports, and resolves the paths of `directories`. Blocks on the file system.
     pub fn new(siblings: &[Sibling], directories: &[PathBuf]) -> Self {
         Self {
             siblings: siblings.to_vec(),

@@ -1,6 +1,6 @@
 //! A gateway's cache of frequently requested `Query::Object` results: an object's metadata, with its bytes if they are
 //! inline. A result is used only while the leader's lease on that object key lasts (see the Raft crate's `lease`
-//! module), so it is the same as the leader would return.
+//! module), so it equals the result that the leader would return.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use super::{MetaService, ServiceError};
 use crate::meta::query::ObjectQuery;
 use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
 
-/// How often a query must be seen within two cache generations before it requests a lease, which may delay a writer.
+/// How often a query must be seen within two cache generations before the gateway requests a lease for it. A lease may
+/// delay a writer.
 const HOT: u32 = 3;
 
 /// The bytes charged for an entry and for a result, beyond their keys and encodings.
@@ -77,7 +78,8 @@ impl Generations {
         if heat >= HOT { Found::Hot } else { Found::Cold }
     }
 
-    /// Caches a result if it fits. The time `asked` must be read before the query was sent.
+    /// Caches a result if it fits. The time `asked` must be read before the query was sent, because the lease counts
+    /// from it.
     pub fn keep(&mut self, key: &Key, answer: Answer, asked: Moment, lease: Duration) {
         // A concurrent miss has already cached it.
         if self.current.get(key).is_some_and(|entry| {

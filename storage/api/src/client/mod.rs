@@ -24,19 +24,19 @@ use crate::status::{
 };
 
 /// Why a call to a Raft group failed. Whether a command took effect is then unknown; it is safe to resend the same
-/// envelope.
+/// envelope, whose operation id prevents a second application.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum ServiceError {
     /// No leader was found in time, or it could not reach a majority.
     #[error("the metadata group has no reachable leader")]
     Unavailable,
-    /// A request queue is full.
+    /// A request queue on the way to the group is full.
     #[error("too many requests are in progress")]
     Busy,
     /// Most of the metadata group's disks are full. Deletions still work.
     #[error("the metadata group's disks are full")]
     Full,
-    /// A limit was exceeded, or the two sides are incompatible. Retrying does not help.
+    /// A limit was exceeded, or the caller and the node are incompatible. Retrying does not help.
     #[error("refused: {0}")]
     Refused(String),
 }
@@ -86,7 +86,7 @@ pub trait MetaService: Send + Sync + 'static {
     }
 }
 
-/// Stores, reads and touches the chunks of one disk.
+/// Stores and reads the chunks of one disk, and renews their protection from garbage collection.
 pub trait DiskService: Send + Sync + 'static {
     /// Stores the concatenation of `data` as a chunk, and returns after the fsync. An existing copy is verified and
     /// touched instead, which clears any mark for garbage collection.
@@ -126,7 +126,7 @@ pub trait RepairService: DiskService {
     }
 
     /// Waits a few seconds for the disk's metadata scan, after starting one if `start` and none is running. `None` if
-    /// the node's release cannot scan it.
+    /// the node's release has no such scan.
     fn check_metadata(&self, _start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {
         std::future::ready(Ok(None)).boxed()
     }

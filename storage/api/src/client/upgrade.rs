@@ -152,7 +152,8 @@ async fn committed_map(client: &Client) -> Result<ClusterMap, ServiceError> {
     }
 }
 
-/// Commits `level` in every group, the root group first. Every disk must already require it.
+/// Commits `level` in every group, the root group first. Every disk must already require the level, so that no older
+/// release can open it.
 pub async fn commit_level(client: &Client, map: &ClusterMap, level: Level) -> Result<(), ServiceError> {
     if level == Level::V1 {
         // Groups start at level 1, and a level 1 binary cannot decode the command.

@@ -36,7 +36,7 @@ pub enum Standing {
     Runs,
     /// The replica will not run again: it stopped, or has lost its state.
     Lost,
-    /// The replica failed on data that all replicas of its group share.
+    /// The replica failed on data that all replicas of its group share, so a replacement would fail too.
     Broken,
 }
 
@@ -45,8 +45,8 @@ pub fn allotted_by(replica: ReplicaId) -> Epoch {
     Epoch(replica.0 >> PER_EPOCH_BITS)
 }
 
-/// Whether the replica's id was allotted by `map` or an earlier one, excluding maps lost in a recovery. If so and `map`
-/// does not list the replica, the replica has left its Raft group.
+/// Whether the replica's id was allotted by `map` or an earlier one, excluding maps that were lost in a
+/// `cairn recover`. If so and `map` does not list the replica, the replica has left its Raft group.
 pub fn is_known_by(replica: ReplicaId, map: &ClusterMap) -> bool {
     allotted_by(replica) <= map.epoch && !map.generation.has_lost(allotted_by(replica))
 }
@@ -155,7 +155,7 @@ impl<'a, O: Observed> Planner<'a, O> {
         (entry != *self.entry).then_some(entry)
     }
 
-    /// Plans a membership change. Call it only when none is in progress.
+    /// Plans a change to the group's voters. Call it only when no other such change is in progress.
     fn change(&self, entry: &mut GroupEntry, ids: &mut Ids) {
         let has_quorum = self.has_quorum();
         let is_good =
@@ -225,8 +225,8 @@ impl<'a, O: Observed> Planner<'a, O> {
         self.map.disk(disk).is_none_or(|entry| entry.state == DiskState::Removed)
     }
 
-    /// Picks the best disk for a new voter beside those on `with`: the one that spans the most racks and nodes, then
-    /// the one with the fewest replicas. A lost voter's disk qualifies only if `over_lost`.
+    /// Picks the best disk for a new voter beside the voters on `with`: the disk with which they span the most racks
+    /// and nodes, then the one with the fewest replicas. A lost voter's disk qualifies only if `over_lost`.
     fn best(&self, with: &[DiskId], over_lost: bool) -> Option<DiskId> {
         let candidates = self.map.disks.iter().map(|disk| disk.id).filter(|disk| {
             let stays = |replica| !(over_lost && self.is_lost(replica));

@@ -14,7 +14,7 @@ pub const ALL_PATH: &str = "/v1/reports";
 pub const OLD_COPY: &str = "it is an older copy of a disk that others have seen since; it neither votes nor takes data. \
     Empty the directory and start again: it comes back as a new disk";
 
-/// One node's report.
+/// One node's diagnostic report for `cairn status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeReport {
@@ -53,7 +53,7 @@ impl DiskReport {
     }
 }
 
-/// A failed heartbeat.
+/// An address at which a heartbeat failed, and the cause.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Unreachable {
@@ -73,7 +73,7 @@ pub struct AddressConflict {
     pub cluster: ClusterId,
     /// The address of the other cluster's node that called.
     pub caller: String,
-    /// The node that the caller expected at this address.
+    /// The member that the other cluster expects at this node's address.
     pub expected: NodeId,
 }
 

@@ -1,5 +1,5 @@
 //! The cluster secret and the root credentials: given by the operator, or generated at the first start and kept in
-//! every data directory, so that the loss of the first disk does not lose them. Never logged.
+//! every data directory, so that the loss of the first disk does not lose them. They are never logged.
 
 use std::path::PathBuf;
 
@@ -128,7 +128,7 @@ impl std::fmt::Debug for RootCredentials {
 /// Returns the cluster secret: the given one, else the saved one, else a new one, which is then saved.
 ///
 /// # Errors
-/// [`StartError::Directory`] where no directory could keep it, or only unusable files of it exist.
+/// [`StartError::Directory`] where no directory could store the secret, or every saved copy of it is unusable.
 pub fn cluster_secret(directories: &[PathBuf], given: Option<Secret>) -> Result<Secret, StartError> {
     if let Some(given) = given {
         return Ok(given);
@@ -170,7 +170,7 @@ fn read_secret(directories: &[PathBuf]) -> Result<(Option<Secret>, Vec<PathBuf>)
 /// they were just generated.
 ///
 /// # Errors
-/// [`StartError::Directory`] where no directory could keep them, or only unusable files of them exist.
+/// [`StartError::Directory`] where no directory could store the credentials, or every saved copy of them is unusable.
 pub fn root_credentials(
     directories: &[PathBuf],
     given: Option<RootCredentials>,

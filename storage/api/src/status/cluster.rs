@@ -16,7 +16,7 @@ pub struct Overview {
     pub nodes: Vec<NodeNews>,
     /// The leader of each Raft group that has one.
     pub leaders: Vec<(GroupId, ReplicaId, DiskId)>,
-    /// The nodes that claim membership and are rejected.
+    /// The nodes that claim to be members of the cluster, but whose heartbeats or disks are rejected.
     pub refused: Vec<RefusedNode>,
 }
 

@@ -13,7 +13,7 @@ pub struct DamagedCopy {
     pub bad_blocks: u128,
 }
 
-/// The problems of a disk that is up.
+/// The known damage and file system properties of a disk that is up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskCondition {
     /// The disk's data directory.
@@ -42,9 +42,9 @@ impl DiskCondition {
 pub struct MetadataDamage {
     /// The damaged column families; empty if there is no known damage.
     pub families: Vec<String>,
-    /// How many key ranges the last scan could not read.
+    /// How many key ranges the last metadata scan could not read.
     pub ranges: u64,
-    /// Some of the objects whose bodies are affected, as `s3://BUCKET/KEY`. Only in the result of a scan.
+    /// Some of the objects whose bodies are affected, as `s3://BUCKET/KEY`. Set only in the result of a metadata scan.
     pub objects: Vec<String>,
     /// Why the last attempt to repair the damage failed.
     pub obstacle: Option<String>,

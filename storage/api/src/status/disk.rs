@@ -9,7 +9,7 @@ pub struct Listed {
     pub id: ChunkId,
     /// The chunk's length, in bytes.
     pub len: u32,
-    /// When the chunk was last put or touched.
+    /// When the chunk was last put, or its protection from garbage collection was last renewed.
     pub touched_ms: UnixMillis,
     /// When garbage collection marked the chunk as unreferenced; `None` if it is not marked.
     pub condemned_ms: Option<UnixMillis>,
@@ -30,8 +30,8 @@ impl Stat {
     const LATE_COPY_MS: u64 = 60_000;
 
     /// Whether the copy on `disk` is trusted without verification, for a chunk queued for repair at `queued_ms` with
-    /// good copies on `known`. A damage report has an empty `known` and trusts none, since disks also list unreadable
-    /// copies.
+    /// good copies on `known`. For a chunk queued because of damage, `known` is empty and no copy is trusted, since
+    /// disks also list unreadable copies.
     pub fn is_trusted(self, disk: DiskId, known: &[DiskId], queued_ms: UnixMillis) -> bool {
         !known.is_empty() && (known.contains(&disk) || self.stored_ms.saturating_add(Self::LATE_COPY_MS) >= queued_ms)
     }
@@ -40,9 +40,9 @@ impl Stat {
 /// The progress of a disk's scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
-    /// When the current round began.
+    /// When the current scrub round began.
     pub started_ms: Option<UnixMillis>,
-    /// When the last round ended.
+    /// When the last scrub round ended.
     pub finished_ms: Option<UnixMillis>,
     /// Copies read in the current round, or else in the last one.
     pub checked: u64,

@@ -10,8 +10,8 @@ use super::Epoch;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation(Vec<Recovered>);
 
-/// One run of `cairn recover`. Any cluster maps between the two epochs are lost, along with the ids that they
-/// allocated.
+/// One run of `cairn recover`. Any cluster maps between the epochs `last` and `first` are lost, along with the ids that
+/// they allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovered {
     /// Random, so that independent recoveries can be told apart.
@@ -29,7 +29,7 @@ pub struct Stamp {
     pub id: u64,
 }
 
-/// How a peer's generation relates to the local one.
+/// How a peer's generation (its history of `cairn recover` runs) relates to the local one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
     Same,
@@ -62,7 +62,7 @@ impl Generation {
     }
 
     /// Returns how the generation with this stamp relates to `self`. If the result is `Newer`, only the peer's full
-    /// generation shows whether it really is a successor.
+    /// generation shows whether it really continues the history of `self`.
     pub fn of_stamp(&self, stamp: Stamp) -> Relation {
         let number = usize::try_from(stamp.number).unwrap_or(usize::MAX);
         if number > self.0.len() {

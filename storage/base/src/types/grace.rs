@@ -14,7 +14,7 @@ const MAX_TRANSIT_MS: u64 = 16 * MINUTE_MS;
 const MIN_CHUNKS_MS: u64 = 2 * MAX_TRANSIT_MS;
 /// The part of [`Grace::FLOOR`] that remains for downloads in progress.
 const MIN_MANIFESTS_MS: u64 = 18 * MINUTE_MS;
-/// By how many percentage points the fullest disk must be below the threshold for space pressure to end.
+/// By how many percentage points the fullest disk must be below [`Pressure::percent`] for space pressure to end.
 const HYSTERESIS: u8 = 5;
 
 /// The garbage collection grace period: the time from a delete until its space is free, in milliseconds. From
@@ -24,17 +24,17 @@ const HYSTERESIS: u8 = 5;
 pub struct Grace(pub u64);
 
 impl Grace {
-    /// Space pressure never shrinks the grace period below this.
+    /// A nearly full disk never shortens the garbage collection grace period below this.
     pub const FLOOR: Self = Self(60 * MINUTE_MS);
 
-    /// Returns the effective grace period.
+    /// Returns the grace period in effect: the configured one, or a shorter one while a disk is nearly full.
     pub fn of(settings: &ClusterSettings, pressure: &Pressure) -> Self {
         let most = if pressure.active { pressure.grace_ms.max(Self::FLOOR.0) } else { u64::MAX };
         Self(settings.gc_grace_ms().min(most))
     }
 
-    /// Returns the first collection step: how long an unreferenced manifest stays intact for downloads in progress. A
-    /// sixth of the grace period is left over for the background loops to notice due work.
+    /// Returns the first collection step: how long a manifest that no object references stays intact for downloads in
+    /// progress. A sixth of the grace period is left over for the background loops to notice due work.
     pub fn manifests_ms(self) -> u64 {
         (self.0 - self.0 / 6).saturating_sub(self.chunks_ms()).max(self.0.min(MIN_MANIFESTS_MS))
     }
@@ -55,8 +55,8 @@ impl Grace {
         Duration::from_millis((self.0 / 24).clamp(500, 360 * MINUTE_MS))
     }
 
-    /// How often an upload touches the chunks it has written, so that none is marked for deletion even if space
-    /// pressure begins.
+    /// How often an upload renews the protection of the chunks it has written, so that none is marked for deletion even
+    /// if a nearly full disk shortens the grace period.
     pub fn touch_every_ms(self) -> u64 {
         self.chunks_ms().min(MIN_CHUNKS_MS) / 4
     }
@@ -68,14 +68,14 @@ impl Grace {
 pub struct Pressure {
     /// The file system usage, in percent, at which any one disk triggers pressure; `None` disables pressure.
     pub percent: Option<u8>,
-    /// The grace time under pressure, in milliseconds; no less than [`Grace::FLOOR`].
+    /// The garbage collection grace period while a disk is nearly full, in milliseconds; no less than [`Grace::FLOOR`].
     pub grace_ms: u64,
-    /// Whether the cluster is under pressure now.
+    /// Whether a disk is nearly full now, so that `grace_ms` applies.
     pub active: bool,
 }
 
 /// A change to one field of [`Pressure`], so that an administrator and the root group's leader do not overwrite each
-/// other.
+/// other's changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PressureChange {
     Percent(Option<u8>),

@@ -184,8 +184,8 @@ impl FromStr for ChunkId {
     }
 }
 
-/// The id of one command, the same on each retry. It includes the time of issue, so that a command older than the
-/// stored results can be rejected instead of applied twice.
+/// The id of one command, the same on each retry. It includes the time of issue, so that a command can be rejected,
+/// instead of applied twice, once its group has forgotten the results of commands that old.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OperationId {
     pub issued_ms: super::UnixMillis,
@@ -204,8 +204,8 @@ impl Default for OperationId {
     }
 }
 
-/// The position of a version in its Raft group's log: the index of the log entry and the position of the command within
-/// that entry. A later version compares greater.
+/// The position of an object version in its Raft group's log: the index of the log entry and the position of the
+/// command within that entry. A later version compares greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct VersionId {
     pub log_index: u64,

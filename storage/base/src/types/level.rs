@@ -8,7 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A set of formats. `docs/operations/upgrade.md` lists what each level adds.
+/// A cluster level: the set of stored and transmitted formats that a cluster may use. `docs/operations/upgrade.md`
+/// lists what each level adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(pub u32);
@@ -48,7 +49,8 @@ pub struct LevelTooLow {
     pub current: Level,
 }
 
-/// The progress of an upgrade on one node or disk. Both levels only rise, `required` first.
+/// The progress of an upgrade on one node or disk. Both levels only rise, `required` first, so that older binaries are
+/// locked out before a new format is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Levels {
     /// Binaries that do not support this level can neither open the disk nor call the node.

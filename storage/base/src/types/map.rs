@@ -151,9 +151,9 @@ impl ClusterMap {
         self.disks.iter().filter(|disk| disk.state == DiskState::Active && disk.weight > 0).count().min(3)
     }
 
-    /// Returns `new` as the successor of this map, with the next epoch. Only a recovery skips epochs, so that no epoch
-    /// is used twice, even by nodes that missed the recovery. Returns `None` if `new` belongs to another cluster, or to
-    /// an older or diverged generation.
+    /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no
+    /// epoch is used twice, even by nodes that missed the recovery. Returns `None` if `new` belongs to another cluster,
+    /// or to an older or diverged generation (history of recoveries).
     pub fn succeeded_by(&self, new: Self) -> Option<Self> {
         let next = Epoch(self.epoch.0.checked_add(1)?);
         let epoch = match self.generation.of(&new.generation) {
@@ -164,7 +164,7 @@ impl ClusterMap {
         (self.cluster == new.cluster).then_some(Self { epoch, ..new })
     }
 
-    /// Whether this map replaces `other`: it has a later epoch, or follows a recovery that `other` has missed.
+    /// Whether this map replaces `other`: it has a later epoch, or follows a `cairn recover` that `other` has missed.
     pub fn supersedes(&self, other: &Self) -> bool {
         match other.generation.of(&self.generation) {
             Relation::Newer => true,

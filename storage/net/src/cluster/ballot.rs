@@ -26,7 +26,8 @@ pub struct Candidate {
     pub round: u64,
 }
 
-/// The state that a waiting node publishes: its own candidacy, and the candidate that holds its grant.
+/// The state that a waiting node publishes: its own candidacy, and the candidate to which it has granted the right to
+/// form the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballot {
     pub own: Candidate,
@@ -37,7 +38,8 @@ pub struct Ballot {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     Wait,
-    /// Adopt this ballot. It must be persisted before it is published.
+    /// Adopt this ballot. It must be persisted before it is published, so that a restart cannot undo what other nodes
+    /// have seen.
     Change(Ballot),
     Form,
 }
@@ -49,7 +51,7 @@ struct File {
 }
 
 impl Ballot {
-    /// Creates the initial ballot of a node.
+    /// Creates a node's initial ballot, its vote on which node forms the cluster.
     pub fn new(node: u64) -> Self {
         Self { own: Candidate { node, round: 0 }, granted: None }
     }

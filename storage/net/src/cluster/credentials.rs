@@ -80,7 +80,7 @@ impl Credentials {
         {
             match authority.issue(now) {
                 Ok(tls) => *current = (Arc::new(tls), now),
-                Err(error) => tracing::warn!(%error, "the internal certificate could not be renewed"),
+                Err(error) => tracing::warn!(%error, "failed to renew the internal certificate; keeping the old one"),
             }
         }
         current.0.clone()

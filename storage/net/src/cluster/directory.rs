@@ -195,7 +195,7 @@ enum Plan {
     Make(DiskId),
 }
 
-/// Claims the directories of an existing cluster: opens the usable disks and creates new ones.
+/// Locks and takes over the directories of an existing cluster: opens the usable disks and creates new ones.
 fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
     let Some(newest) = seen.newest().cloned() else { return Err(StartError::NoDirectory) };
     let mut siblings = newest.siblings.clone();
@@ -314,8 +314,8 @@ fn create_disk(path: &Path, identity: &Identity) -> Result<Directory, String> {
     made.map_err(|error| error.to_string())
 }
 
-/// Claims a directory that was absent at startup or disappeared since, if it holds one of this node's disks. `taken`
-/// lists the disks in use. Blocks on the file system.
+/// Locks and takes over a directory that was absent at startup or disappeared since, if it holds one of this node's
+/// disks. `taken` lists the disks in use. Blocks on the file system.
 ///
 /// # Errors
 /// Why the directory cannot be used, as text for the operator. Nothing was changed, unless writing the new incarnation
@@ -364,7 +364,7 @@ fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Direc
     })
 }
 
-/// Claims the directories for a node's first start, or resumes an interrupted first start.
+/// Locks and takes over the directories for a node's first start, or resumes an interrupted first start.
 fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding) -> Result<Claim, StartError> {
     for (path, found) in paths.iter().zip(&seen.0) {
         if let Found::Unreadable(reason) = found {

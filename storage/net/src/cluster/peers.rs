@@ -101,7 +101,7 @@ impl SavedState {
         })
     }
 
-    /// Whether two states are equal apart from the disks' sync positions.
+    /// Whether two states are equal apart from the disks' sync positions (how far their metadata is durable).
     pub fn is_like(&self, other: &Self) -> bool {
         let places = |kept: &Self| {
             let without = |place: &Place| Place { synced: 0, ..place.clone() };
@@ -169,7 +169,7 @@ pub struct Peers {
     refused: BTreeMap<NodeId, (Instant, RefusedNode)>,
     /// Addresses at which a node other than a disk's owner reports a newer incarnation of the disk.
     reported_addresses: HashMap<DiskId, String>,
-    /// The local disks, with their incarnations and their sync position when opened.
+    /// The local disks, with their incarnations and the write position of their metadata when they were opened.
     disks: HashMap<DiskId, (Vec<Incarnation>, u64)>,
     /// The local disks known to be stale copies, with the reason.
     superseded: HashMap<DiskId, &'static str>,
@@ -258,7 +258,8 @@ impl Peers {
         lately.map(|(_, refused)| refused.clone()).collect()
     }
 
-    /// Returns the address and session of another process that recently responded as the node that sent `hello`.
+    /// Returns the address and session (random process id) of another process that recently responded as the node that
+    /// sent `hello`.
     pub fn conflicting_process(&self, hello: &Hello) -> Option<(String, u64)> {
         let peer = self.nodes.get(&hello.node.id)?;
         let is_other = peer.session != hello.session && peer.address != hello.node.address;
@@ -266,8 +267,8 @@ impl Peers {
         (is_other && is_up).then(|| (peer.address.clone(), peer.session))
     }
 
-    /// Records that the process with this session has exited, so that the node may return at another address without
-    /// waiting for the liveness timeout.
+    /// Records that the node's process with the random id `session` has exited, so that the node may return at another
+    /// address without waiting for the liveness timeout.
     pub fn note_exit(&mut self, node: NodeId, session: u64) {
         if let Some(peer) = self.nodes.get_mut(&node).filter(|peer| peer.session == session) {
             peer.answered = None;
@@ -342,7 +343,7 @@ impl Peers {
         self.place(place);
     }
 
-    /// Records a local disk's sync position without marking it as up.
+    /// Records how far a local disk's metadata is durable, without marking the disk as up.
     pub fn note_own(&mut self, place: Place) {
         self.place(place);
     }
@@ -353,8 +354,8 @@ impl Peers {
         self.seen.extend(up.map(|disk| (disk, now)));
     }
 
-    /// Records a disk's location. The recorded incarnation never decreases, nor does the sync position within an
-    /// incarnation.
+    /// Records a disk's location. The recorded incarnation never decreases, nor does the durable position of its
+    /// metadata within an incarnation.
     fn place(&mut self, place: Place) {
         let synced = match self.places.get(&place.disk) {
             Some(known) if known.life.incarnation > place.life.incarnation => return,

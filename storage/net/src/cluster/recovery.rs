@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire;
 
-/// The name of the recovery record in a data directory. Its content is encoded with [`wire::encode`].
+/// The name of the file in a data directory that records a `cairn recover` run. Its content is encoded with
+/// [`wire::encode`].
 const FILE: &str = "recovery";
-/// Maximum size of the recovery record, in bytes.
+/// Maximum size of the file that records a `cairn recover` run, in bytes.
 const MAX_LEN: u64 = 64 << 20;
 /// How many cluster map epochs a recovery skips: more than the lost voters can have committed without this node.
 const EPOCH_GAP: u64 = 1 << 20;
@@ -23,16 +24,16 @@ pub struct SoleVoter {
     pub group: GroupId,
     pub replica: ReplicaId,
     pub disk: DiskId,
-    /// How many voters the group had before. If it had two, no acknowledged write is lost.
+    /// How many voters the group had before the recovery. If it had two, no acknowledged write is lost.
     pub voters: u32,
 }
 
-/// A recovery's record: the surviving voters and the lost disks.
+/// The decisions of a `cairn recover` run: the surviving voters and the lost disks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     /// The Raft groups that continue with one voter.
     pub alone: Vec<SoleVoter>,
-    /// The disks that are lost.
+    /// The disks that are gone for good, and are to be removed from the cluster.
     pub lost: Vec<DiskId>,
     /// A random id for this recovery, if it includes the root group and so starts a new generation of the cluster map.
     /// Recovering only other groups keeps the generation, because no cluster map is lost.
@@ -47,7 +48,7 @@ struct RecoveryV1 {
 }
 
 impl Recovery {
-    /// Loads the pending recovery from the directories, if there is one. Blocks the thread.
+    /// Loads the decisions of a pending `cairn recover` from the directories, if there is one. Blocks the thread.
     pub fn load(directories: &[PathBuf]) -> Option<Self> {
         directories.iter().find_map(|directory| {
             let path = directory.join(FILE);
@@ -58,7 +59,8 @@ impl Recovery {
         })
     }
 
-    /// Returns the path of a recovery record if one exists but no directory has a readable copy. Blocks the thread.
+    /// Returns the path of a file that records a `cairn recover` run, if one exists but no directory has a readable
+    /// copy. Blocks the thread.
     pub fn unreadable(directories: &[PathBuf]) -> Option<PathBuf> {
         let found = directories.iter().map(|directory| directory.join(FILE)).find(|path| path.exists())?;
         Self::load(directories).is_none().then_some(found)
@@ -74,7 +76,7 @@ impl Recovery {
         wire::decode(bytes).ok().or_else(|| wire::decode_version(1, bytes).ok().and_then(old))
     }
 
-    /// Saves the record in a directory. Blocks the thread.
+    /// Saves the recovery's decisions to a file in a data directory. Blocks the thread.
     ///
     /// # Errors
     /// The record cannot be encoded, or the file cannot be written.
@@ -83,7 +85,8 @@ impl Recovery {
         durable::write_atomic(&directory.join(FILE), &bytes, durable::PRIVATE)
     }
 
-    /// Deletes the record from all directories. Called once the cluster map reflects the recovery. Blocks the thread.
+    /// Deletes the recovery's file from all data directories. Called once the cluster map reflects the recovery. Blocks
+    /// the thread.
     pub fn forget(directories: &[PathBuf]) {
         for directory in directories {
             match std::fs::remove_file(directory.join(FILE)) {

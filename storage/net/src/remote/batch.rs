@@ -10,8 +10,8 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 /// Number of requests in flight (slots) below which a query is sent immediately instead of being batched. With only one
 /// slot, callers would wait an extra round trip.
 const SLOTS: usize = 2;
-/// How long a batch waits for a slot before it is sent without one. The wait is limited because the node may be far
-/// away, or a request may hang.
+/// How long a batch of queries waits for one of the [`SLOTS`] before it is sent without one. The wait is limited
+/// because the node may be far away, or a request may hang.
 const MAX_WAIT: Duration = Duration::from_millis(1);
 
 type Waiter<Q, A> = (Q, oneshot::Sender<A>);
@@ -20,7 +20,7 @@ type Waiter<Q, A> = (Q, oneshot::Sender<A>);
 pub(super) struct Batcher<Q, A> {
     max_len: usize,
     slots: Arc<Semaphore>,
-    /// The newest batch, which takes queries until it is full or closed.
+    /// The newest batch of queries, which takes more until it is full or closed.
     newest: Mutex<Option<mpsc::Sender<Waiter<Q, A>>>>,
 }
 

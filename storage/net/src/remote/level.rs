@@ -12,7 +12,7 @@ use super::call::Body;
 use super::{CallError, Remote, VIEW_TIMEOUT};
 use crate::wire::{message, path};
 
-/// Timeout of a request to raise a node's levels. Longer than the node waits for its disks to store them.
+/// Timeout of a request to raise a node's levels. Longer than the node waits for its disks to store the levels.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Remote {

@@ -153,8 +153,8 @@ pub struct Remote {
     /// The cluster id and generation (recovery history) sent with each request; `None` until this process has a
     /// cluster.
     cluster: RwLock<Option<(ClusterId, Stamp)>>,
-    /// The address of a node that rejected this process for having missed a recovery, and so has the current cluster
-    /// map.
+    /// The address of a node that rejected this process for having missed a `cairn recover`, and so has the current
+    /// cluster map.
     newer: Mutex<Option<String>>,
     /// The highest [`Level`] that a node of the cluster has reported as active.
     level: AtomicU32,
@@ -239,7 +239,7 @@ impl Remote {
         answer.message(message::MAX_ANSWER_LEN).await
     }
 
-    /// Fetches the ballot of a node that waits for a cluster to form.
+    /// Fetches a waiting node's ballot, its vote on which node forms the cluster.
     ///
     /// # Errors
     /// See [`CallError`]. A node that is not waiting for a cluster has no such route.

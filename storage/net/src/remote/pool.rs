@@ -72,7 +72,8 @@ impl Pool {
     }
 
     /// Leases a connection to `address` for one request. A new connection is opened in a separate task that survives
-    /// the request, because opening may take longer than the timeout of one heartbeat, and of the next.
+    /// the request, because opening may take longer than a heartbeat's timeout, and a later heartbeat can then use the
+    /// connection.
     pub(super) async fn lease(&self, address: &str, lane: Lane) -> Result<Lease, CallError> {
         if matches!(self.connector.protocol, Protocol::Plain | Protocol::Http1) {
             return self.whole(address.to_owned()).await;

@@ -92,8 +92,9 @@ async fn whole_body(
     Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
 }
 
-/// Rejects callers whose release is too old, and callers of another cluster or generation. The cluster map, heartbeat
-/// and level routes are exempt from the latter check, because callers catch up through them.
+/// Rejects callers whose release is too old, and callers of another cluster or generation (history of recoveries). The
+/// cluster map, heartbeat and level routes are exempt from the latter check, because callers learn of a recovery
+/// through them.
 fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Result<(), Refusal> {
     admit_release(state, request)?;
     if matches!(request.uri().path(), path::VIEW | path::HELLO | path::LEVEL) {

@@ -35,7 +35,7 @@ pub(super) async fn query(State(state): Shared, Path(group): Path<u32>, body: By
 /// request's own permit, and each further one needs another, or fails as busy.
 pub(super) async fn lookups(State(state): Shared, Path(group): Path<u32>, body: Bytes) -> Reply {
     if body.len() > MAX_LOOKUPS_LEN {
-        return Err(Refusal::malformed(format!("the batch is too long (limit {MAX_LOOKUPS_LEN} bytes)")));
+        return Err(Refusal::malformed(format!("the lookup batch is too long (limit {MAX_LOOKUPS_LEN} bytes)")));
     }
     let queries: Vec<ObjectQuery> = decode(&body)?;
     let count = queries.len();

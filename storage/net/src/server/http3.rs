@@ -31,7 +31,7 @@ const MAX_INCOMING: (usize, u64) = (1024, 16 << 20);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound on the timeout that a caller may request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for the last responses to arrive at shutdown: closing a connection discards data in flight.
+/// How long shutdown waits for the last responses to reach their callers: closing a connection discards data in flight.
 const LINGER: Duration = Duration::from_millis(500);
 
 pub(super) fn endpoint(socket: &UdpSocket, credentials: &Credentials) -> io::Result<Endpoint> {

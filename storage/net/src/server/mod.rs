@@ -61,7 +61,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the location of each disk, as far as this node knows.
     fn places(&self) -> Vec<Place>;
 
-    /// Checks a request's context: the sender's cluster, generation and disk incarnations.
+    /// Checks a request's context: the sender's cluster, its generation (history of recoveries) and the disks'
+    /// incarnations.
     ///
     /// # Errors
     /// See [`Stale`].

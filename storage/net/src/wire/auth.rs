@@ -213,7 +213,7 @@ struct Replays {
     old_newest: UnixMillis,
     /// When `young` was last emptied.
     begun: UnixMillis,
-    /// Requests up to this time were evicted, and are rejected.
+    /// Requests signed up to this time may have been evicted, so they are rejected as possible replays.
     forgotten: UnixMillis,
 }
 

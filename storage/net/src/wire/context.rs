@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::{MessageError, decode, encode};
 
-/// The sender's cluster and generation, and the disks that a request involves.
+/// The sender's cluster and generation (history of recoveries), and the disks that a request involves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Context {
     /// The sender's cluster and generation, or `None` for a process that is still looking for a cluster.
@@ -27,7 +27,7 @@ impl Context {
         decode(&hex::decode(text).map_err(|_| MessageError::Malformed)?)
     }
 
-    /// Checks that the sender has this process's cluster and generation.
+    /// Checks that the sender belongs to this process's cluster, and knows of the same `cairn recover` runs.
     ///
     /// # Errors
     /// See [`Stale`].

@@ -30,10 +30,10 @@ pub const MAX_IDS: usize = 16_384;
 pub const MAX_LOOKUPS: usize = 32;
 /// Maximum length in bytes of an object key in a batch of lookups. This is S3's limit.
 pub const MAX_LOOKUP_KEY_LEN: usize = 1024;
-/// Maximum size of an encoded batch of lookups, in bytes.
+/// Maximum size of an encoded batch of object lookups, in bytes.
 pub const MAX_LOOKUPS_LEN: usize = MAX_LOOKUPS * (MAX_LOOKUP_KEY_LEN + 128);
 
-/// The result of one query in a batch of lookups.
+/// The result of one query in a batch of object lookups.
 pub type LookedUp = Result<cairn_storage_api::meta::Answer, ServiceError>;
 
 /// Why a message cannot be decoded or encoded: it has another version, or is malformed.

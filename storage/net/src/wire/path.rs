@@ -83,8 +83,8 @@ pub fn verify(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/verify")
 }
 
-/// POST: takes a cluster map epoch and a chunk id. Succeeds with an empty body if the node has that epoch, and the
-/// chunk exists and is intact.
+/// POST: takes a cluster map epoch and a chunk id. Succeeds with an empty body if the node's map has that epoch, and
+/// the chunk exists and is intact.
 pub fn hold(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/hold")
 }

@@ -32,7 +32,7 @@ impl From<FormatError> for std::io::Error {
     }
 }
 
-/// The format version of everything in this module except batches.
+/// The format version of everything in this module except batches of commands.
 const VERSION: u8 = 1;
 
 /// The format version in which batches of commands are written.
@@ -190,7 +190,7 @@ pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<Option<LogId>, FormatError> 
     Ok(decode::<Option<LogIdV1>>("a log id", bytes)?.map(LogId::from))
 }
 
-/// A replica's identity. Written at creation and changed only when the replica is retired.
+/// A replica's identity. Written at creation and changed only when the replica is retired (deleted for good).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRecord {
     pub cluster: ClusterId,
@@ -271,8 +271,8 @@ pub(crate) fn decode_envelope(bytes: &[u8]) -> Result<Envelope, FormatError> {
     exact("a command", bytes)
 }
 
-/// Builds an encoded batch from encoded envelopes. This works because postcard encodes a struct as its fields in order,
-/// and a sequence as its length followed by its elements. A test compares the result with postcard's.
+/// Builds an encoded batch of commands from encoded envelopes. This works because postcard encodes a struct as its
+/// fields in order, and a sequence as its length followed by its elements. A test compares the result with postcard's.
 pub(crate) fn join_batch(stamped_ms: u64, envelopes: &[Bytes]) -> Result<Bytes, FormatError> {
     let len = envelopes.iter().map(Bytes::len).sum::<usize>() + 24;
     let mut bytes = Vec::with_capacity(len);

@@ -67,7 +67,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Pairs a batch with its encoding, which the caller made with [`codec::join_batch`].
+    /// Pairs a batch of commands with its encoding, which the caller made with [`codec::join_batch`].
     pub(crate) fn new(batch: Batch, encoded: Bytes) -> Self {
         Self { batch: Arc::new(batch), encoded }
     }

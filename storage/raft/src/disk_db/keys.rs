@@ -1,15 +1,17 @@
-//! Database keys of a replica's records and log entries. Keys sort by group, then by replica.
+//! Database keys of a replica's records (identity, vote, log positions) and log entries. Keys sort by group, then by
+//! replica.
 
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
 /// The kind of record that holds a replica's identity. This and the next kinds end a key in the state column family.
 pub(crate) const RECORD: u8 = 0;
 pub(crate) const VOTE: u8 = 1;
-/// The last committed log id that was saved.
+/// The kind of record that holds the last committed log id that was saved.
 pub(crate) const COMMITTED: u8 = 2;
-/// The last purged log id.
+/// The kind of record that holds the last purged log id.
 pub(crate) const PURGED: u8 = 3;
-/// The id of the last entry, written in the same batch as that entry so that a lost log tail is detected.
+/// The kind of record that holds the id of the last log entry. It is written atomically with that entry so that a lost
+/// log tail is detected.
 pub(crate) const PROMISED: u8 = 4;
 
 const PREFIX_LEN: usize = 12;

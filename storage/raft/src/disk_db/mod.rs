@@ -90,7 +90,7 @@ pub struct DiskDb {
     pub(crate) path: PathBuf,
     db: Arc<DB>,
     writer: Arc<Writer>,
-    /// The sequence number stored in the promise file.
+    /// The fsynced sequence number last saved in the promise file, by which the next start detects lost writes.
     noted: AtomicU64,
     noting: Mutex<()>,
     /// Limits the number of concurrent queries that read the disk.
@@ -103,7 +103,7 @@ pub struct DiskDb {
     /// Held while a column family's compactions are turned on or off.
     switching: Mutex<()>,
     began: u64,
-    /// When this instance had acquired RocksDB's lock.
+    /// A time by which this instance had acquired RocksDB's file lock.
     opened: Instant,
     /// The groups of which a replica was started on this instance.
     started_groups: Mutex<HashSet<GroupId>>,
@@ -299,8 +299,8 @@ impl DiskDb {
         self.db.get_cf(&self.state_family()?, key).map_err(io::Error::other)
     }
 
-    /// Lists every replica ever created on this disk, including retired ones, ordered by group and id.
-    /// Blocks the thread.
+    /// Lists every replica ever created on this disk, including deleted (retired) ones, ordered by group and id. Blocks
+    /// the thread.
     pub fn replicas(&self) -> Result<Vec<ReplicaRecord>, io::Error> {
         let family = self.state_family()?;
         let mut records = Vec::new();
@@ -476,7 +476,7 @@ fn promise_path(path: &Path) -> PathBuf {
     path.join("promise")
 }
 
-/// Encodes the promise file: a version byte and the big-endian sequence number.
+/// Encodes the promise file, which records the last fsynced write: a version byte and the big-endian sequence number.
 fn promise_bytes(sequence: u64) -> [u8; 9] {
     let mut bytes = [1; 9];
     bytes[1..].copy_from_slice(&sequence.to_be_bytes());

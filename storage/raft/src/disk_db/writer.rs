@@ -52,7 +52,7 @@ struct Request {
 /// Replicas wait while this many bytes are queued or being written, so that a hung disk cannot exhaust memory.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
-/// A batch is written as soon as it reaches this many bytes.
+/// A batch of queued changes is written as soon as it reaches this many bytes.
 const BATCH_BYTES: usize = 16 << 20;
 
 /// The largest capacity at which the buffer for joining an entry's parts is reused. Fresh memory costs more than the
@@ -72,7 +72,7 @@ struct Queue {
 pub struct WriterStatistics {
     /// The number of requests processed: appends, votes, truncations and purges.
     pub requests: AtomicU64,
-    /// The number of batches that were fsynced.
+    /// The number of write batches that were fsynced.
     pub syncs: AtomicU64,
 }
 

@@ -20,8 +20,8 @@ use super::replicas::{Inner, Replicas};
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
-/// The number of heartbeat intervals for which a follower's ticks stay off after it hears from its leader. They resume
-/// at the next interval, before an election is due.
+/// The number of heartbeat intervals for which a follower's election ticks stay off after it hears from its leader.
+/// They resume at the next interval, before an election is due.
 const TICKLESS_BEATS: u8 = 2;
 /// Like [`TICKLESS_BEATS`], for the followers of a quiescent group. Their election is overdue as soon as ticks resume,
 /// so this value approximates one election timeout.
@@ -34,7 +34,7 @@ const QUIET: u8 = 25;
 /// little behind.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
-/// One replica's heartbeat state. Dropping it ends its task.
+/// One replica's heartbeat state. Dropping it ends the task that sends the replica's heartbeats.
 pub(crate) struct HeartbeatState {
     /// Triggers heartbeats in a separate task, so that a hung replica does not delay the others.
     beats: mpsc::Sender<()>,
@@ -56,12 +56,13 @@ impl HeartbeatState {
         self.trust.store(TICKLESS_BEATS, Relaxed);
     }
 
-    /// Resets this leader's idle count after a request. Returns whether the group was quiescent.
+    /// Resets this leader's idle count after a request. Returns whether the group was quiescent (sending no
+    /// heartbeats).
     pub(crate) fn record_activity(&self) -> bool {
         self.quiet.swap(0, Relaxed) == QUIET
     }
 
-    /// Counts an idle interval. Returns whether the group is quiescent.
+    /// Counts an idle heartbeat interval. Returns whether the group is now quiescent (sends no heartbeats).
     fn rest(&self) -> bool {
         self.quiet.fetch_update(Relaxed, Relaxed, |beats| (beats < QUIET).then(|| beats + 1)).is_err()
     }

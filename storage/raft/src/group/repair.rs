@@ -24,13 +24,13 @@ use crate::disk_db::damage::{Patch, Record};
 use crate::disk_db::{DiskDb, STATE, keys};
 use crate::hole::Hole;
 
-/// How long a replica may take to apply the log up to the agreed entry, including an election. Shorter than
-/// `PAUSE_TIMEOUT`, after which a peer resumes by itself.
+/// How long a replica may take to apply the log up to the entry at which the repair reads the state, including an
+/// election. Shorter than `PAUSE_TIMEOUT`, after which a peer resumes by itself.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
-/// A reply is full after this many bytes of records.
+/// A reply to a repair's read request is full after this many bytes of database records.
 const PAGE_LEN: usize = 1 << 20;
-/// The maximum bytes of fetched records that one repair holds in memory.
+/// The maximum bytes of database records, fetched from peers, that one repair holds in memory.
 const MAX_PATCH_LEN: usize = 256 << 20;
 
 type Peer = (ReplicaId, DiskId);
@@ -57,7 +57,7 @@ pub(crate) enum RepairRequest {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum RepairReply {
-    /// The peer is paused. Holds the index of the last entry that it will apply.
+    /// The peer has paused applying log entries. Holds the index of the last entry that it will apply.
     Paused(u64),
     /// The first records of the range. `is_complete` is false if the reply is full, or the peer's own copy is damaged
     /// beyond these records.
@@ -68,7 +68,7 @@ pub(crate) enum RepairReply {
     Resumed,
     /// The peer is paused for another repair.
     Busy,
-    /// The peer is not at the requested entry.
+    /// The peer's last applied log entry is not the requested one.
     Unavailable,
 }
 
@@ -164,7 +164,8 @@ impl PreparedRepair {
         join_all(peers.map(|(group, peer)| self.inner.request_from_peer(group, peer, resume.clone()))).await;
     }
 
-    /// Fetches the records and resumes the peers. The disk's replicas must have stopped.
+    /// Fetches the records of the unreadable key ranges from the paused peers, and resumes those peers. The disk's
+    /// replicas must have stopped.
     pub async fn fetch(self) -> Patch {
         let sequence = self.db.database().latest_sequence_number();
         let mut families: BTreeSet<_> = self.holes.iter().map(|hole| hole.family).collect();
@@ -205,7 +206,7 @@ impl PreparedRepair {
         Patch { sequence, holes: self.holes, groups, families, records, obstacle }
     }
 
-    /// Reads a range page by page, switching to another peer when one cannot continue.
+    /// Reads a key range from the peers page by page, switching to another peer when one cannot continue.
     async fn fetch_range(
         &self,
         replica: &Replica,
@@ -224,7 +225,7 @@ impl PreparedRepair {
                 from: from.clone().into(),
                 to: to.clone().map(Into::into),
             };
-            let mut cause = "no other replica reached the same log entry";
+            let mut cause = "no other replica could supply the records as of this replica's last applied log entry";
             for peer in peers {
                 let reply = self.inner.request_from_peer(replica.group, *peer, request.clone()).await;
                 let RepairReply::Records { records, is_complete } = reply else { continue };
@@ -238,7 +239,7 @@ impl PreparedRepair {
                 if has_advanced {
                     continue 'pages;
                 }
-                cause = "the same records are damaged on the other replicas";
+                cause = "the records to be repaired are damaged on the other replicas too";
             }
             return Err(cause);
         }

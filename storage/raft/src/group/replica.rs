@@ -226,7 +226,7 @@ impl Replica {
         self.disk.incoming().join(format!("{}-{}", self.group, self.id))
     }
 
-    /// Receives one snapshot frame. Frame 0 starts a new transfer and replaces any other.
+    /// Receives one snapshot frame. Frame 0 starts a new transfer and discards any unfinished one.
     pub(crate) async fn receive_frame(&self, transfer: u64, number: u64, frame: Vec<u8>) -> io::Result<()> {
         self.check_space_for_snapshot()?;
         let current = self.incoming.lock().take();

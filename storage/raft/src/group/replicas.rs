@@ -62,7 +62,7 @@ pub enum ChangeError {
 pub enum Origin {
     /// The replica's id was just allocated. It may be started as new again for as long as it has never voted.
     New,
-    /// The replica has run before. Without its records it is not started, as it would have lost votes and entries.
+    /// The replica has run before. If the disk has no record of it, it lost votes and entries and is not started.
     Existing,
 }
 
@@ -559,7 +559,7 @@ impl Preparation {
         StartError::Refused { group: self.group, replica: self.replica, why: why.to_owned() }
     }
 
-    /// Returns whether the disk has a record of this replica. Fails if the disk's records conflict with starting it.
+    /// Returns whether the disk has this replica's identity record. Fails if the disk's records forbid starting it.
     fn check_record(&self) -> Result<bool, StartError> {
         let Self { group, replica, .. } = *self;
         let lost = |why: String| StartError::Lost { group, replica, why };

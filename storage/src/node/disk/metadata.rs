@@ -18,7 +18,7 @@ type Scan = Shared<BoxFuture<'static, Result<MetadataDamage, String>>>;
 pub struct MetadataScans {
     db: Arc<DiskDb>,
     stop: CancellationToken,
-    /// The last scan, and a token that is cancelled when it has ended.
+    /// The last metadata scan, and a token that is cancelled when it has ended.
     last: Mutex<Option<(Scan, CancellationToken)>>,
 }
 

@@ -36,7 +36,7 @@ use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
 use super::options::NodeOptions;
 
-/// Maximum number of concurrent index lookups per disk.
+/// Maximum number of concurrent chunk index lookups per disk.
 const MAX_INDEX_LOOKUPS: usize = 16;
 /// How long to wait for a chunk store to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,19 +114,20 @@ impl Memory {
 /// Why a disk cannot be used, worded for an operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
-    /// The disk's metadata is lost. Other replicas hold the same metadata, and the disk's chunks may be intact.
+    /// The disk's metadata is missing or corrupt. Other replicas hold the same metadata, and the disk's chunks may be
+    /// intact.
     #[error("{0}")]
     MetadataLost(OpenError),
     #[error("{0}")]
     Other(String),
 }
 
-/// A disk's metadata directory, and the name under which lost metadata is preserved.
+/// A disk's metadata directory, and the name under which unusable metadata is preserved.
 const META: &str = "meta";
 const LOST_META: &str = "meta.lost";
 
 /// Moves a disk's unusable metadata directory to `meta.lost`. If `meta.lost` already exists, deletes the unusable
-/// directory instead, because the first loss may be more informative. Blocks the thread.
+/// directory instead, because the older one may reveal more about the cause. Blocks the thread.
 pub fn quarantine_metadata(disk: &Path) -> std::io::Result<()> {
     let (lost, aside, leftover) = (disk.join(META), disk.join(LOST_META), disk.join("meta.old"));
     match std::fs::remove_dir_all(&leftover) {
@@ -168,8 +169,8 @@ pub struct LocalDisk {
     epoch: Arc<AtomicU64>,
     /// Why this is a stale copy of the disk, once that is known.
     superseded: OnceLock<&'static str>,
-    /// Read-locked by `release` from its epoch check to the deletion. `hold` write-locks it to wait for releases in
-    /// progress.
+    /// Read-locked by `release` from its epoch check to the deletion. `hold` write-locks it to wait for such deletions
+    /// in progress.
     release_lock: tokio::sync::RwLock<()>,
 }
 
@@ -360,7 +361,7 @@ impl LocalDisk {
         }
     }
 
-    /// Runs an index lookup on a blocking thread. Concurrency is bounded, so that a hung disk cannot exhaust the
+    /// Runs a chunk index lookup on a blocking thread. Concurrency is bounded, so that a hung disk cannot exhaust the
     /// threads that other disks need.
     async fn index_lookup<T: Send + 'static>(
         &self,

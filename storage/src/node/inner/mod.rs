@@ -173,7 +173,8 @@ impl Inner {
         self.check_incarnations(disk)
     }
 
-    /// Checks again that the disk is not a stale copy, using what other nodes' heartbeats have reported since.
+    /// Checks again that the disk is not a stale copy, using what other nodes' heartbeats have reported since it was
+    /// opened.
     ///
     /// # Errors
     /// See [`Inner::introduce`].
@@ -236,7 +237,7 @@ impl Inner {
         self.heartbeat_due.notify_one();
     }
 
-    /// Releases all disks, which must be closed already.
+    /// Drops the references to all disks, which must be closed already.
     pub fn forget_disks(&self) {
         self.local.write().clear();
         self.read_only.write().clear();

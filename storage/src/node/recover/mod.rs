@@ -1,6 +1,6 @@
 //! `cairn recover`: lets the surviving local voters continue alone after metadata groups have lost their majority for
-//! good. The operator asserts that the others are lost. Where possible this is verified by contacting them; a voter
-//! that responds does not count as lost.
+//! good. The operator asserts that the other voters are lost. Where possible this is verified by contacting them; a
+//! voter that responds does not count as lost.
 
 mod peers;
 
@@ -137,7 +137,7 @@ impl Recovering {
         }
     }
 
-    /// Returns the plan.
+    /// Returns the changes that the recovery will make.
     pub fn what(&self) -> &Plan {
         &self.plan
     }

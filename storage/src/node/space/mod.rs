@@ -18,13 +18,14 @@ pub use self::read_only::serve_reads;
 use super::disk::LocalDisk;
 use super::inner::Inner;
 
-/// Poll interval while a local disk is near its reserve.
+/// How often free space is checked while a local disk is near its reserve.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Poll interval otherwise. Matches the heartbeats that report the free space of remote disks.
+/// How often free space is checked while no local disk is near its reserve. Matches the heartbeats that report the free
+/// space of remote disks.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause between two passes that reclaim metadata space, unless the earlier pass left work undone.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause after a long reclaim pass, as a multiple of the pass's duration.
+/// The pause after a long pass that reclaims metadata space, as a multiple of the pass's duration.
 const PAUSE_FACTOR: u32 = 4;
 /// A metadata database that writes fewer records per second than this is idle. An object takes about eight records.
 const IDLE_RECORDS_PER_SECOND: f64 = 200.0;
@@ -66,13 +67,13 @@ pub async fn watch(inner: Arc<Inner>) {
 struct SpaceTask {
     /// The task that measures free space. It is separate from `work`, which may take minutes.
     measuring: Option<JoinHandle<()>>,
-    /// The task that runs a reclaim pass and returns its result and duration, or that turns compactions on or off and
-    /// returns `None`.
+    /// The task that runs a pass to reclaim metadata space and returns its result and duration, or that turns
+    /// compactions on or off and returns `None`.
     work: Option<JoinHandle<Option<(Reclaimed, Duration)>>>,
     last_pass: Option<LastPass>,
 }
 
-/// The last reclaim pass, which may have been skipped because nothing had changed.
+/// The last pass to reclaim metadata space, which may have been skipped because nothing had changed.
 struct LastPass {
     began: Instant,
     next_due: Instant,
@@ -115,7 +116,7 @@ impl SpaceTask {
         }
     }
 
-    /// Returns the urgency of a reclaim pass if one is due now, and records it as the last pass.
+    /// Returns the urgency of a pass to reclaim metadata space if one is due now, and records it as the last pass.
     fn due(&mut self, room: SpaceLevel, sequence: u64) -> Option<Urgency> {
         let now = Instant::now();
         let last = self.last_pass.as_ref();

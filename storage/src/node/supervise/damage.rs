@@ -84,7 +84,7 @@ impl Repair {
             let holes = tokio::task::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
             self.holes = db.holes();
             let obstacle = match (holes.unwrap_or_else(|error| Err(error.into())), db.fatal_damage()) {
-                (Err(error), _) => format!("the scan failed: {error}"),
+                (Err(error), _) => format!("the scan for damage failed: {error}"),
                 (Ok(_), Some(error)) if can_be_replaced(inner, disk.id()) => {
                     // The disk then gets new replicas, like one whose metadata does not open.
                     db.fail(&format!("Corruption: the database would not open again: {error}"));
@@ -119,14 +119,15 @@ impl Repair {
         self.retry_delay = MAX_RETRY_DELAY.min(self.retry_delay * 2);
     }
 
-    /// Fetches the replacement records, once the disk has stopped.
+    /// Fetches the damaged metadata's records from other replicas, once the disk has stopped.
     pub async fn fetch(&mut self, prepared: PreparedRepair) {
         let patch = prepared.fetch().await;
         self.pending.obstacle.lock().clone_from(&patch.obstacle);
         self.pending.patch = Some(Arc::new(patch));
     }
 
-    /// Records why a disk has failed. Returns whether the cause is damage, which a rebuild may overcome.
+    /// Records why a disk has failed. Returns whether the cause is damage, which rebuilding the damaged database may
+    /// overcome.
     pub async fn note_failure(&mut self, disk: &LocalDisk, cause: &str) -> bool {
         if disk.store.failure().is_some_and(raft::is_corruption) {
             self.pending.rebuild_index = true;
@@ -218,7 +219,7 @@ impl Pending {
                 Ok(families) => tracing::warn!(%disk, families = families.join(","), "damaged metadata was rebuilt"),
                 Err(error) => {
                     tracing::error!(%disk, path = %path.display(), %error, "failed to rebuild damaged metadata");
-                    *self.obstacle.lock() = Some(format!("the rebuild failed: {error}"));
+                    *self.obstacle.lock() = Some(format!("the metadata rebuild failed: {error}"));
                 }
             }
         }

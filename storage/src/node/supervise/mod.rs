@@ -30,7 +30,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The additional wait after [`CHECK_TIMEOUT`] before a disk counts as hung. A hung disk is closed, and reopened when
 /// it responds again.
 const HANG_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long to wait for a lost disk to close.
+/// How long to wait for a disk to close when it is taken out of use.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial and maximum delay between attempts to reopen an absent disk.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -187,7 +187,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
                 let path = path.to_owned();
                 let aside = tokio::task::spawn_blocking(move || quarantine_metadata(&path)).await;
                 if let Err(error) = aside.unwrap_or_else(|error| Err(error.into())) {
-                    tracing::warn!(%error, "failed to move lost metadata to meta.lost");
+                    tracing::warn!(%error, "failed to move the unusable metadata directory to meta.lost");
                 }
                 pause = MAX_RETRY.min(pause * 2);
             }
@@ -206,11 +206,11 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
 }
 
 enum Absent {
-    /// The disk is missing. That check is cheap, so it needs no backoff.
+    /// The disk is missing. Checking for it is cheap, so retries need no backoff.
     NotThere(String),
     /// The disk is present, but failed to open.
     Unusable(String),
-    /// The disk failed to open because its metadata is lost.
+    /// The disk failed to open because its metadata is missing or corrupt.
     MetadataLost(DiskId, String),
     /// The disk's chunk index is damaged, and can be rebuilt from the segments.
     DamagedIndex(String),

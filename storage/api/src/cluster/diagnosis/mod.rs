@@ -48,7 +48,7 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// All problems, the most serious first.
+    /// All problems of the cluster, the most serious first.
     pub fn problems(&self) -> Vec<Problem> {
         let conflicts = self
             .reports
@@ -143,7 +143,7 @@ impl Observed for Facts<'_> {
     }
 }
 
-/// The problem of the node at `address`, which reported `conflict`.
+/// Builds the problem for the node at `address`, which reported that another cluster lists its address.
 pub fn address_conflict(address: &str, conflict: &AddressConflict) -> Problem {
     let AddressConflict { cluster, caller, expected } = conflict;
     Problem::new(

@@ -34,7 +34,7 @@ use crate::store::StateMachineStore;
 const MARK_FILE: &str = "damaged";
 /// The maximum number of read errors kept until they are attributed to a column family.
 const MAX_PENDING_ERRORS: usize = 16;
-/// The maximum number of damaged objects to report by name.
+/// The maximum number of damaged S3 objects to report by name.
 const MAX_NAMED_OBJECTS: usize = 100;
 
 /// Whether a RocksDB error reports damaged data or a deleted data file, rather than a failing device.
@@ -54,7 +54,7 @@ pub(crate) struct Damage {
     state: Mutex<State>,
     /// Held during a scan for damage, so that only one runs at a time.
     scanning: Mutex<()>,
-    /// Held while the mark file is written.
+    /// Held while the file that lists the damaged column families is written.
     marking: Mutex<()>,
 }
 
@@ -110,7 +110,7 @@ impl DiskDb {
         self.damage.state.lock().families.contains(name)
     }
 
-    /// The key ranges that the last scan could not read.
+    /// The key ranges that the last scan for damage could not read.
     pub fn holes(&self) -> Vec<Hole> {
         self.damage.state.lock().holes.clone()
     }

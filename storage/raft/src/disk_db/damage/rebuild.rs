@@ -22,7 +22,7 @@ use crate::disk_db::{DiskDb, LOG, OpenError, STATE, family};
 use crate::hole::Hole;
 use crate::store::Stores;
 
-/// The name of the old database during a swap.
+/// The name of the old database while the rebuilt one is swapped in.
 const REPLACED: &str = "db.replaced";
 const BATCH_LEN: usize = 4 << 20;
 
@@ -31,12 +31,13 @@ pub(crate) type Record = (&'static str, Vec<u8>, Vec<u8>);
 
 /// Replacement records for the unreadable key ranges (holes) of a stopped database.
 pub struct Patch {
-    /// The database's sequence number when the patch was fetched. Any later write invalidates the patch.
+    /// The database's sequence number when the patch was fetched from other replicas. Any later write invalidates the
+    /// patch.
     pub(crate) sequence: u64,
     pub(crate) holes: Vec<Hole>,
     /// The Raft groups that had a replica on the disk when the patch was fetched.
     pub(crate) groups: BTreeSet<GroupId>,
-    /// The column families whose holes `records` fills completely.
+    /// The column families whose unreadable key ranges `records` fills completely.
     pub(crate) families: BTreeSet<&'static str>,
     pub(crate) records: Vec<Record>,
     /// Why the patch does not cover the other damaged column families.
@@ -87,7 +88,8 @@ pub fn rebuild(
     Ok(plan.families.into_iter().collect())
 }
 
-/// Puts the old database back if a swap was cut off halfway, and removes it if the swap is complete.
+/// Puts the old database back if its swap with a rebuilt one was cut off halfway, and removes the old one if the swap
+/// is complete.
 pub(crate) fn undo_interrupted_swap(path: &Path) -> io::Result<()> {
     let (current, replaced) = (path.join("db"), path.join(REPLACED));
     match (replaced.try_exists()?, current.try_exists()?) {

@@ -15,7 +15,7 @@ pub(crate) const END: [u8; 4] = [0xff; 4];
 /// The maximum number of unreadable ranges (holes) per column family. Beyond it, the rest of the family counts as one
 /// hole.
 const MAX_HOLES: usize = 4096;
-/// The search for a hole's end tries keys up to this many bytes longer than the hole's first key.
+/// The search for the end of an unreadable key range tries keys up to this many bytes longer than its first key.
 const EXTRA_KEY_LEN: usize = 64;
 
 impl DiskDb {

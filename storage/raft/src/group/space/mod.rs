@@ -66,7 +66,8 @@ impl DiskDb {
         self.writer().is_exhausted.load(Ordering::Relaxed)
     }
 
-    /// Whether the disk is exhausted, or `free` bytes suggest that it is, so that [`DiskDb::measure_space`] should run.
+    /// Whether the disk was too full for any write, or `free` bytes suggest that it is now, so that
+    /// [`DiskDb::measure_space`] should run.
     pub fn may_be_exhausted(&self, free: u64) -> bool {
         self.is_exhausted() || free < write_floor(self.reserve)
     }

@@ -35,7 +35,7 @@ impl Inner {
         }
     }
 
-    /// Releases the retained replicas of the disks that were removed.
+    /// Drops the stopped replicas that were kept to serve reads, if their disks were removed.
     pub(crate) fn release_retained(&self) {
         let released: Vec<_> =
             self.rooms.retained.write().extract_if(.., |replica| !self.has_disk(replica.disk.disk())).collect();
@@ -60,7 +60,8 @@ impl Inner {
     }
 
     /// Returns the replica whose state may serve a linearizable read, if some of the group's local replicas have
-    /// stopped on full disks. `running` must have been collected after the read began.
+    /// stopped on full disks. `running` must have been collected after the read began, or a newer leader could be
+    /// missed.
     pub(crate) fn last_leader(&self, group: GroupId, running: &[Arc<Replica>]) -> Option<Arc<Replica>> {
         let mut here = self.retained(group);
         // A leader that can still commit serves reads in the usual way, with leases.

@@ -15,14 +15,14 @@ use super::blob_files::{self, BlobFile};
 use super::write_floor;
 use crate::disk_db::{DiskDb, LOG, largest_compaction};
 
-/// The minimum bytes of garbage worth reclaiming on a disk that has enough free space.
+/// The minimum bytes of deleted metadata worth compacting away on a disk that has enough free space.
 const MIN_GAIN: u64 = 4 << 20;
-/// The maximum bytes of live blobs that one reclaim pass moves.
+/// The maximum bytes of live blobs that one compaction pass moves to new files.
 const MAX_MOVED: u64 = 1 << 30;
 /// An upper estimate of what a table file needs for a record besides its key and value, in bytes.
 const RECORD_OVERHEAD: u64 = 32;
 
-/// How urgently a disk needs space, which decides how much I/O a reclaim pass may spend.
+/// How urgently a disk needs space, which decides how much I/O may be spent on freeing the space of deleted metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
     /// The disk has enough free space and takes many writes.
@@ -45,7 +45,8 @@ impl Urgency {
     }
 }
 
-/// The result of one reclaim pass: the greatest of its steps' results, in the order of the variants.
+/// The result of one pass that frees the space of deleted metadata: the greatest of its steps' results, in the order of
+/// the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reclaimed {
     /// Nothing is left to do until more is written.
@@ -56,7 +57,7 @@ pub enum Reclaimed {
     More,
 }
 
-/// One pass that reclaims space in a metadata database.
+/// One pass of flushes and compactions that frees the space of deleted records in a metadata database.
 struct Pass<'a> {
     db: &'a DiskDb,
     urgency: Urgency,
@@ -71,7 +72,8 @@ impl DiskDb {
         Pass { db: self, urgency, limit: u64::MAX }.run()
     }
 
-    /// Reclaims space as on a full disk, in steps that write at most `spare` bytes each. Blocks the thread.
+    /// Frees the space of deleted metadata as on a full disk, in steps that write at most `spare` bytes each. Blocks
+    /// the thread.
     pub fn make_room(&self, spare: u64) {
         while (Pass { db: self, urgency: Urgency::Short, limit: spare }).run() == Reclaimed::More {}
     }
@@ -184,7 +186,7 @@ impl Pass<'_> {
         !is_pinned && left.is_some_and(|left| self.live_bytes(name, left).is_some())
     }
 
-    /// Flushes a column family if that fits, and returns whether it did.
+    /// Flushes a column family if the free space suffices, and returns whether it did.
     fn flush(&self, name: &str) -> bool {
         // A flush may take twice the budget: it frees the write-ahead log, and RocksDB rounds memtables up to a
         // mebibyte.
