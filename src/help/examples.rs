@@ -49,7 +49,7 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Limit the size of a bucket", "cairn quota photos --bytes 100GiB"),
     ("Show the quota and usage of a user", "cairn quota --user alice"),
     ("Create buckets, users and policies from a file at startup", "cairn server ./data --apply state.toml"),
-    ("Preview the changes that a file declares", "cairn apply state.toml --dry-run"),
+    ("Preview how a file of declared state would change the cluster", "cairn apply state.toml --dry-run"),
     ("Make those changes", "cairn apply state.toml"),
     ("Print the current state as a file for `cairn apply`", "cairn export"),
     ("Fail the next two uploads", "cairn fault add --operation PutObject --error SlowDown --count 2"),
