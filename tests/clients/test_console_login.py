@@ -157,6 +157,14 @@ def test_a_port_of_its_own_has_the_console_alone_and_shares_links_to_s3(chromium
     assert link.startswith(f"{store.server.url if is_named else s3}/") and requests.get(link).content == b"stones"
 
 
+def test_on_a_port_of_its_own_the_commands_to_paste_name_the_s3_port(chromium, store, gateway):
+    address = f"127.0.0.1:{free_port()}"
+    s3 = gateway("--console", address)
+    with window(chromium, f"http://{address}") as page:
+        log_in(page, store.add_user("newcomer"))
+        assert f"export AWS_ENDPOINT_URL={s3}\n" in page.locator("#start-commands").input_value()
+
+
 def test_logging_out_needs_the_token_and_ends_copies_of_the_cookie(chromium, store, gateway):
     url = gateway()
     with window(chromium, url) as page:

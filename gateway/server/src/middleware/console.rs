@@ -265,12 +265,16 @@ pub(super) fn is_secure(service: &Inner, head: &request::Parts) -> bool {
         || head.headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"))
 }
 
-/// Returns the scheme and host at which the browser that sent this POST can reach the S3 API.
+/// Returns the scheme and host at which the browser can reach the S3 API. On the S3 port, it is empty for a
+/// request without an `Origin` header.
 fn s3_origin(service: &Inner, head: &request::Parts) -> String {
     let own = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let beside = || {
         let Port::Console(port) = service.port else { return None };
-        let mut url = reqwest::Url::parse(own).ok()?;
+        // A browser sends no `Origin` header with a GET.
+        let scheme = if is_secure(service, head) { "https" } else { "http" };
+        let host = head.headers.get(HOST)?.to_str().ok()?;
+        let mut url = reqwest::Url::parse(&format!("{scheme}://{host}")).ok()?;
         url.set_port(Some(port)).ok()?;
         Some(url.origin().ascii_serialization())
     };
