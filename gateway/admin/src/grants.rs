@@ -36,8 +36,9 @@ use serde_json::{Value, json};
 
 use crate::api::{json_response, parse_expiry};
 
-/// The maximum number of buckets scanned per response, and (below) the number of grants after which a page ends.
+/// The maximum number of buckets scanned per response.
 const BUCKETS_PER_PAGE: u32 = 100;
+/// The number of grants after which a page ends.
 const GRANTS_PER_PAGE: usize = 1_000;
 
 /// Approximate memory needed to render one grant in a response, in bytes.

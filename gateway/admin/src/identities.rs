@@ -22,12 +22,13 @@ pub(crate) async fn change(gateway: &Gateway, pass: Pass, command: RootCommand) 
     result
 }
 
-/// Like [`change`], for one of several changes. The caller must refresh the user cache after the last one.
+/// Applies an identity change in the root group without refreshing the user cache, unlike [`change`]. For a series of
+/// changes: the caller must refresh the cache after the last one.
 pub(crate) async fn apply(gateway: &Gateway, pass: Pass, command: RootCommand) -> Result<Outcome, S3Error> {
     apply_as(gateway, pass, command, Command::Root).await
 }
 
-/// Like [`apply`], but sends the command that `wrap` builds around the change.
+/// Applies an identity change as [`apply`] does, but sends the command that `wrap` builds around the change.
 pub(crate) async fn apply_as(
     gateway: &Gateway,
     pass: Pass,

@@ -52,7 +52,7 @@ impl<V: Clone> Cache<V> {
         self.insert_heavy(name, value, lifetime, 1);
     }
 
-    /// Like [`Self::insert`], for an entry that counts as `weight` entries.
+    /// Inserts an entry that counts as `weight` entries toward the cache's capacity.
     pub(crate) fn insert_heavy(&self, name: &str, value: V, lifetime: Duration, weight: usize) {
         let now = Instant::now();
         let mut entries = self.entries.write();

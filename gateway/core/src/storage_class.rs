@@ -49,7 +49,7 @@ pub fn label(headers: &HeaderMap) -> Option<Bytes> {
     labelled(headers.get(HEADER)?.as_bytes()).map(|class| Bytes::from_static(class.as_bytes()))
 }
 
-/// Like [`label`] for a new object, but also checks that the class is enabled.
+/// Returns the storage class to record with a new object, as [`label`] does, after checking that the class is enabled.
 ///
 /// # Errors
 /// As [`check_set_up`].

@@ -297,7 +297,7 @@ impl Users {
         self.lookup_or_refresh(|table| table.roles.get(name).cloned()).await
     }
 
-    /// Like [`Self::role`], for an OIDC provider created through IAM.
+    /// Looks up an OIDC provider created through IAM by name, including one that was just created.
     pub async fn provider(&self, name: &str) -> Result<Option<Arc<OidcProvider>>, S3Error> {
         self.lookup_or_refresh(|table| table.providers.get(name).cloned()).await
     }

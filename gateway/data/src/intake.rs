@@ -55,8 +55,8 @@ impl Intake {
         Self::new(headers, payload, body, length)
     }
 
-    /// Like [`Self::from_headers`], but a body with chunked transfer encoding needs no length. Reading such a body
-    /// fails with `EntityTooLarge` after `limit` bytes.
+    /// Takes the body's length and checksums from the headers. Unlike in [`Self::from_headers`], a body with chunked
+    /// transfer encoding needs no length. Reading such a body fails with `EntityTooLarge` after `limit` bytes.
     pub fn up_to(limit: u64, headers: &HeaderMap, payload: Payload, body: Body) -> Result<Self, S3Error> {
         let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
         let codings = headers.get_all(header::TRANSFER_ENCODING);

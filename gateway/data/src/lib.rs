@@ -94,8 +94,8 @@ impl DataPath {
         store::store(&self.0, group, source, spec).await
     }
 
-    /// Like [`Self::store`], for data from within the cluster: copies between metadata groups, and UploadPartCopy. The
-    /// stream must yield exactly `length` bytes.
+    /// Stores data from within the cluster, as [`Self::store`] does a request body. Used for copies between metadata
+    /// groups, and for UploadPartCopy. The stream must yield exactly `length` bytes.
     pub async fn store_stream(
         &self,
         group: GroupId,

@@ -163,7 +163,7 @@ impl Reader {
         }
     }
 
-    /// Like [`Reader::fetch`], but also decrypts the chunk. The range refers to the plaintext.
+    /// Reads a range of an encrypted chunk with [`Reader::fetch`], and decrypts it. The range refers to the plaintext.
     async fn fetch_sealed(&self, unit: Unit, key: &DataKey) -> Result<Vec<Bytes>, ReadError> {
         let (start, end) = (unit.range.start as usize, unit.range.end as usize);
         let first = start / PLAINTEXT_PER_SEGMENT;

@@ -31,7 +31,7 @@ impl Webhook {
         Self::by(Client::builder(), url, timeout, trusted)
     }
 
-    /// Like [`Self::new`], starting from a preconfigured client builder.
+    /// Creates a client from a preconfigured `builder`. The other arguments are those of [`Self::new`].
     pub fn by(builder: ClientBuilder, url: &str, timeout: Duration, trusted: Option<&[u8]>) -> io::Result<Self> {
         let url = url.parse::<Url>().ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
         let url = url.ok_or_else(|| invalid("the webhook address is not a valid http or https URL"))?;

@@ -47,7 +47,8 @@ impl ArnPattern {
         })
     }
 
-    /// Like [`Self::parse`], for `Resource`: only the last part may have variables, and the service must be literal.
+    /// Parses an ARN pattern in `Resource`, where only the last part may have variables, and the service must be
+    /// literal.
     pub(super) fn parse_resource(text: &str, variables: bool) -> Result<Self, String> {
         let arn = Self::parse(text, variables)?;
         if let Self::Parts { head, .. } = &arn {

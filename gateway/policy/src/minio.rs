@@ -41,7 +41,8 @@ pub fn standardize(policy: &mut Value) {
     }
 }
 
-/// Like [`standardize`], for a policy's JSON text. A policy that needs no change is returned byte for byte.
+/// Rewrites the JSON text of a MinIO policy into standard form with [`standardize`]. A policy that needs no change is
+/// returned byte for byte.
 pub fn standard_text(document: &[u8]) -> Cow<'_, [u8]> {
     let given = (document.len() <= MAX_LEN).then(|| serde_json::from_slice::<Value>(document).ok()).flatten();
     let Some(given) = given else { return document.into() };

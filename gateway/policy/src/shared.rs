@@ -19,7 +19,7 @@ struct InUse {
 static IN_USE: LazyLock<Mutex<InUse>> = LazyLock::new(Mutex::default);
 
 impl Policy {
-    /// Like [`Self::parse`], but returns the existing policy if one with this text is in use.
+    /// Parses a policy, or returns the already parsed one if a policy with this text is in use.
     pub fn parse_shared(text: &str, kind: Kind) -> Result<Arc<Self>, Fault> {
         let key = (kind, blake3::hash(text.as_bytes()));
         if let Some(policy) = IN_USE.lock().policies.get(&key).and_then(Weak::upgrade) {

@@ -124,7 +124,8 @@ pub fn as_sent(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&latin_1(text)?).ok()
 }
 
-/// Like `as_sent`, for user metadata: UTF-8 is returned as encoded words (User Guide, "Working with object metadata").
+/// Converts stored user metadata to a header value. Unlike in `as_sent`, UTF-8 is returned as encoded words (User
+/// Guide, "Working with object metadata").
 fn user_value(text: &str) -> Option<HeaderValue> {
     match String::from_utf8(latin_1(text)?) {
         Ok(text) if !text.is_ascii() => HeaderValue::try_from(encoded_words(&text)).ok(),

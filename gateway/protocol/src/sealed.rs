@@ -89,7 +89,7 @@ pub fn seal(secret: &str, plain: &[u8]) -> Option<Vec<u8>> {
     seal_as(secret, &head, plain)
 }
 
-/// Like [`seal`], with the salt, algorithm and nonce given in `head`.
+/// Encrypts a payload as [`seal`] does, with the salt, algorithm and nonce given in `head`.
 fn seal_as(secret: &str, head: &[u8; HEAD_LEN], plain: &[u8]) -> Option<Vec<u8>> {
     let pieces = Pieces::new(secret, head)?;
     let mut sealed = Vec::with_capacity(plain.len() + overhead(plain.len()));

@@ -42,7 +42,7 @@ pub struct Limits {
     pub min_rate: u64,
     /// The window over which `min_rate` is averaged for responses. Also how long a client may read nothing at all.
     pub write_window: Duration,
-    /// Like `write_window`, for request bodies.
+    /// The window over which `min_rate` is averaged for request bodies. Also how long a client may send nothing at all.
     pub read_window: Duration,
     /// How long in-flight requests may continue after the shutdown signal.
     pub shutdown: Duration,

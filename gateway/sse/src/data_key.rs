@@ -27,7 +27,7 @@ pub(crate) async fn open(
     open_for_metadata(kept, access, customer).await
 }
 
-/// Like [`open`], for reading only the metadata, which S3 returns without `kms:Decrypt`.
+/// Decrypts an object's data key for reading only the metadata, which S3 returns without `kms:Decrypt`.
 pub(crate) async fn open_for_metadata(
     kept: &StoredEncryption,
     access: &Access,

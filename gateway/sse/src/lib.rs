@@ -264,8 +264,8 @@ pub async fn open(access: &Access, object: ObjectAnswer, customer: Option<&Custo
     Opened::by(Box::pin(data_key::open(&kept, access, customer)).await?, &kept, object)
 }
 
-/// Like [`open`], for a response that has the object's metadata but not its bytes or checksums. No `kms:` action is
-/// checked.
+/// Decrypts an object's metadata, for a response without the object's bytes or checksums. Unlike [`open`], it checks no
+/// `kms:` action.
 pub async fn open_metadata(
     access: &Access,
     object: ObjectAnswer,
@@ -381,8 +381,8 @@ async fn open_upload(access: &Access, upload: &UploadRecord, headers: &HeaderMap
     }
 }
 
-/// Like [`of_upload`], for listing parts or completing the upload. An SSE-C key is required only if `with_checksums` is
-/// set.
+/// Returns a multipart upload's data key, as [`of_upload`] does, for listing parts or completing the upload. An SSE-C
+/// key is required only if `with_checksums` is set.
 ///
 /// # Errors
 /// As [`of_upload`].
@@ -399,7 +399,8 @@ pub async fn of_parts(
     open_upload(access, upload, headers).await
 }
 
-/// Like [`insert`], for a newly written object. Also echoes the encryption context.
+/// Adds the encryption headers of a newly written object to a response: those of [`insert`], and the request's
+/// encryption context.
 pub fn insert_new(headers: &mut HeaderMap, attributes: &Attributes, request: &HeaderMap) {
     insert(headers, attributes, request);
     if let (true, Some(context)) = (headers.contains_key(KEY_ID), request.get(CONTEXT)) {

@@ -23,7 +23,7 @@ pub fn plain_bucket() -> Arc<Bucket> {
     bucket_with(&[])
 }
 
-/// Like [`plain_bucket`], with these settings. The bucket's id is 1.
+/// Returns a bucket named `b`, with id 1 and these settings; see [`plain_bucket`].
 pub fn bucket_with(settings: &[(Setting, Bytes)]) -> Arc<Bucket> {
     let fake = Fake::default();
     let id = fake.add_bucket("b", UserId::default());

@@ -171,7 +171,7 @@ impl Cluster {
         self.backend.disks.iter().for_each(|disk| disk.0.lock().clear());
     }
 
-    /// Like `send`, for a request that must fail. Returns the S3 error code.
+    /// Runs an operation that must fail, as if the request had been authenticated. Returns the S3 error code.
     pub async fn fail(&self, method: &str, target: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> String {
         self.send(method, target, headers, body).await.unwrap_err().code.as_str().to_owned()
     }

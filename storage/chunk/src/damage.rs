@@ -111,8 +111,9 @@ impl LostSegments {
         self.0.lock().noticed
     }
 
-    /// Records a complete index scan that began when [`LostSegments::noticed`] returned `noticed`. Forgets the segments
-    /// lost before the scan, except those in `needed`, from which copies that are still needed are missing.
+    /// Records that an index scan has finished, and forgets the segments that were lost before it began. `noticed` is
+    /// the count that [`LostSegments::noticed`] returned before the scan. The segments in `needed` stay on record as
+    /// lost, because they held chunk copies that are still needed and still missing.
     pub fn scanned(&self, noticed: u64, needed: &BTreeSet<u64>) {
         let mut losses = self.0.lock();
         losses.queued = noticed;

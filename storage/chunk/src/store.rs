@@ -213,14 +213,14 @@ impl ChunkStore {
         Ok(found.into_iter().map(|(id, entry)| (id, entry.into())).collect())
     }
 
-    /// As [`ChunkStore::stat`], with the copy's known damage.
+    /// Looks up a chunk without reading it, as [`ChunkStore::stat`] does, and also returns the copy's known damage.
     pub fn stat_with_damage(&self, id: &ChunkId) -> Result<Option<(ChunkInfo, Option<Damage>)>, DiskError> {
         let entry = self.shared.index.get(id)?;
         let damage = entry.as_ref().and_then(|entry| self.shared.segments.damage(id, entry));
         Ok(entry.map(|entry| (entry.into(), damage)))
     }
 
-    /// As [`ChunkStore::list`], with each copy's known damage.
+    /// Lists chunks as [`ChunkStore::list`] does, and also returns each copy's known damage.
     pub fn list_with_damage(
         &self,
         after: Option<ChunkId>,
@@ -254,7 +254,8 @@ impl ChunkStore {
         self.shared.removed_bytes.load(Ordering::Relaxed)
     }
 
-    /// As [`ChunkStore::verify`], but read-only: a record with a damaged header is `Corrupt` until a put replaces it.
+    /// Verifies a chunk's blocks and hash without writing. Unlike in [`ChunkStore::verify`], a record with a damaged
+    /// header is `Corrupt` until a put replaces it.
     pub async fn inspect(&self, id: ChunkId) -> Result<(), DiskError> {
         let inspect = move |copies: Copies| match copies.verify(&id)? {
             (at, Verified::HeaderLost(_)) if copies.mark_corrupt(&id, at, 0, None) => Err(DiskError::Corrupt),

@@ -84,7 +84,7 @@ impl Writer {
 
     fn put(&mut self, job: PutJob) {
         if let Err(error) = self.shared.check() {
-            // Send errors are ignored here and below: the caller may have stopped waiting.
+            // Errors in sending a reply are ignored: the caller may have stopped waiting.
             let _ = job.answer.send(Err(error));
             return;
         }

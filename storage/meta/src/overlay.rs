@@ -70,7 +70,7 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// As [`Overlay::put`], without a copy of the body.
+    /// Adds a pending write of a small object's body. Unlike [`Overlay::put`], it does not copy the body.
     pub(crate) fn put_body(&mut self, key: Key, body: InlineBody) {
         self.pending.insert(key, Some(Value::Body(body)));
     }

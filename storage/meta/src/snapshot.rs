@@ -205,7 +205,7 @@ impl GroupStore {
                 return Err(MetaError::NewerSchema { found: schema, known: SCHEMA });
             }
             Frame::Head { group, .. } if group == self.group => {}
-            Frame::Head { .. } => return Err(MetaError::BadSnapshot("it belongs to another group")),
+            Frame::Head { .. } => return Err(MetaError::BadSnapshot("the snapshot belongs to another Raft group")),
             _ => return Err(MetaError::BadSnapshot("the head frame is missing")),
         }
         let mut count = 0;

@@ -78,7 +78,7 @@ impl<'a> View<'a> {
         Ok(false)
     }
 
-    /// Like [`View::scan`], but returns the decoded values.
+    /// Returns the first `limit` values of `range`, decoded, and whether there are more.
     pub(crate) fn load_range<T: Stored>(&self, range: &KeyRange, limit: usize) -> Result<(Vec<T>, bool), MetaError> {
         let mut out = Vec::new();
         let more = self.scan(range, limit, |key, value| {
@@ -94,7 +94,7 @@ impl<'a> View<'a> {
         Ok(self.bucket(bucket)?.map(|(_, epoch)| epoch))
     }
 
-    /// Like `settings`, but uses the cache shared with other views.
+    /// Returns a bucket's settings epoch, as `settings` does, using the cache shared with other views.
     pub(crate) fn cached_settings(&self, bucket: BucketId) -> Result<Option<u64>, MetaError> {
         let Some(epochs) = &self.epochs else { return self.settings(bucket) };
         if let Some(epoch) = epochs.read().get(&bucket) {

@@ -137,7 +137,7 @@ impl StateMachine {
                 io::Error::other(error)
             })?;
         self.applied = Some(applied);
-        // Update readers first: a caller that gets its response below may immediately read what it changed.
+        // Update readers first: once a caller gets its response, it may immediately read what it changed.
         self.next.send_replace(applied.index() + 1);
         run.respond(results);
         *run = Run::default();

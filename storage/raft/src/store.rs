@@ -20,8 +20,8 @@ pub trait StateMachineStore: Send + Sync + 'static {
     /// entries, stores only the marker. Returns the command results of each entry.
     fn apply(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError>;
 
-    /// Like [`StateMachineStore::apply`], but a command that hits damaged records is rejected and changes nothing.
-    /// Other replicas would apply that command, so this is only for a group with a single replica.
+    /// Applies log entries as [`StateMachineStore::apply`] does, but a command that hits damaged records is rejected
+    /// and changes nothing. Other replicas would apply that command, so this is only for a group with a single replica.
     fn apply_around_damage(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
         self.apply(entries, marker)
     }

@@ -443,7 +443,7 @@ fn wire(
 /// Closes and excludes stale disks: those of which another node or local disk has seen a newer state.
 async fn exclude_stale_disks(inner: &Inner, disks: Vec<Arc<LocalDisk>>) -> Vec<Arc<LocalDisk>> {
     for disk in &disks {
-        // Ignore the result: the disk is checked again below, after the heartbeats.
+        // Ignore the result: `check_incarnations` checks the disk again after the heartbeats.
         let _ = inner.introduce(disk);
     }
     heartbeat::send_initial_heartbeats(inner).await;

@@ -23,7 +23,8 @@ const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// How many chunks [`has_every_chunk`] looks up at once.
 const PAGE: u32 = 4096;
 
-/// Periodically advances the removal of this node's replaced disks. Runs until cancelled.
+/// Periodically checks this node's old disks, whose directories now hold new disks. Marks each old disk `Out` in the
+/// cluster map, and `Removed` once its data has been rebuilt on other disks. Runs until cancelled.
 pub async fn follow(view: Arc<View>) {
     loop {
         let replaced = report::disks(&view.inner).into_iter().filter(|disk| disk.replaced_by.is_some());

@@ -17,8 +17,9 @@ use tokio::time::timeout;
 use super::cluster;
 use super::copies::{self, Copies, Copy};
 
-/// How long a disk may take to report its problems, and (below) how long examining a Raft group's chunks may take.
+/// How long a disk may take to report its problems.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long examining a Raft group's chunks may take.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of repair queue entries examined per Raft group. The same limit applies separately to the group's
 /// corrupt chunks that the disks report.

@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 /// The length at which a repair queue counts as a backlog, whatever it contains. This many entries must fit into one
 /// response from a Raft group.
 const BACKLOG: u32 = 8_192;
-/// How long to wait for copies in flight to reach their disks, and (below) the interval between polls of a disk.
+/// How long to wait for copies in flight to reach their disks.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval between polls of a disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The age, in milliseconds, at which a repair queue entry counts as stuck even if all copies exist (one may be
 /// unreadable).

@@ -17,8 +17,9 @@ use super::table::ActionTarget;
 use crate::form::{invalid, members};
 use crate::identities::{built_in, checked_path};
 
-/// The default page size of a listing, and (below) the maximum.
+/// The default page size of a listing.
 const ITEMS: usize = 100;
+/// The maximum page size of a listing.
 const MAX_ITEMS: usize = 1_000;
 
 #[derive(Clone, Copy)]

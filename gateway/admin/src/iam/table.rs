@@ -53,8 +53,9 @@ pub(super) enum Handle {
 pub(super) struct Row {
     pub api: &'static Api,
     pub name: &'static str,
-    /// The name of the response's root element, and (below) of its result element.
+    /// The name of the response's root element.
     pub response: &'static str,
+    /// The name of the response's result element.
     pub result: &'static str,
     pub about: ActionTarget,
     /// The supported parameters. For a list, this is the part before the first dot.

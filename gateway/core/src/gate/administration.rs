@@ -84,7 +84,8 @@ pub fn admit_to_admin_action(gateway: &Gateway, request: &Request, action: Optio
     admit_caller_to_admin_action(gateway, request, &request.caller, action)
 }
 
-/// Like [`admit_to_admin_action`], but uses the policies of `caller`, which may be newer than those in the request.
+/// Authorizes an admin route or a console page, as [`admit_to_admin_action`] does, but by the policies of `caller`,
+/// which may be newer than those in the request.
 ///
 /// # Errors
 /// `AccessDenied`.

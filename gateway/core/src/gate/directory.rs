@@ -26,7 +26,8 @@ const CREATE: &str = "s3:CreateBucket";
 
 /// The buckets that a caller sees in ListBuckets.
 pub enum VisibleBuckets {
-    /// All buckets. For root, and for callers whose policies allow `s3:ListAllMyBuckets`.
+    /// All buckets in the cluster, whoever owns them. For root, and for callers whose policies allow
+    /// `s3:ListAllMyBuckets`.
     All,
     /// Only the buckets that this user owns, because none of the user's policies allows `s3:ListBucket` anywhere.
     OwnedBy(UserId),

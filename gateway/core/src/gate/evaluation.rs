@@ -73,8 +73,8 @@ pub fn of_bucket<'c>(
     of_upload(caller, action, found, (key, None), context, trail)
 }
 
-/// Like [`of_bucket`], for a multipart upload. `initiated` says whether the caller initiated the upload, if that is
-/// known.
+/// Authorizes an action on a multipart upload; see [`of_bucket`]. `initiated` says whether the caller initiated the
+/// upload, if that is known.
 pub fn of_upload<'c>(
     caller: &Identity,
     action: &str,
@@ -183,7 +183,8 @@ fn record_decision(trail: Option<&Trail>, action: &str, decision: &Decision<'_>)
     decision.allowed
 }
 
-/// Like [`of_bucket`], or [`of_object`] if `object` is given, but also returns the reason.
+/// Evaluates an action on a bucket as [`of_bucket`] does, or on `object` as [`of_object`] does, and returns the
+/// decision with its reason.
 pub fn explain(
     caller: &Identity,
     action: &str,
@@ -201,7 +202,7 @@ pub fn explain(
     )
 }
 
-/// Like [`of_service`], but also returns the reason.
+/// Evaluates an action that has no bucket or creates one, as [`of_service`] does. Returns the decision with its reason.
 pub fn explain_service(caller: &Identity, action: &str, bucket: &str, context: &Context<'_>) -> Explained {
     evaluate_on_service(caller, action, bucket, || context, explained)
 }

@@ -212,8 +212,8 @@ pub async fn admit(gateway: &Gateway, row: &Row, request: &Request, version: &Ve
     }
 }
 
-/// Like [`admit`], for an upload's initiator, who needs no other permission to list its parts or abort it. An explicit
-/// Deny still applies.
+/// Authorizes a request on a multipart upload, as [`admit`] does, except that the upload's initiator needs no other
+/// permission to list its parts or abort it. An explicit Deny still applies.
 async fn admit_initiator(gateway: &Gateway, row: &Row, request: &Request) -> Result<Access, S3Error> {
     let id = request.query.get("uploadId").unwrap_or_default();
     let upload: UploadId = id.parse().map_err(|_| Code::AccessDenied)?;

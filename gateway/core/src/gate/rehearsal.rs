@@ -25,8 +25,9 @@ impl Rehearsal {
         Ok(Self { access, bucket })
     }
 
-    /// Evaluates an action with the current request's context. The object is assumed to belong to the bucket's owner
-    /// and to have no tags or ACL. A listing uses the folder of `key` as its prefix.
+    /// Returns whether `who` may perform `action` on `key`, and why, using the current request's context. The object is
+    /// assumed to belong to the bucket's owner and to have no tags or ACL. A listing uses the folder of `key` as its
+    /// prefix.
     pub fn judge(&self, who: &Identity, action: &str, key: &str) -> Explained {
         let (request_context, settings) = (self.access.request_context(), self.access.gateway().settings());
         let context = match action {

@@ -36,12 +36,14 @@ pub struct Directory {
     pub url: String,
     /// The bind DN and password for searches. Without them, searches are anonymous.
     pub lookup: Option<(String, Zeroizing<String>)>,
-    /// The search base for users, and (below) the filter, in which `%s` is the login name.
+    /// The search base for users.
     pub user_base: String,
+    /// The search filter for users, in which `%s` is the login name.
     pub user_filter: String,
-    /// The search base for LDAP groups, and (below) the filter, in which `%d` is the user's DN, and `%s` the login name
-    /// as the directory spells it.
+    /// The search base for LDAP groups.
     pub group_base: String,
+    /// The search filter for LDAP groups, in which `%d` is the user's DN, and `%s` the login name as the directory
+    /// spells it.
     pub group_filter: String,
 }
 

@@ -198,7 +198,9 @@ struct NewBucket {
     tags: Tags,
     /// Whether Object Lock is enabled, which implies versioning.
     lockable: bool,
-    /// Whether this is the request's first attempt, the only one that may release a name reserved with other settings.
+    /// Whether this is the request's first attempt to create the bucket. If an unfinished CreateBucket has reserved the
+    /// name with different [`Self::SETTINGS`], only the first attempt cancels that reservation; later ones fail with
+    /// `OperationAborted`.
     is_first: bool,
 }
 

@@ -184,9 +184,9 @@ async fn create(access: Access, mut request: Request) -> Reply {
     })
 }
 
-/// Like [`current`], but requires read permission, because accepting an offset reveals the object's size, and the new
-/// ETag is derived from the object's content. Creating an object at offset 0 reveals neither, and needs no read
-/// permission.
+/// Fetches the object's current version, as [`current`] does, but requires read permission, because accepting an offset
+/// reveals the object's size, and the new ETag is derived from the object's content. Creating an object at offset 0
+/// reveals neither, and needs no read permission.
 async fn readable(access: &Access, offset: u64) -> Result<(Arc<DirectoryEntry>, Option<ObjectAnswer>), S3Error> {
     if offset == 0
         && let (entry, None) = current(access).await?

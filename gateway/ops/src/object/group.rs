@@ -43,7 +43,8 @@ pub async fn get(access: &Access, wanted: Wanted) -> Result<(Arc<DirectoryEntry>
     }
 }
 
-/// Like [`get`], but also decrypts the object's metadata. `customer` is the request's SSE-C key, if any.
+/// Fetches the requested version with [`get`], and decrypts its metadata. `customer` is the request's SSE-C key, if
+/// any.
 ///
 /// # Errors
 /// `InvalidRequest` if the SSE-C key is wrong, missing or unexpected; `InvalidPartNumber`.
@@ -56,12 +57,13 @@ pub async fn open(
     Ok((entry, sse::open(access, object, customer).await?))
 }
 
-/// Like [`open`], for a response without the object's bytes or checksums. Uses [`sse::open_metadata`].
+/// Fetches the requested version and decrypts its metadata with [`sse::open_metadata`], for a response without the
+/// object's bytes or checksums.
 pub async fn open_metadata(access: &Access, wanted: Wanted, customer: Option<&Customer>) -> Result<Opened, S3Error> {
     sse::open_metadata(access, get_existing_part(access, wanted).await?.1, customer).await
 }
 
-/// Like [`get`], but fails with `InvalidPartNumber` if the object does not have the requested part.
+/// Fetches the requested version with [`get`]. Fails with `InvalidPartNumber` if it lacks the requested part.
 async fn get_existing_part(access: &Access, wanted: Wanted) -> Result<(Arc<DirectoryEntry>, ObjectAnswer), S3Error> {
     let (entry, object) = get(access, wanted).await?;
     if let (Wanted::Part(number) | Wanted::PartHead(number), WantedBytes::Unsatisfiable) = (wanted, &object.bytes) {
@@ -138,7 +140,7 @@ pub async fn check_quota(access: &Access, length: u64, part: Option<(UploadId, u
     Err(rejected(Rejection::QuotaExceeded, access.key()))
 }
 
-/// Like [`check_quota`], for bytes appended to an object.
+/// Rejects an append of `length` bytes that exceeds a quota, before the bytes are stored; see [`check_quota`].
 ///
 /// # Errors
 /// `QuotaExceeded`.

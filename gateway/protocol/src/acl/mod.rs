@@ -142,7 +142,7 @@ impl Acl {
         self.grants_without(None, who, wanted)
     }
 
-    /// As [`Self::grants`], without counting the grants that name the user `ignored`.
+    /// Whether the ACL gives `who` the permission `wanted`, not counting the grants that name the user `ignored`.
     pub fn grants_without(&self, ignored: Option<UserId>, who: Who, wanted: Permission) -> bool {
         self.0.iter().any(|(grantee, permission)| {
             let is_meant = match *grantee {

@@ -14,7 +14,7 @@ pub(super) fn pairs(raw_query: &str) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow
     raw_pairs(raw_query).map(|(name, value)| (decode(name), decode(value)))
 }
 
-/// Like [`pairs`], but a parameter without `=` has no value.
+/// The parameters of a raw query, decoded and in order. Unlike in [`pairs`], a parameter without `=` has no value.
 pub(super) fn pairs_as_sent(raw_query: &str) -> impl Iterator<Item = (Cow<'_, [u8]>, Option<Cow<'_, [u8]>>)> {
     raw_query.split('&').filter(|piece| !piece.is_empty()).map(|piece| match piece.split_once('=') {
         Some((name, value)) => (decode(name), Some(decode(value))),

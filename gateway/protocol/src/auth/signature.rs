@@ -55,7 +55,7 @@ struct Derived {
 }
 
 impl KeyCache {
-    /// Like [`Scope::key`], but reuses the cached signing key if its scope is the same.
+    /// Returns the signing key for `scope`: the cached one if its scope is the same, else one from [`Scope::key`].
     pub(super) fn key(&self, scope: &Scope, secret: &str) -> Key {
         let cached = self.0.lock().as_ref().filter(|last| last.scope == *scope).map(|last| *last.key);
         let key = cached.unwrap_or_else(|| {

@@ -525,7 +525,7 @@ impl SignedRequest {
         self.verify_cached(secret, &KeyCache::default())
     }
 
-    /// Like [`Self::verify`], using the signing key cache that belongs to this secret.
+    /// Verifies the signature as [`Self::verify`] does, using the signing key cache that belongs to this secret.
     pub fn verify_cached(&self, secret: &str, cache: &KeyCache) -> Result<Payload, AuthError> {
         let mut chained = None;
         match &self.signs {

@@ -49,8 +49,8 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Like [`Self::new`], for a document that is stored and later returned. A character reference such as `&#x1;` in
-    /// its text is `MalformedXML`, because no response could represent it.
+    /// Enters the root element of a document that is stored and later returned. Unlike with [`Self::new`], a character
+    /// reference such as `&#x1;` in its text is `MalformedXML`, because no response could represent it.
     pub fn of_setting(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
         Ok(Self { is_setting: true, ..Self::new(document, root)? })
     }
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
         self.read(Self::end)
     }
 
-    /// Like [`Self::finish`], for use within [`Self::read`].
+    /// Checks that no content follows the root element. Use it instead of [`Self::finish`] within [`Self::read`].
     pub fn end(&mut self) -> Result<(), S3Error> {
         if self.depth != 0 {
             return Err(malformed());

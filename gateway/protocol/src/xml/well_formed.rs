@@ -1,6 +1,6 @@
 //! Well-formedness checks that the XML parser does not perform itself. No I/O.
 //!
-//! Source: Extensible Markup Language (XML) 1.0, fifth edition. Production numbers below refer to its grammar.
+//! Source: Extensible Markup Language (XML) 1.0, fifth edition. Production numbers in this file refer to its grammar.
 
 /// Maximum attributes per element. S3's own documents need two.
 const MAX_ATTRIBUTES: usize = 64;

@@ -37,7 +37,7 @@ impl Document {
         Self::with_capacity(root, 512)
     }
 
-    /// Like [`Self::new`], with a buffer of `capacity` bytes.
+    /// Starts an S3 response, as [`Self::new`] does, in a buffer of `capacity` bytes.
     pub fn with_capacity(root: &'static str, capacity: usize) -> Self {
         let mut document = Self { out: Vec::with_capacity(capacity), open: Vec::with_capacity(8) };
         document.out.extend_from_slice(PROLOG.as_bytes());
@@ -101,7 +101,7 @@ impl Document {
         self
     }
 
-    /// Like [`Self::text`], for an untrusted name. Writes nothing if XML cannot represent the name or the value.
+    /// Writes `<name>value</name>` for an untrusted name. Writes nothing if XML cannot represent the name or the value.
     pub fn named(&mut self, name: &str, value: &str) -> &mut Self {
         let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));

@@ -161,7 +161,7 @@ pub trait Disks: Send + Sync + 'static {
     /// Returns a handle to a disk, or `None` if it is not in the cluster map.
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>>;
 
-    /// Like [`Self::disk`], with the repair operations.
+    /// Returns a handle to a disk that also has the repair operations; see [`Self::disk`].
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>>;
 
     /// Whether the disk responded recently. A disk that did not is tried last for reads, and skipped for writes.
@@ -219,8 +219,8 @@ impl Client {
         self.command_judged_by(Vec::new(), group, command).await
     }
 
-    /// Like [`Self::command`], but the command is applied only if each bucket in `judged` still has the given settings
-    /// epoch, that is, the settings that authorized the request.
+    /// Sends a command that is applied only if the bucket settings that authorized the request are unchanged. `judged`
+    /// lists each such bucket with its settings epoch (its count of settings changes) at the time of authorization.
     pub async fn command_judged_by(
         &self,
         judged: Vec<(BucketId, u64)>,
@@ -230,7 +230,9 @@ impl Client {
         self.command_of(None, judged, group, command).await
     }
 
-    /// Like [`Self::command_judged_by`], with the `author` to name in the resulting events.
+    /// Sends a command on behalf of `author`, the requester to name in the S3 event notifications that it causes. The
+    /// command is applied only if the settings of the buckets in `judged` are unchanged; see
+    /// [`Self::command_judged_by`].
     pub async fn command_of(
         &self,
         author: Option<Box<Author>>,

@@ -30,7 +30,7 @@ pub enum Wanted {
     Suffix(u64),
     /// One part, by number. Part 1 of a non-multipart object is the whole object.
     Part(u16),
-    /// Like `Part`, but without the bytes, as for HEAD.
+    /// One part, by number as in `Part`, but without its bytes, as for HEAD.
     PartHead(u16),
 }
 
@@ -230,8 +230,8 @@ pub enum Query {
     },
     /// `Answer::Pressure`: the settings and state of disk space pressure (whether a disk is nearly full). Root group.
     Pressure,
-    /// Like `Object`, but requests a lease for caching the result. Returns `Answer::LeasedObject` if the leader grants
-    /// one, else `Answer::Object`. The state machine never sees this query.
+    /// Looks up a version as `Object` does, and requests a lease for caching the result. Returns `Answer::LeasedObject`
+    /// if the leader grants one, else `Answer::Object`. The state machine never sees this query.
     LeasedObject(ObjectQuery),
     /// `Answer::Level`: the cluster level that the group has committed. Any group. Send it only to a node that already
     /// requires a level above 1.
@@ -297,8 +297,8 @@ pub enum Answer {
     /// The bucket and its settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted.
     Bucket(Option<(BucketRecord, u64)>),
     Object {
-        /// The bucket's settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted.
-        /// Likewise in the variants below.
+        /// The bucket's settings epoch (its count of settings changes); `None` if the bucket is unknown or deleted. The
+        /// `settings` field of the other variants means the same.
         settings: Option<u64>,
         object: Option<Box<ObjectAnswer>>,
         /// If there is no object: the delete marker that hides it, or that was requested.

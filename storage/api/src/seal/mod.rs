@@ -316,7 +316,7 @@ impl Keyring {
         Ok(body)
     }
 
-    /// Like [`Self::seal`], but returns URL-safe base64: letters, digits, `-` and `_`.
+    /// Encrypts `plain` as [`Self::seal`] does, and returns it as URL-safe base64: letters, digits, `-` and `_`.
     ///
     /// # Errors
     /// As [`Self::seal`].

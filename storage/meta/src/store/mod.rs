@@ -85,8 +85,9 @@ impl GroupStore {
         self.apply_skipping(entries, marker, &[], &mut VersionId::default())
     }
 
-    /// Like [`GroupStore::apply`], but a command that hits a damaged block gets `Rejection::Damaged` and has no effect.
-    /// The result depends on this disk, so it is only for a group with a single replica.
+    /// Applies log entries as [`GroupStore::apply`] does, but a command that hits a damaged block gets
+    /// `Rejection::Damaged` and has no effect. The result depends on this disk, so it is only for a group with a single
+    /// replica.
     pub fn apply_around_damage<B: Borrow<Batch>>(
         &self,
         entries: &[(u64, B)],
@@ -143,7 +144,7 @@ impl GroupStore {
         queries::evaluate(&self.view(), self.group, query)
     }
 
-    /// Like `query`, but without disk I/O. Returns `None` if the query needs the disk or may read many keys.
+    /// Evaluates a query without disk I/O. Returns `None` if the query needs the disk or may read many keys.
     pub fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, MetaError> {
         match queries::evaluate_if_cheap(|| self.view().in_memory(), self.group, query) {
             Err(error) if error.needs_disk() => Ok(None),

@@ -44,7 +44,7 @@ pub(crate) fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, MetaError> {
     encode_reusing(value, Vec::with_capacity(128))
 }
 
-/// Like [`encode`], but reuses the allocation of `out`, discarding its contents.
+/// Encodes a value for the database, as [`encode`] does, reusing the allocation of `out` and discarding its contents.
 pub(crate) fn encode_reusing<T: Stored>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
     out.clear();
     out.push(T::VERSION);

@@ -329,7 +329,7 @@ impl Peers {
             self.reported_addresses.remove(&place.disk);
             self.place(place);
         }
-        // The sender's own disks were handled above.
+        // The previous loop handled the sender's own disks; this one handles those of other nodes.
         for place in hello.places.iter().filter(|place| place.node != hello.node.id) {
             self.check_own_disk(place);
             self.learn(place);

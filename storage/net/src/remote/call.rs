@@ -113,7 +113,7 @@ impl Remote {
         self.call_as((None, None), address, method, target, body, timeout).await
     }
 
-    /// Like [`Self::call`], but names the request's source and destination disks.
+    /// Sends a request to a node, as [`Self::call`] does, and names the request's source and destination disks.
     pub async fn call_as(
         &self,
         between: DiskRoute,

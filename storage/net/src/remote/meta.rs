@@ -105,8 +105,8 @@ impl Remote {
         Box::pin(self.try_all_nodes(group, target, request_body, begun, leader)).await
     }
 
-    /// Like `submit`, for a `Query::Object`. These queries are sent to the leader in batches, but each times out and
-    /// fails over on its own.
+    /// Sends a `Query::Object` to the Raft group's leader. These queries are sent in batches, but each times out and
+    /// fails over on its own, as in `submit`.
     async fn look_up(self: &Arc<Self>, group: GroupId, query: ObjectQuery) -> Result<Answer, ServiceError> {
         let begun = Instant::now();
         let leader = self.leader(group);

@@ -96,7 +96,7 @@ impl Server {
         Self::start_within(sockets, router, credentials, (MAX_CONNECTIONS, MAX_UNAUTHENTICATED_CONNECTIONS))
     }
 
-    /// Like [`Server::start`], with other connection limits.
+    /// Starts serving, as [`Server::start`] does, with the given connection limits.
     pub(super) fn start_within(
         sockets: &Sockets,
         router: Router,

@@ -64,7 +64,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MessageError> {
     decode_version(VERSION, bytes)
 }
 
-/// Like [`decode`], for a file written with the `expected` earlier version.
+/// Decodes a file that was written with the earlier format version `expected`; see [`decode`].
 ///
 /// # Errors
 /// See [`MessageError`].

@@ -97,7 +97,7 @@ pub struct DiskDb {
     readers: Arc<Semaphore>,
     /// The names of the column families.
     pub(crate) names: Vec<&'static str>,
-    /// See [`DiskDbOptions::reserve`].
+    /// The bytes to keep free on the disk; see [`DiskDbOptions::reserve`].
     pub(crate) reserve: u64,
     compacting: AtomicBool,
     /// Held while a column family's compactions are turned on or off.
@@ -354,8 +354,8 @@ impl DiskDb {
         }
     }
 
-    /// Like [`DiskDb::close`], but also flushes so that the next start need not replay a long write-ahead log. Skips
-    /// the flush if the disk is too full to compact. Blocks the thread.
+    /// Flushes the database and closes it with [`DiskDb::close`], so that the next start need not replay a long
+    /// write-ahead log. Skips the flush if the disk is too full to compact. Blocks the thread.
     pub(crate) fn flush_and_close(&self) {
         // Do these first: if the flush times out, everything after it is abandoned too.
         self.writer.stop();

@@ -23,8 +23,9 @@ use crate::state_machine::Raft;
 /// The number of heartbeat intervals for which a follower's election ticks stay off after it hears from its leader.
 /// They resume at the next interval, before an election is due.
 const TICKLESS_BEATS: u8 = 2;
-/// Like [`TICKLESS_BEATS`], for the followers of a quiescent group. Their election is overdue as soon as ticks resume,
-/// so this value approximates one election timeout.
+/// The number of heartbeat intervals for which election ticks stay off in a follower of a quiescent group, in place of
+/// [`TICKLESS_BEATS`]. Its election is overdue as soon as ticks resume, so this value approximates one election
+/// timeout.
 const TICKLESS_BEATS_QUIESCENT: u8 = 7;
 /// The number of idle intervals after which a Raft group becomes quiescent and stops its heartbeats. It exceeds the
 /// election timeout, because a leader that hangs on a request changes no log and must still be detected.

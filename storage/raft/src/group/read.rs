@@ -71,7 +71,7 @@ fn may_hold_lease(id: ReplicaId, raft: &Raft, log: &Log) -> bool {
 pub(crate) async fn leased_object(leader: &Replica, query: ObjectQuery) -> Result<Answer, RequestFailure> {
     leader.applied(leader.rounds.read_index().await?).await?;
     // Grant no lease in a bucket with event listeners, which `Command::scopes` does not cover. The settings epoch,
-    // compared below, proves that none was added before the grant.
+    // compared in the final `match`, proves that none was added before the grant.
     let granted = match leader.query(Query::BucketSettings { bucket: query.bucket }).await? {
         Answer::BucketSettings { settings: Some(epoch), values }
             if values.iter().all(|(setting, _)| *setting != Setting::Listened) =>

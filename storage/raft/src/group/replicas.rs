@@ -394,7 +394,7 @@ impl Replicas {
         self.elected(group).map(|(_, replica, disk)| (replica, disk))
     }
 
-    /// Like [`Self::leader`], but also returns the term in which the leader was elected.
+    /// Returns the term in which the group's leader was elected, and that leader, as far as its replicas here know.
     pub fn elected(&self, group: GroupId) -> Option<(u64, ReplicaId, DiskId)> {
         let replicas = self.inner.replicas(group);
         let newest = replicas.iter().filter_map(|replica| replica.known_leader()).max();

@@ -83,8 +83,8 @@ impl Recovering {
         Self::plan_with_secret(directories, None).await
     }
 
-    /// Like [`Self::plan`], with the cluster secret for directories that do not store it. Without a secret, all voters
-    /// of a responding node count as alive.
+    /// Plans the recovery as [`Self::plan`] does, given the cluster secret for directories that do not store it.
+    /// Without a secret, all voters of a responding node count as alive.
     ///
     /// # Errors
     /// See [`Self::plan`].

@@ -11,8 +11,9 @@ use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
 use cairn_storage_base::types::{BucketId, GroupId};
 use futures::{StreamExt, TryStreamExt};
 
-/// The number of buckets queried concurrently, and (below) the maximum number of bucket keys that one request seals.
+/// The number of buckets queried concurrently.
 const CONCURRENT_QUERIES: usize = 32;
+/// The maximum number of bucket keys that one admin request encrypts.
 const KEYS_PER_REQUEST: usize = 1_000;
 
 /// The result of re-encrypting one batch of bucket keys.

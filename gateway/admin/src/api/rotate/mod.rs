@@ -18,8 +18,9 @@ use cairn_storage_api::meta::{Outcome, Rejection, RootCommand};
 use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
 use serde_json::{Value, json};
 
-/// The maximum number of secret keys re-encrypted per Raft command, and (below) per request.
+/// The maximum number of secret keys re-encrypted per Raft command.
 const KEYS_PER_COMMAND: usize = 500;
+/// The maximum number of secret keys re-encrypted per admin request.
 const KEYS_PER_REQUEST: usize = 5_000;
 
 /// The maximum number of names in `locked_keys`, the response's list of keys that cannot be decrypted.

@@ -22,15 +22,16 @@ impl Access {
         self.also_with(self.further(action, key, self.version())).await
     }
 
-    /// Like [`Self::also`], for an action with its own `If-Match` condition, or none.
+    /// Authorizes a further action on `key`, as [`Self::also`] does, but with `etag` as that action's own `If-Match`
+    /// condition (`None` for no condition).
     pub async fn also_if(&self, action: &'static str, key: &str, etag: Option<&str>) -> Result<(), S3Error> {
         self.also_with(ExtraAction { if_match: etag.map(str::to_owned), ..self.further(action, key, self.version()) })
             .await
     }
 
-    /// Like [`Self::also`], for a given object version, and without reloading the bucket's settings after a denial.
-    /// Meant for requests on many objects, which should call [`Self::settings`] once beforehand so that the settings
-    /// are current.
+    /// Authorizes a further action on a given object version. Unlike [`Self::also`], it does not reload the bucket's
+    /// settings after a denial. Meant for requests on many objects, which should call [`Self::settings`] once
+    /// beforehand so that the settings are current.
     ///
     /// # Errors
     /// `AccessDenied`.
@@ -39,7 +40,8 @@ impl Access {
         self.allow_with(self.further(action, key, version))
     }
 
-    /// Like [`Self::allow`], for an action with its own `If-Match` condition, or none.
+    /// Authorizes a further action on an object version, as [`Self::allow`] does, but with `etag` as that action's own
+    /// `If-Match` condition (`None` for no condition).
     pub fn allow_if(
         &self,
         action: &'static str,
@@ -79,7 +81,7 @@ impl Access {
         self.admit_to_read_version(key, &Version::Current).await
     }
 
-    /// Like [`Self::admit_to_read`], for any version.
+    /// Authorizes reading the given version of an object, for a request whose response reveals something about it.
     pub async fn admit_to_read_version(&self, key: &str, version: &Version) -> Result<(), S3Error> {
         let [action] = *read_actions(version);
         self.also_with(self.further(action, key, version)).await?;

@@ -125,7 +125,8 @@ impl Access {
         Self::open_of_upload(gateway, caller, actions, place, expected_owner, OnceLock::new())
     }
 
-    /// Like [`Self::open`], where `initiated` says whether the caller initiated the request's multipart upload.
+    /// Looks up the bucket and authorizes the request, as [`Self::open`] does. `initiated` says whether the caller
+    /// initiated the request's multipart upload.
     pub(super) async fn open_of_upload(
         gateway: &Gateway,
         (caller, mut request_context): (&Caller, RequestContext),
@@ -169,7 +170,7 @@ impl Access {
         } else if caller.is_anonymous() && !gateway.may_look_up_anonymously(bucket)? {
             return Err(Code::SlowDown.into());
         }
-        // Rare paths are boxed, here and below. Otherwise they would enlarge every request's future, which is copied.
+        // This function boxes its rare paths. Otherwise they would enlarge every request's future, which is copied.
         let found = match caller.is_anonymous() {
             true => Box::pin(find_for_anonymous(gateway, bucket)).await?,
             false => Box::pin(Bucket::find(gateway, bucket)).await?,
@@ -371,8 +372,8 @@ impl Access {
         Err(Code::OperationAborted.into())
     }
 
-    /// Like [`Self::query`], for a command. Never returns `Rejection::UnknownBucket` or `Rejection::SettingsChanged`.
-    /// The operation maps the other rejections to errors.
+    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::query`] does. Never
+    /// returns `Rejection::UnknownBucket` or `Rejection::SettingsChanged`. The operation maps the others to errors.
     pub async fn command(
         &self,
         command: impl Fn(BucketId) -> Command,
@@ -380,7 +381,7 @@ impl Access {
         self.command_for(None, |bucket| Ok(command(bucket.entry.id))).await
     }
 
-    /// Like [`Self::command`], for a command that reads from `source`, another bucket in the same metadata group.
+    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::command`].
     /// Returns `Rejection::SourceChanged` if the source's settings have changed since reading it was authorized.
     pub async fn command_from(
         &self,
@@ -392,8 +393,8 @@ impl Access {
         self.command_for(Some(checked), |bucket| Ok(command(bucket.entry.id))).await
     }
 
-    /// Like [`Self::command`], for a command built from the settings in `found`. If the settings have changed,
-    /// reauthorizes the request and returns `Rejection::SettingsChanged` instead of retrying.
+    /// Sends a command built from the bucket settings in `found`. If the settings have changed, reauthorizes the
+    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::command`] retries.
     pub async fn command_as(
         &self,
         found: &Bucket,
@@ -464,7 +465,7 @@ impl Access {
         self.change(setting, |bucket| check(bucket).map(|()| value.clone())).await
     }
 
-    /// Like [`Self::set`], where `value` computes the new value from the current settings.
+    /// Sets or removes one bucket setting, whose new value `value` computes from the current settings.
     pub async fn change(
         &self,
         setting: Setting,

@@ -127,8 +127,8 @@ pub fn is_key(key: &str) -> bool {
 /// Additional condition keys for role trust policies.
 const TRUST_POLICY_KEYS: &[&str] = &["sts:externalid", "sts:rolesessionname"];
 
-/// Like [`is_key`], for a role's trust policy, which can also use claims prefixed with the provider's name
-/// (`id.example.com/realms/main:sub`).
+/// Whether a condition key is known in a role's trust policy. Besides the keys of [`is_key`], these include claims
+/// prefixed with the provider's name (`id.example.com/realms/main:sub`).
 pub fn is_key_of_trust(key: &str) -> bool {
     let of_provider = |(_, claim): (&str, &str)| ["aud", "azp", "oaud", "sub"].contains(&claim);
     TRUST_POLICY_KEYS.contains(&key) || is_key(key) || key.rsplit_once(':').is_some_and(of_provider)
@@ -312,7 +312,8 @@ impl RequestContext {
         Self { version, keys: KeySet::NONE, deferred: KeySet::NONE, ..self.clone() }
     }
 
-    /// Like [`Self::of_source`], for an entry of a listing. The audit log still records the listing's decision.
+    /// Returns a copy of the context for reading `version` of an entry of a listing, without the listing's query or
+    /// condition keys. The audit log still records the listing's decision.
     pub fn of_entry(&self, version: Version) -> Self {
         Self { query: Arc::default(), trail: Trail::default(), ..self.of_source(version) }
     }

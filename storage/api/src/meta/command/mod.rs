@@ -86,7 +86,7 @@ pub enum WriteCondition {
 }
 
 impl WriteCondition {
-    /// Evaluates the condition against the ETag of the current version, if there is one.
+    /// Checks that the write's precondition holds for `current`, the ETag of the current version if there is one.
     ///
     /// # Errors
     /// `Rejection::PreconditionFailed`, or `Rejection::NoSuchKey` if it requires a version and none exists.

@@ -96,10 +96,10 @@ pub enum RootCommand {
     /// Cancels a name reservation, so that the bucket can no longer be activated. `Rejection::Exists` if it is already
     /// active. Also succeeds if the name is already free or belongs to another bucket.
     GiveUpBucket { name: String, bucket: BucketId },
-    /// Like `PutPolicy`, but `Rejection::Exists` if the policy exists.
+    /// Creates a policy, validated as in `PutPolicy`. `Rejection::Exists` if the policy exists.
     CreatePolicy { name: String, text: String },
-    /// Like `RemoveUser`, but `Rejection::InUse` if the user has additional keys, groups, or attached or inline
-    /// policies.
+    /// Removes a user, as `RemoveUser` does, but returns `Rejection::InUse` if the user has additional keys, groups, or
+    /// attached or inline policies.
     RemoveBareUser { name: String },
     /// Replaces secret keys with the same secrets encrypted under another master key, skipping any that have changed.
     /// Returns `Outcome::Progress` with the number replaced. `Rejection::Invalid` for a secret that is not encrypted or
@@ -125,7 +125,7 @@ pub enum RootCommand {
     /// `AddUser`, `PutGroup`, `AddRole` or `CreatePolicy`, atomically with a path and tags. Returns `Outcome::Created`.
     /// Validated like those commands, and like `Tag` and `Rename`.
     Create { new: NewEntity, path: String, tags: Vec<(String, String)> },
-    /// Like `AddKey`, but returns `Outcome::Created`.
+    /// Adds an access key, as `AddKey` does, but returns `Outcome::Created`.
     CreateKey { key: AccessKey },
     /// Sets and removes the tags of an IAM entity. `Rejection::NoSuchUser` or its equivalent for the entity;
     /// `Rejection::Invalid` above `MAX_TAG_KEY_LEN` or `MAX_TAG_VALUE_LEN`; `Rejection::LimitExceeded` above
@@ -144,7 +144,7 @@ pub enum RootCommand {
     /// Removes a version of a policy. `Rejection::NoSuchPolicy` if the policy or the version does not exist;
     /// `Rejection::InUse` for the default version.
     RemovePolicyVersion { name: String, version: u32 },
-    /// Like `RemovePolicy`, but `Rejection::InUse` if the policy has more than one version.
+    /// Removes a policy, as `RemovePolicy` does, but returns `Rejection::InUse` if it has more than one version.
     RemoveBarePolicy { name: String },
     /// Changes an OpenID Connect provider. `Rejection::NoSuchProvider`; `Rejection::LimitExceeded` past
     /// `MAX_CLIENT_IDS` and `MAX_THUMBPRINTS`.

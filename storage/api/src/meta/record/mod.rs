@@ -135,7 +135,7 @@ pub enum Label {
     Encryption,
     /// The storage class name, unless it is STANDARD. The only label that listings include.
     StorageClass,
-    /// See [`AnnotationSet`]. Only the state machine sets it, and it does not count toward [`MAX_LABELS_LEN`].
+    /// The version's [`AnnotationSet`]. Only the state machine sets it; it does not count toward [`MAX_LABELS_LEN`].
     Annotations,
 }
 
@@ -293,7 +293,7 @@ pub enum Setting {
     Acl,
     Tagging,
     Cors,
-    /// See [`Versioning`]. The state machine enforces this setting and `ObjectLock`.
+    /// The bucket's [`Versioning`] state. The state machine enforces this setting and `ObjectLock`.
     Versioning,
     /// Enables Object Lock. It cannot be removed, and it keeps versioning enabled.
     ObjectLock,

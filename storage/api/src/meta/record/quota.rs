@@ -11,7 +11,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Whether `growth` fits on top of `held`, both as (objects, bytes). Zero growth always fits.
+    /// Whether the usage `held` stays within the quota if it grows by `growth`, both as (objects, bytes). Zero growth
+    /// always fits.
     pub fn has_room(&self, held: (u64, u64), growth: (u64, u64)) -> bool {
         let fits = |quota: Option<u64>, held: u64, growth: u64| {
             growth == 0 || quota.is_none_or(|quota| held.saturating_add(growth) <= quota)
@@ -39,8 +40,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Whether `comes` may replace `goes`, both as (objects, bytes). A change that does not grow the bucket is always
-    /// allowed, even over quota.
+    /// Whether the bucket stays within its quota if `comes` is added and `goes` is removed, both as (objects, bytes). A
+    /// change that does not grow the bucket is always allowed, even over quota.
     pub fn has_room(&self, comes: (u64, u64), goes: (u64, u64)) -> bool {
         self.counts_from.is_some() || self.quota.has_room((self.objects, self.bytes), growth(comes, goes))
     }

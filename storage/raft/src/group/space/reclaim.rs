@@ -129,7 +129,7 @@ impl Pass<'_> {
         let blobs = self.db.size(name, "rocksdb.live-blob-file-size");
         let tables = self.table_bytes(name) + self.memtable_bytes(name);
         match self.urgency {
-            // One range deletion may cover any number of records, so the counts below can miss garbage.
+            // One range deletion may cover any number of records, so counting deletions can miss garbage.
             Urgency::Short if tables <= self.budget() => return true,
             // RocksDB's own compactions keep up with the tables, but do not weigh the blobs behind them.
             Urgency::Busy if blobs < MIN_GAIN => return false,
