@@ -15,7 +15,7 @@ use cairn_cli_tools::declare::{Apply, Export};
 use cairn_cli_tools::import::Import;
 use clap::{Args, Parser, Subcommand};
 
-use crate::options::SettingArgs;
+use crate::options::{SettingArgs, section};
 
 /// An S3-compatible object store in one binary. Keeps three copies and makes each write durable before acknowledging
 /// it.
@@ -164,16 +164,16 @@ pub struct Server {
     #[arg(required_unless_present = "ephemeral", value_name = "DIR")]
     pub directories: Vec<PathBuf>,
 
-    /// Keep the data in a temporary directory, and remove it at exit
-    #[arg(long, conflicts_with = "directories")]
-    pub ephemeral: bool,
-
     /// TOML file of settings; each key is a flag's name with `_` for `-`
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
     #[command(flatten)]
     pub settings: SettingArgs,
+
+    /// Keep the data in a temporary directory, and remove it at exit (server only)
+    #[arg(long, conflicts_with = "directories", help_heading = section::STARTUP)]
+    pub ephemeral: bool,
 }
 
 #[derive(Debug, Args)]

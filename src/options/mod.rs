@@ -15,7 +15,7 @@ mod read;
 #[cfg(test)]
 mod reference_test;
 mod rpc;
-mod section;
+pub mod section;
 mod services;
 mod settings;
 mod startup;
