@@ -297,6 +297,13 @@ def test_a_secret_comes_from_a_world_readable_file_and_can_be_rotated(site):
     assert (error_code(old.list_buckets), error_code(new.list_buckets)) == ("SignatureDoesNotMatch", None)
 
 
+def test_a_user_without_a_first_key_is_shown_without_a_placeholder(site):
+    site.apply("[users.keyless]")
+    [row] = [line.split() for line in site.cairn("user", "list").stdout.splitlines() if "keyless" in line]
+    assert row[1:] == ["-", "keyless"]
+    assert "first access key" not in site.cairn("user", "info", "keyless").stdout
+
+
 def test_public_read_keeps_the_other_statements(site):
     site.s3.create_bucket(Bucket="shared")
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::shared/*"}

@@ -238,9 +238,17 @@ fn show_user(endpoint: &Endpoint, user: &Value) {
         println!("Groups    {}", names(user, "groups"));
         show_policies(user);
         println!();
-        println!("{:<24}(first access key)", text(user, "access_key"));
+        if let Some(key) = first_key(user) {
+            println!("{key:<24}(first access key)");
+        }
         show_keys(user);
     });
+}
+
+/// Returns the access key that a user was created with. For a user who was created without one, the admin API returns a
+/// placeholder, which contains spaces as no real key does.
+fn first_key(user: &Value) -> Option<&str> {
+    user["access_key"].as_str().filter(|key| !key.contains(' '))
 }
 
 /// Sends a change request and prints the confirmation `what`.

@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::json;
 
 use super::arguments::{Holder, User};
-use super::{attachment, done, rename, show_user};
+use super::{attachment, done, first_key, rename, show_user};
 
 /// Path of the users resource in the admin API.
 const USERS: &str = "/_cairn/admin/v1/users";
@@ -38,7 +38,7 @@ pub async fn user(command: User) -> Result<()> {
             } else {
                 println!("{:<34}{:<24}NAME", "USER ID", "ACCESS KEY");
                 for user in users["users"].as_array().into_iter().flatten() {
-                    let (id, key) = (text(user, "user_id"), text(user, "access_key"));
+                    let (id, key) = (text(user, "user_id"), first_key(user).unwrap_or("-"));
                     println!("{id:<34}{key:<24}{}", text(user, "display_name"));
                 }
             }
