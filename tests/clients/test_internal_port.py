@@ -19,8 +19,8 @@ ENVIRONMENT = {
     "CAIRN_CLUSTER_SECRET": "0123456789abcdef" * 4,
     "CAIRN_RESERVE": "64MiB",
 }
-# Warnings about the test's directories, which every start logs.
-EXPECTED_WARNINGS = re.compile("only one data directory|two disks share one file system")
+# Warnings about the test's directories and about how full their file system is, which have nothing to do with ports.
+EXPECTED_WARNINGS = re.compile("only one data directory|two disks share one file system|space pressure")
 BODY = os.urandom(100_000)
 
 
