@@ -42,8 +42,9 @@ const SLOW_DISK_PENALTY: Duration = Duration::from_secs(10);
 /// all disks are slow, more duplicates would only slow them further.
 const MAX_HEDGED: usize = 16;
 
-/// Maximum attempts to read one range from a busy disk, and the delay before the first retry.
+/// Maximum attempts to read one range from a busy disk.
 const BUSY_ATTEMPTS: u32 = 4;
+/// The delay before the first retry of a read on a busy disk.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The outcome of reading a range from a disk: the disk, the number of attempts on it so far, and its last response.

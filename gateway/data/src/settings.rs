@@ -23,14 +23,14 @@ pub struct DataSettings {
     pub background_bytes: usize,
     /// How many chunks of one body are hashed and sent at once.
     pub chunks_in_flight: usize,
-    /// How far a read runs ahead of its client.
+    /// How many bytes a download reads from the disks before its client has consumed them.
     pub read_ahead_bytes: usize,
-    /// Limit on all bytes that responses and server-side copies have read but not yet consumed.
+    /// Limit on all bytes that responses and server-side copies of objects have read but not yet consumed.
     pub read_pool_bytes: usize,
     /// Size of the in-memory cache of recently written chunks.
     pub recent_bytes: usize,
-    /// If a client sends nothing for this long while other uploads wait for buffer memory, its current chunk is ended
-    /// early to free that memory.
+    /// If a client sends nothing for this long while other uploads wait for buffer memory, its partly filled chunk is
+    /// stored as a shorter chunk to free that memory.
     pub stall: Duration,
     /// If the client sends nothing for this long, the request fails with `RequestTimeout`.
     pub idle: Duration,
@@ -43,8 +43,8 @@ pub struct DataSettings {
     /// How long a fully received body waits for third copies of its chunks that are still being written. Each copy that
     /// is still missing when the body is committed puts its chunk in the repair queue.
     pub third_copy_wait: Duration,
-    /// How long a chunk waits for its third copy when `background_bytes` is used up, before the copy is left to the
-    /// repair process.
+    /// How long an upload waits for a chunk's third copy when there is no memory to finish it in the background. The
+    /// wait ends early if the copy completes or memory becomes free. After the timeout, repair creates the copy.
     pub third_copy_patience: Duration,
 }
 

@@ -21,11 +21,12 @@ use super::write::Written;
 use super::{Shared, Since, Stored};
 use crate::intake::BodySpec;
 
-/// Size in bytes of the next chunk after one was ended early for a slow client. The size doubles again with each
-/// completed chunk.
+/// Size in bytes of an upload's next chunk after a partly filled one was stored to free the memory that a slow client
+/// held. The size doubles again with each completed chunk.
 const SLOW_CHUNK: usize = 256 << 10;
 
-/// A client that takes more than this many `stall` periods to fill a chunk is treated as stalled.
+/// An uploading client counts as stalled if filling one chunk takes more than this many times the longest allowed pause
+/// (`DataSettings::stall`).
 const SLOW_STALLS: u32 = 6;
 
 /// Reads, verifies and stores a whole body. Implements `DataPath::store`, which lists the errors.

@@ -24,8 +24,9 @@ use super::{DataSettings, PlacementFn, Since};
 /// Maximum number of disks that a metadata command can list as holding a body's chunks; see `NewBody::Chunks`.
 const MAX_NAMED_DISKS: usize = 32;
 
-/// Maximum attempts to write one chunk to a busy disk, and the delay before the first retry.
+/// Maximum attempts to write one chunk to a busy disk.
 const BUSY_ATTEMPTS: u32 = 4;
+/// The delay before the first retry of a write on a busy disk.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Timeout for a write to a disk that is not reported as up.

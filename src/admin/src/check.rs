@@ -275,9 +275,9 @@ impl FsckResults {
         for finding in &self.findings {
             *problems.entry(text(finding, "problem")).or_default() += 1;
         }
-        out += &format!("{} chunks are referenced, {} copies are on the disks.\n", self.chunks, self.copies);
+        out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
         let garbage = ByteSize(self.garbage_bytes);
-        out += &format!("{} of the copies ({garbage}) await garbage collection, ", self.garbage_chunks);
+        out += &format!("{} chunk copies ({garbage} in total) await garbage collection, ", self.garbage_chunks);
         out += &format!("{} are moving to other disks.\n", self.misplaced);
         if self.unreachable_copies > 0 {
             out += &format!("{} copies could not be checked: their disks are down.\n", self.unreachable_copies);
@@ -298,10 +298,10 @@ impl FsckResults {
             (true, _) if self.is_clean() => out += "Clean.\n",
             (true, _) => {}
             (false, true) => {
-                out += "Repairable copies are queued for repair; `cairn status` shows how many are left.\n"
+                out += "Repairable chunks are queued for repair; `cairn status` shows how many are left.\n"
             }
             (false, false) => {
-                out += "Run `cairn fsck --repair` to rebuild missing and corrupt copies from intact ones.\n"
+                out += "Run `cairn fsck --repair` to rebuild missing and corrupt chunk copies from intact ones.\n"
             }
         }
         out

@@ -5,13 +5,14 @@ use std::time::Duration;
 /// Settings of the repair and garbage collection tasks.
 #[derive(Debug, Clone)]
 pub struct RepairOptions {
-    /// How long a repair queue entry waits before it is processed, in milliseconds, because the missing copy may still
-    /// be in flight.
+    /// How long a repair queue entry waits before it is processed, in milliseconds, because the chunk's missing copy
+    /// may still be in flight.
     pub settle_ms: u64,
     /// How many chunks repair copies concurrently.
     pub copies_at_a_time: usize,
-    /// A node's maximum repair rate, and its minimum under load, in bytes per second.
+    /// The maximum rate at which a node copies chunks for repair, in bytes per second.
     pub rate: u64,
+    /// The lowest rate to which a node slows repair under load, in bytes per second.
     pub least_rate: u64,
     /// The length of a day in lifecycle rules. Shorter days are for testing.
     pub lifecycle_day: Duration,

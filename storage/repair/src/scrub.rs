@@ -23,9 +23,9 @@ use crate::World;
 const FILE: &str = "scrub.json";
 /// The time over which a scheduled scrub of the whole disk (a round) is spread, and the pause before the next one.
 const PERIOD: Duration = Duration::from_secs(28 * 24 * 60 * 60);
-/// The minimum read rate, and the rate of a scrub started on request, in bytes per second. Both leave bandwidth for
-/// clients.
+/// The minimum read rate of a scheduled scrub, in bytes per second. It leaves bandwidth for clients.
 const MIN_RATE: f64 = 256.0 * 1024.0;
+/// The read rate of a scrub started on request, in bytes per second. It also leaves bandwidth for clients.
 const REQUESTED_RATE: f64 = 64.0 * 1024.0 * 1024.0;
 /// Number of chunks that are listed at a time.
 const STEP: usize = 256;

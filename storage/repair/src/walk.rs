@@ -38,8 +38,9 @@ const FRESH_MS: u64 = 10_000;
 const MAP_PROPAGATION: Duration = Duration::from_secs(2);
 /// How often a paused scan checks for cluster changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How many times a scan retries a failed step or an unresponsive Raft group, and the delay before each retry.
+/// How many times a scan retries a failed step or an unresponsive Raft group.
 const RETRIES: usize = 8;
+/// The delay before each retry of a scan's step.
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
 /// Maximum number of concurrent chunk deletions. They share an fsync.
 const MAX_CONCURRENT_DELETES: usize = 64;

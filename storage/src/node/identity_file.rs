@@ -15,7 +15,7 @@ pub struct IdentityFile {
     life: Incarnation,
     /// Held while the file is read, changed and written back.
     writing: Mutex<()>,
-    /// The cluster levels that the file currently records.
+    /// The required and active format versions (cluster levels) that the file currently records.
     levels: Mutex<Levels>,
 }
 
@@ -31,7 +31,7 @@ impl IdentityFile {
         }
     }
 
-    /// Returns the cluster levels that are durably recorded on this disk.
+    /// Returns the required and active format versions (cluster levels) that are durably recorded on this disk.
     pub fn levels(&self) -> Levels {
         *self.levels.lock()
     }

@@ -1,5 +1,8 @@
 //! A node's part in an upgrade: it stores the cluster level on its disks, refuses callers that are too old, and
 //! completes an upgrade whose `cairn upgrade finish` was interrupted.
+//!
+//! A cluster level is a version number for the formats of stored data and internal messages. A node has two: the
+//! required level, which its callers must support, and the active level, whose formats it may use.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -24,12 +27,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many other nodes are asked for their cluster level in each poll.
 const POLLED_PEERS: usize = 2;
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a disk may take to store a cluster level.
+/// How long a disk may take to record a new format version (cluster level) in its identity file.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of gateways of older releases that are remembered. One is enough to block an upgrade.
 const MAX_OLD_GATEWAYS: usize = 64;
 
-/// A running node's cluster levels, and the gateways of older releases that have called it.
+/// A running node's required and active format versions (cluster levels), and the gateways of older releases that have
+/// called the node.
 pub struct NodeLevels {
     levels: Arc<RwLock<Levels>>,
     /// For each gateway whose newest supported cluster level is below this binary's: that level, and when it last
@@ -73,7 +77,8 @@ impl NodeLevels {
     }
 }
 
-/// Reports the node's cluster levels, after raising them to `raise_to` if that is given.
+/// Reports the format versions (cluster levels) that this node supports, requires of its callers, and uses. If
+/// `raise_to` is given, first raises the last two to it.
 ///
 /// # Errors
 /// `Refused` for a level that this binary does not support, or if a disk could not store it.
@@ -113,7 +118,7 @@ async fn raise(inner: &Inner, disks: &[Arc<LocalDisk>], levels: Levels) -> Resul
     let written = join_all(writes).await;
     let mut current = inner.levels.levels.write();
     if levels.active > current.active {
-        tracing::info!(cluster_level = %levels.active, "the cluster level was raised");
+        tracing::info!(cluster_level = %levels.active, "enabled newer data formats (raised the cluster level)");
     }
     *current = current.merge(levels);
     written.into_iter().collect()
@@ -139,7 +144,7 @@ async fn poll_peers(inner: &Inner, disks: &[Arc<LocalDisk>]) {
     if let Some(level) = reports.map(|report| report.levels.active).max().filter(|level| *level > active)
         && let Err(error) = raise(inner, disks, Levels::at(level)).await
     {
-        tracing::warn!(%error, "failed to adopt the cluster level");
+        tracing::warn!(%error, "failed to enable the newer data formats (cluster level) that other nodes use");
     }
 }
 

@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::ClusterSettings;
 
 const MINUTE_MS: u64 = 60_000;
-/// An upper bound on how long an accepted commit has been in flight. A command is rejected ten minutes after it was
-/// issued, by a clock that lags by less than six minutes (`apply::operations` and `apply::time` in the meta crate).
+/// The longest that the command which commits an upload can be in flight and still be accepted. A Raft group rejects a
+/// command that is over ten minutes old by the group's clock, and that clock is less than six minutes behind the
+/// sender's (`apply::operations` and `apply::time` in the meta crate).
 const MAX_TRANSIT_MS: u64 = 16 * MINUTE_MS;
-/// The minimum chunk grace period that keeps in-flight commits safe: see `plan::gc_verdict` in the repair crate.
+/// The minimum time that a chunk stays marked for deletion, so that an upload whose commit is in flight cannot lose it:
+/// see `plan::gc_verdict` in the repair crate.
 const MIN_CHUNKS_MS: u64 = 2 * MAX_TRANSIT_MS;
 /// The part of [`Grace::FLOOR`] that remains for downloads in progress.
 const MIN_MANIFESTS_MS: u64 = 18 * MINUTE_MS;
@@ -70,7 +72,7 @@ pub struct Pressure {
     pub percent: Option<u8>,
     /// The garbage collection grace period while a disk is nearly full, in milliseconds; no less than [`Grace::FLOOR`].
     pub grace_ms: u64,
-    /// Whether a disk is nearly full now, so that `grace_ms` applies.
+    /// Whether a disk is nearly full now, so that the shorter grace period applies.
     pub active: bool,
 }
 

@@ -72,7 +72,7 @@ pub struct Identity {
     pub siblings: Vec<Sibling>,
     /// The initial voters of all Raft groups, if this node formed the cluster.
     pub founders: Vec<Founder>,
-    /// The cluster levels as last stored on this disk.
+    /// The required and active format versions (cluster levels), as last stored on this disk.
     pub levels: Levels,
 }
 

@@ -1,4 +1,4 @@
-//! Requests that read or raise a node's cluster levels.
+//! Requests that read or raise a node's required and active format versions (cluster levels).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

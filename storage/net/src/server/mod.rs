@@ -77,7 +77,8 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns this node's cluster levels, after raising them to `raise_to` if that is given.
+    /// Returns this node's required and active format versions (cluster levels), after raising them to `raise_to` if
+    /// that is given.
     fn own_levels(&self, _raise_to: Option<Levels>) -> BoxFuture<'_, Result<LevelReport, ServiceError>> {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }

@@ -122,8 +122,9 @@ pub enum Unusable {
     Other(String),
 }
 
-/// A disk's metadata directory, and the name under which unusable metadata is preserved.
+/// The name of a disk's metadata directory.
 const META: &str = "meta";
+/// The name under which an unusable metadata directory is preserved.
 const LOST_META: &str = "meta.lost";
 
 /// Moves a disk's unusable metadata directory to `meta.lost`. If `meta.lost` already exists, deletes the unusable
