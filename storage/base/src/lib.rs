@@ -11,6 +11,7 @@ pub mod lease;
 pub mod placement;
 pub mod probe;
 pub mod queue;
+pub mod shard;
 pub mod text_file;
 pub mod timer;
 pub mod types;

@@ -1,13 +1,14 @@
 //! An atomic batch of index changes, in which each change sees the earlier ones. Only one thread at a time builds
 //! batches (recovery, then the committer), so read-modify-write needs no lock.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use cairn_storage_base::types::ChunkId;
 
 use crate::error::ChunkError;
 use crate::index::{Changes, Entry, Index, Live, Location};
 use crate::segments::Segments;
+use crate::worklist::{WorkItem, Worklist};
 
 pub struct Batch<'a> {
     index: &'a Index,
@@ -17,6 +18,8 @@ pub struct Batch<'a> {
     live: HashMap<u64, Live>,
     /// The copies that this batch replaces or deletes.
     released: Vec<(ChunkId, Location)>,
+    /// The worklist items that this batch adds.
+    listed: HashSet<(Worklist, ChunkId)>,
     changes: Changes,
     /// Whether the changes must be fsynced before they are acknowledged.
     pub sync: bool,
@@ -27,7 +30,8 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     pub fn new(index: &'a Index, segments: &'a Segments) -> Self {
         let (seen, live, released) = (HashMap::new(), HashMap::new(), Vec::new());
-        Self { index, segments, seen, live, released, changes: Changes::default(), sync: false, frees: false }
+        let (listed, changes) = (HashSet::new(), Changes::default());
+        Self { index, segments, seen, live, released, listed, changes, sync: false, frees: false }
     }
 
     /// The chunk's entry, with the changes made so far.
@@ -48,6 +52,24 @@ impl<'a> Batch<'a> {
         live.chunks += 1;
         live.bytes += u64::from(entry.len);
         self.update(id, entry);
+        self.add_work(Worklist::New, id);
+    }
+
+    /// Puts a piece on a worklist, if the index keeps worklists.
+    pub fn add_work(&mut self, list: Worklist, id: ChunkId) {
+        if self.index.has_worklists() {
+            self.changes.set_work(list, &id, Some(rand::random()));
+            self.listed.insert((list, id));
+        }
+    }
+
+    /// Removes an item from its worklist, unless its piece was added again after the item was read.
+    pub fn finish_work(&mut self, item: &WorkItem) -> Result<(), ChunkError> {
+        let is_unchanged = self.index.work_stamp(item.list, &item.id)? == Some(item.stamp);
+        if is_unchanged && !self.listed.contains(&(item.list, item.id)) {
+            self.changes.set_work(item.list, &item.id, None);
+        }
+        Ok(())
     }
 
     /// Updates a chunk's entry without changing its location.
@@ -60,6 +82,9 @@ impl<'a> Batch<'a> {
     pub fn remove(&mut self, id: ChunkId, entry: &Entry) {
         self.release(&id, entry);
         self.changes.remove(&id);
+        if self.index.has_worklists() {
+            Worklist::ALL.into_iter().for_each(|list| self.changes.set_work(list, &id, None));
+        }
         self.seen.insert(id, None);
     }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::types::{ChunkId, UnixMillis};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::batch::Batch;
@@ -18,6 +18,7 @@ use crate::file::SegmentFile;
 use crate::format::record_len;
 use crate::index::{Entry, Location};
 use crate::shared::Shared;
+use crate::worklist::{WorkItem, Worklist};
 
 /// The maximum number of operations that share one index write.
 const BATCH: usize = 1024;
@@ -43,6 +44,10 @@ pub enum Op {
     Condemn { ids: Vec<ChunkId>, answer: Responder<Vec<bool>> },
     /// Deletes a chunk if it has been marked as garbage for at least `grace_ms`. Returns whether it did.
     Drop { id: ChunkId, grace_ms: u64, answer: Responder<bool> },
+    /// Deletes each chunk whose last touch is at the given time. Returns for each whether it did.
+    DeleteUntouched { pieces: Vec<(ChunkId, UnixMillis)>, answer: Responder<Vec<bool>> },
+    /// Removes items from worklists, then adds chunks that exist.
+    Work { finished: Vec<WorkItem>, added: Vec<(Worklist, ChunkId)>, answer: Responder<bool> },
     /// Records that the copy at `at` is corrupt, and returns whether that copy still exists. `checksums`, if given,
     /// replace the block checksums in the index entry.
     MarkCorrupt { id: ChunkId, at: Location, bad_blocks: u128, checksums: Option<Box<[u32]>>, answer: Responder<bool> },
@@ -178,6 +183,22 @@ fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op)
                 batch.lookup(&id)?.filter(|entry| marked_for(entry).is_some_and(|marked_for| marked_for >= grace_ms));
             Ok(PendingReply::Flag(answer, remove(batch, id, entry)))
         }
+        Op::DeleteUntouched { pieces, answer } => {
+            let delete = |(id, touched_ms): (ChunkId, UnixMillis)| {
+                let entry = batch.lookup(&id)?.filter(|entry| entry.touched_ms == touched_ms);
+                Ok(remove(batch, id, entry))
+            };
+            Ok(PendingReply::Flags(answer, pieces.into_iter().map(delete).collect::<Result<_, ChunkError>>()?))
+        }
+        Op::Work { finished, added, answer } => {
+            finished.iter().try_for_each(|item| batch.finish_work(item))?;
+            for (list, id) in added {
+                if batch.lookup(&id)?.is_some() {
+                    batch.add_work(list, id);
+                }
+            }
+            Ok(PendingReply::Flag(answer, true))
+        }
         Op::MarkCorrupt { id, at, bad_blocks, checksums, answer } => {
             let Some(entry) = batch.lookup(&id)?.filter(|entry| entry.location == at) else {
                 return Ok(PendingReply::Flag(answer, false));
@@ -283,8 +304,12 @@ impl PendingReply {
 fn refuse(op: Op, error: &DiskError) {
     match op {
         Op::Stored(stored) => drop(stored.answer.send(Err(error.clone()))),
-        Op::Touch { answer, .. } | Op::Condemn { answer, .. } => drop(answer.send(Err(error.clone()))),
-        Op::Drop { answer, .. } | Op::MarkCorrupt { answer, .. } => drop(answer.send(Err(error.clone()))),
+        Op::Touch { answer, .. } | Op::Condemn { answer, .. } | Op::DeleteUntouched { answer, .. } => {
+            drop(answer.send(Err(error.clone())))
+        }
+        Op::Drop { answer, .. } | Op::MarkCorrupt { answer, .. } | Op::Work { answer, .. } => {
+            drop(answer.send(Err(error.clone())))
+        }
         Op::Stop => {}
     }
 }

@@ -1,5 +1,6 @@
 //! The chunk store of one disk: append-only segments of self-describing records, and an index that can always be
 //! rebuilt from them. It identifies chunks by id, and knows nothing of metadata, HTTP or references to chunks.
+//! An erasure-coded shard is stored like a chunk, under an id of its own.
 //!
 //! ```text
 //! DIR/chunks/FORMAT                         version of what follows
@@ -64,6 +65,7 @@ mod scan;
 mod segments;
 mod shared;
 mod store;
+mod worklist;
 mod writer;
 
 #[cfg(test)]
@@ -83,6 +85,7 @@ pub use error::ChunkError;
 pub use file::{SegmentDir, SegmentFile, Space};
 pub use recover::{Report, rebuild_index, segment_path};
 pub use store::{ChunkInfo, ChunkStore, Usage, hashes_to};
+pub use worklist::{StoredPiece, WorkItem, Worklist};
 
 /// The store's time source, in milliseconds since the Unix epoch.
 pub type Clock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use cairn_storage_base::buffer::{BUFFER, Buffer};
 use cairn_storage_base::layout::{BLOCK, header_len};
+use cairn_storage_base::shard::PieceCheck;
 use cairn_storage_base::types::ChunkId;
 
 use crate::file::SegmentFile;
@@ -114,11 +115,9 @@ pub enum Verified {
 
 /// Fully verifies a copy: its block checksums, its hash and its record's header.
 pub fn verify(segments: &Segments, id: &ChunkId, entry: &Entry) -> Result<Verified, Fault> {
-    let mut hasher = blake3::Hasher::new();
-    read_pieces(segments, entry, 0..entry.len, |piece| {
-        hasher.update(&piece);
-    })?;
-    if *hasher.finalize().as_bytes() != id.hash {
+    let mut check = PieceCheck::new(id, entry.len as usize);
+    read_pieces(segments, entry, 0..entry.len, |piece| check.update(&piece))?;
+    if !check.passes() {
         return Err(Fault::WrongHash);
     }
     let file = segments.file(entry.location.segment)?;

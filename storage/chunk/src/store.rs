@@ -196,7 +196,10 @@ impl ChunkStore {
         self.change(|answer| Op::Drop { id, grace_ms, answer }).await
     }
 
-    async fn change<T>(&self, op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> Op) -> Result<T, DiskError> {
+    pub(crate) async fn change<T>(
+        &self,
+        op: impl FnOnce(oneshot::Sender<Result<T, DiskError>>) -> Op,
+    ) -> Result<T, DiskError> {
         let (answer, answered) = oneshot::channel();
         self.ops.try_send(op(answer)).map_err(refused)?;
         answered.await.map_err(|_| closed())?
@@ -394,13 +397,10 @@ impl From<Entry> for ChunkInfo {
     }
 }
 
-/// Whether the concatenated bytes hash to the chunk's id. Takes milliseconds of CPU time for 8 MiB.
+/// Whether the concatenated bytes hash to the chunk's id or, for a shard, to the hash that ends it. Takes milliseconds
+/// of CPU time for 8 MiB.
 pub fn hashes_to(id: &ChunkId, data: &[Bytes]) -> bool {
-    let mut hasher = blake3::Hasher::new();
-    for piece in data {
-        hasher.update(piece);
-    }
-    *hasher.finalize().as_bytes() == id.hash
+    cairn_storage_base::shard::is_intact(id, data)
 }
 
 fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ChunkError> {

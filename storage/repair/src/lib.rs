@@ -15,6 +15,7 @@ mod pace;
 mod plan;
 mod pressure;
 mod progress;
+mod ranges;
 mod rebuild;
 mod scrub;
 #[cfg(test)]
@@ -32,11 +33,13 @@ pub use options::RepairOptions;
 pub use pace::Pace;
 pub use pressure::fetch_grace;
 pub use progress::WalkProgress;
+pub use ranges::{RangeDisk, RangeProgress, maintain_ranges};
 pub use scrub::{Scrub, scrub_disk};
 pub use walk::walk_disk;
 pub use world::World;
 
-/// Starts the per-node tasks. The per-disk tasks are [`walk_disk`] and [`scrub_disk`].
+/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], and [`maintain_ranges`] or, under rendezvous
+/// hashing, [`walk_disk`].
 pub fn start(world: &Arc<dyn World>, options: &RepairOptions, stop: &CancellationToken) {
     spawn(stop, pressure::run(world.clone()));
     spawn(stop, collect::run(world.clone()));

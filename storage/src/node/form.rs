@@ -13,8 +13,7 @@ use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection, RootCommand};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::{
-    ClusterMap, ClusterSettings, DiskEntry, DiskId, DiskState, Epoch, Generation, GroupEntry, GroupId, NodeEntry,
-    ROOT_GROUP, ReplicaId, UserId,
+    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, ROOT_GROUP, ReplicaId, UserId,
 };
 use cairn_storage_net::cluster::Identity;
 use cairn_storage_net::cluster::peers::SavedState;
@@ -59,8 +58,7 @@ pub fn first_map(identity: &Identity, node: NodeEntry, epoch: Epoch, weight: imp
         disks: identity.siblings.iter().map(|sibling| disk(&sibling.disk)).collect(),
         groups: groups.into_iter().map(|(id, replicas)| GroupEntry::new(id, replicas)).collect(),
         nodes: vec![node],
-        generation: Generation::default(),
-        settings: ClusterSettings::default(),
+        ..ClusterMap::default()
     }
 }
 

@@ -160,6 +160,7 @@ pub fn map() -> ClusterMap {
         groups: vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(5), DISK)])],
         generation: Generation::default().next(Recovered { id: 300, last: Epoch(1), first: Epoch(2) }),
         settings: ClusterSettings { gc_grace_ms: Some(5), out_after_ms: Some(6) },
+        ..ClusterMap::default()
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod blocks;
 pub mod cache;
+mod ranges;
 pub mod upgrade;
 
 use std::ops::Range;
@@ -16,6 +17,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+pub use self::ranges::{MAX_FETCH_BYTES, MAX_PIECES, RangeService};
 use crate::cluster::report::NodeReport;
 use crate::meta::record::Author;
 use crate::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
@@ -109,6 +111,14 @@ pub fn place_in_page(len: usize) -> usize {
 
 /// The additional disk operations of repair and of administrative commands.
 pub trait RepairService: DiskService {
+    /// Returns the disk's operations for placement by ranges.
+    ///
+    /// # Errors
+    /// The implementation has none.
+    fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
+        Err(DiskError::Refused("the disk does not support placement by ranges".to_owned()))
+    }
+
     /// Lists up to `limit` (at most 16,384) of the disk's chunks in id order, starting after `after`.
     fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>>;
 
@@ -157,6 +167,11 @@ pub struct Client {
 pub trait Disks: Send + Sync + 'static {
     /// The newest cluster map that this process has seen.
     fn map(&self) -> Arc<ClusterMap>;
+
+    /// Tries to fetch a newer cluster map. For a caller that has reason to doubt [`Self::map`].
+    fn refresh_map(&self) -> BoxFuture<'_, ()> {
+        std::future::ready(()).boxed()
+    }
 
     /// Returns a handle to a disk, or `None` if it is not in the cluster map.
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>>;
@@ -278,6 +293,12 @@ impl Client {
 
     pub fn map(&self) -> Arc<ClusterMap> {
         self.disks.map()
+    }
+
+    /// Tries to fetch a newer cluster map, and returns the newest one.
+    pub async fn refreshed_map(&self) -> Arc<ClusterMap> {
+        self.disks.refresh_map().await;
+        self.map()
     }
 
     pub fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {

@@ -1,6 +1,9 @@
 //! Chunk placement: a pure function of the chunk id and the cluster map. It uses no clock, network or floating point,
 //! so every process computes the same result on any platform.
 //!
+//! Where the map has a placement table, a chunk's row names its disks. Rendezvous hashing ranks the remaining disks,
+//! and all disks of a cluster without a table.
+//!
 //! Weighted rendezvous hashing (Thaler and Ravishankar, 1996): each disk draws an exponentially distributed score from
 //! the chunk's id and its own, with its weight as the rate, and the lowest score wins. A disk that joins or leaves
 //! thereby moves only the chunks that it gains or loses.
@@ -8,17 +11,39 @@
 //! Changing anything here moves the data of every cluster; a test holds golden values.
 
 mod score;
+mod tolerance;
 
-use crate::types::{ChunkId, ClusterMap, DiskId, DiskState, NodeId};
+pub use tolerance::Tolerance;
 
-/// Ranks all disks that accept chunks; the first [`ClusterMap::copies`] are the chunk's assigned disks. The best disk
-/// of each rack comes first, then the best disk of each remaining node, then the rest.
+use crate::types::{ChunkId, ClusterMap, DiskEntry, DiskId, NodeId};
+
+/// Ranks all disks that accept chunks, for a chunk's copies. The first [`ClusterMap::copies`] are its assigned disks,
+/// and the next ones stand in for those that are down or full.
 pub fn order(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+    let mut order = from_table(chunk, map);
+    if order.is_empty() {
+        return rendezvous(chunk, map);
+    }
+    let mut others = rendezvous(chunk, map);
+    others.retain(|disk| !order.contains(disk));
+    order.append(&mut others);
+    order
+}
+
+/// Returns the disks that the table of copies assigns to the chunk and that accept chunks.
+fn from_table(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
+    let slots = map.layout.copies.iter().flat_map(|table| &table.row_of(chunk).slots);
+    slots.map(|slot| slot.disk).filter(|disk| map.disk(*disk).is_some_and(DiskEntry::accepts_chunks)).collect()
+}
+
+/// Ranks all disks that accept chunks by rendezvous hashing. The best disk of each rack comes first, then the best disk
+/// of each remaining node, then the rest.
+pub fn rendezvous(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
     let places = Places::of(map);
     let mut candidates: Vec<Candidate> = map
         .disks
         .iter()
-        .filter(|disk| disk.state == DiskState::Active && disk.weight > 0)
+        .filter(|disk| disk.accepts_chunks())
         .map(|disk| Candidate {
             score: score::score(chunk, disk.id, disk.weight),
             disk: disk.id,
@@ -52,7 +77,10 @@ pub fn order(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
 
 /// Returns the chunk's assigned disks: the first [`ClusterMap::copies`] of [`order`].
 pub fn homes(chunk: &ChunkId, map: &ClusterMap) -> Vec<DiskId> {
-    let mut homes = order(chunk, map);
+    let mut homes = from_table(chunk, map);
+    if homes.len() < map.copies() {
+        homes = order(chunk, map);
+    }
     homes.truncate(map.copies());
     homes
 }

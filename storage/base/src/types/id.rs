@@ -124,6 +124,7 @@ random_id!(
 );
 
 /// Identifies a chunk, an immutable piece of object data, by the Raft group that references it and its BLAKE3 hash.
+/// On disks, a variant of it identifies each erasure-coded shard of the chunk; see [`ChunkId::with_shard`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChunkId {
     pub group: GroupId,
@@ -160,7 +161,9 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.group, hex::encode(self.hash))
+        write!(f, "{}-{}", self.chunk().group, hex::encode(self.hash))?;
+        let Some(shard) = self.shard() else { return Ok(()) };
+        write!(f, ".{}.{}.{}", shard.scheme().data(), shard.scheme().parity(), shard.index())
     }
 }
 
@@ -175,10 +178,18 @@ impl FromStr for ChunkId {
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let parse = || {
-            let (group, hash) = text.split_once('-')?;
+            let mut fields = text.split('.');
+            let (group, hash) = fields.next()?.split_once('-')?;
             let mut id = Self { group: GroupId(group.parse().ok()?), hash: [0; 32] };
             hex::decode_to_slice(hash, &mut id.hash).ok()?;
-            Some(id)
+            let shard: Vec<u8> = fields.take(4).map(|field| field.parse().ok()).collect::<Option<_>>()?;
+            match shard[..] {
+                [] => Some(id),
+                [data, parity, index] if u16::try_from(id.group.0).is_ok() => {
+                    Some(id.with_shard(super::Scheme::new(data, parity).ok()?.shard(index.into())?))
+                }
+                _ => None,
+            }
         };
         parse().ok_or(InvalidId("chunk id"))
     }

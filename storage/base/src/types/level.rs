@@ -18,8 +18,10 @@ impl Level {
     /// The formats of release f172897.
     pub const V1: Self = Self(1);
     pub const V2: Self = Self(2);
+    /// Two failures, placement by ranges and erasure coding.
+    pub const V3: Self = Self(3);
     /// The highest level that this binary supports. New clusters start at it.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 
     /// Checks that a cluster at this level may use `feature`, a noun phrase that starts the error message.
     ///

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, DiskId, Epoch, Generation, GroupId, NodeId, Relation, ReplicaId};
+use super::{ClusterId, DataLayout, DiskId, Epoch, Generation, GroupId, NodeId, Relation, ReplicaId};
 
 /// Everything that placement and routing need to know about the cluster. Its epoch only grows. This is the current
-/// format; [`ClusterMapV1`] is the previous one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// format; [`ClusterMapV1`] is the previous one. `map_codec` encodes it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterMap {
     pub cluster: ClusterId,
     pub epoch: Epoch,
@@ -16,6 +16,7 @@ pub struct ClusterMap {
     pub groups: Vec<GroupEntry>,
     pub generation: Generation,
     pub settings: ClusterSettings,
+    pub layout: DataLayout,
 }
 
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
@@ -72,7 +73,7 @@ impl From<ClusterMapV1> for ClusterMap {
     fn from(map: ClusterMapV1) -> Self {
         let ClusterMapV1 { cluster, epoch, nodes, disks, groups } = map;
         let (generation, settings) = (Generation::default(), ClusterSettings::default());
-        Self { cluster, epoch, nodes, disks, groups, generation, settings }
+        Self { cluster, epoch, nodes, disks, groups, generation, settings, layout: DataLayout::default() }
     }
 }
 
@@ -93,6 +94,14 @@ pub struct DiskEntry {
     /// The disk's relative share of the chunks; 0 while the disk is being drained.
     pub weight: u32,
     pub state: DiskState,
+}
+
+impl DiskEntry {
+    /// Whether the disk takes new copies and shards.
+    #[inline]
+    pub fn accepts_chunks(&self) -> bool {
+        self.state == DiskState::Active && self.weight > 0
+    }
 }
 
 /// A disk's state, which decides whether it stores and serves chunks.
@@ -148,7 +157,7 @@ impl ClusterMap {
     /// The target number of copies of each chunk: three, or fewer if fewer disks accept chunks.
     #[inline]
     pub fn copies(&self) -> usize {
-        self.disks.iter().filter(|disk| disk.state == DiskState::Active && disk.weight > 0).count().min(3)
+        self.disks.iter().filter(|disk| disk.accepts_chunks()).take(3).count()
     }
 
     /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no
@@ -181,7 +190,7 @@ impl ClusterMap {
     /// Whether both maps assign chunks to the same disks.
     pub fn places_like(&self, other: &Self) -> bool {
         let racks = |map: &Self| map.nodes.iter().map(|node| (node.id, node.rack.clone())).collect::<Vec<_>>();
-        self.disks == other.disks && racks(self) == racks(other)
+        self.disks == other.disks && racks(self) == racks(other) && self.layout == other.layout
     }
 
     #[inline]

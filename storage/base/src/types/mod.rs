@@ -1,12 +1,17 @@
 //! Types shared by all crates: strongly typed identifiers and the cluster map.
 
+mod data_layout;
 mod generation;
 mod grace;
 mod id;
 mod incarnation;
 mod level;
 mod map;
+mod map_codec;
+mod piece;
+mod table;
 
+pub use data_layout::{DataLayout, ShardTable};
 pub use generation::{Generation, Recovered, Relation, Stamp};
 pub use grace::{Grace, Pressure, PressureChange};
 pub use id::{
@@ -16,6 +21,8 @@ pub use id::{
 pub use incarnation::Incarnation;
 pub use level::{Level, LevelTooLow, Levels};
 pub use map::{ClusterMap, ClusterMapV1, ClusterSettings, DiskEntry, DiskState, GroupEntry, Joining, NodeEntry};
+pub use piece::{Form, InvalidForm, Scheme, Shard};
+pub use table::{Leaver, Row, Slot, Table};
 
 /// Milliseconds since the Unix epoch, UTC.
 pub type UnixMillis = u64;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{DiskError, DiskService, RepairService};
+use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch};
 use futures::FutureExt;
@@ -35,7 +35,7 @@ impl RemoteDisk {
         Ok(self.remote.call_as((None, Some(self.id)), &address, method, target, body, timeout).await?)
     }
 
-    async fn post_message<Q: Serialize, A: DeserializeOwned>(
+    pub(super) async fn post_message<Q: Serialize, A: DeserializeOwned>(
         &self,
         target: String,
         question: Q,
@@ -82,6 +82,10 @@ impl DiskService for RemoteDisk {
 }
 
 impl RepairService for RemoteDisk {
+    fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
+        Ok(self)
+    }
+
     fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>> {
         self.post_message(path::list(self.id), (after, limit)).boxed()
     }

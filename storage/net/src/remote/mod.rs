@@ -9,6 +9,7 @@ mod http3;
 mod level;
 mod meta;
 mod pool;
+mod ranges;
 mod report;
 
 use std::collections::{HashMap, HashSet};

@@ -10,6 +10,7 @@ use axum::response::Response;
 use cairn_storage_api::client::{DiskError, RepairService, place_in_page};
 use cairn_storage_base::buffer::Gathered;
 use cairn_storage_base::queue::Size;
+use cairn_storage_base::shard::PieceCheck;
 use cairn_storage_base::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
 use http::StatusCode;
 use http_body_util::BodyExt;
@@ -57,23 +58,20 @@ pub(super) async fn store(
 /// Reads the body, and returns it if it is `len` bytes long and has the hash of `chunk`.
 async fn collect(mut body: Body, len: usize, chunk: ChunkId) -> Result<Vec<Bytes>, &'static str> {
     let mut gathered = Gathered::new(len, place_in_page(len));
-    let mut hasher = blake3::Hasher::new();
+    let (mut check, mut received) = (PieceCheck::new(&chunk, len), 0);
     let late = |_| "the chunk transfer stalled";
     while let Some(frame) = tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await.map_err(late)? {
         let Ok(piece) = frame.map_err(drop).and_then(|frame| frame.into_data().map_err(drop)) else {
             return Err("the chunk was truncated");
         };
-        hasher.update(&piece);
-        if hasher.count() > len as u64 {
+        check.update(&piece);
+        received += piece.len();
+        if received > len {
             return Err("the chunk is longer than its Content-Length");
         }
         gathered.push(piece);
     }
-    if hasher.count() == len as u64 && *hasher.finalize().as_bytes() == chunk.hash {
-        Ok(gathered.finish())
-    } else {
-        Err("the body does not match the chunk's hash")
-    }
+    if check.passes() { Ok(gathered.finish()) } else { Err("the body does not match the chunk's hash") }
 }
 
 #[derive(Deserialize)]
@@ -155,12 +153,12 @@ pub(super) async fn hold(State(state): Shared, Path(disk): Path<String>, body: B
 }
 
 /// Applies [`DISK_TIMEOUT`], so that a hung disk does not hold a request's resources forever.
-async fn with_disk_timeout<T>(work: impl Future<Output = Result<T, DiskError>>) -> Result<T, DiskError> {
+pub(super) async fn with_disk_timeout<T>(work: impl Future<Output = Result<T, DiskError>>) -> Result<T, DiskError> {
     let done = tokio::time::timeout(DISK_TIMEOUT, work).await;
     done.unwrap_or_else(|_| Err(DiskError::Unavailable("the disk does not respond".to_owned())))
 }
 
-fn find(state: &super::State, disk: &str) -> Result<Arc<dyn RepairService>, Refusal> {
+pub(super) fn find(state: &super::State, disk: &str) -> Result<Arc<dyn RepairService>, Refusal> {
     let id: DiskId = disk.parse().map_err(|_| Refusal::malformed("not a disk id"))?;
     let not_here = || DiskError::Unavailable(format!("disk {id} is not up on this node"));
     Ok(state.backend.local_disk(id).ok_or_else(not_here)?)
@@ -178,7 +176,7 @@ fn ids(body: &[u8]) -> Result<Vec<ChunkId>, Refusal> {
     Ok(ids)
 }
 
-async fn reserve_memory(state: &super::State, len: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+pub(super) async fn reserve_memory(state: &super::State, len: usize) -> Result<OwnedSemaphorePermit, Refusal> {
     let units = u32::try_from(len.div_ceil(CHUNK_UNIT)).map_err(|_| Refusal::busy())?;
     let permit =
         tokio::time::timeout(MEMORY_TIMEOUT, state.chunk_units.acquire(units, Size::of(len as u64), len)).await;

@@ -10,6 +10,7 @@ mod groups;
 mod http3;
 mod lane;
 mod listen;
+mod ranges;
 mod reply;
 
 use std::net::IpAddr;
@@ -157,6 +158,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         .route("/v1/disks/{disk}/scrub", post(chunks::scrub))
         .route("/v1/disks/{disk}/walk", post(chunks::walk))
         .route("/v1/disks/{disk}/hold", post(chunks::hold))
+        .route("/v1/disks/{disk}/pieces/{operation}", post(ranges::call))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::disk));
     let raft = Router::new()
         .route(path::RAFT, post(groups::raft))

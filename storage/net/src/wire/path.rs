@@ -89,6 +89,11 @@ pub fn hold(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/hold")
 }
 
+/// POST: takes the arguments of an operation of [`cairn_storage_api::client::RangeService`], and returns its result.
+pub fn pieces(disk: DiskId, operation: &str) -> String {
+    format!("/v1/disks/{disk}/pieces/{operation}")
+}
+
 /// POST: takes a command for a Raft group, in its envelope, and returns the command's result.
 pub fn command(group: GroupId) -> String {
     format!("/v1/groups/{group}/command")

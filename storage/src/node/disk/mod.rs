@@ -1,6 +1,8 @@
 //! One open disk of this node: its directory, its chunk store and its metadata database.
 
+mod absent;
 mod metadata;
+mod pieces;
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -12,26 +14,27 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{DiskError, DiskService, RepairService};
+use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::durable;
 use cairn_storage_base::probe::Probe;
-use cairn_storage_base::types::{ChunkId, DiskId, Epoch};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
 use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, Damage};
 use cairn_storage_meta as meta;
 use cairn_storage_net::cluster::identity::{self, Found};
 use cairn_storage_net::cluster::{Directory, Identity};
 use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError};
-use cairn_storage_repair::{Scrub, WalkProgress};
+use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{Cache, WriteBufferManager};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use self::absent::AbsentDisk;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
 use super::options::NodeOptions;
@@ -41,13 +44,13 @@ const MAX_INDEX_LOOKUPS: usize = 16;
 /// How long to wait for a chunk store to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// State shared by all disks of the process: the memory budget of their databases, and the cluster map's epoch.
+/// State shared by all disks of the process: the memory budget of their databases, and the cluster map.
 #[derive(Clone)]
 pub struct Memory {
     cache: Cache,
     write_buffers: WriteBufferManager,
     reserve: u64,
-    epoch: Arc<AtomicU64>,
+    map: Arc<RwLock<Arc<ClusterMap>>>,
     /// The device number of each directory that was opened.
     file_systems: Arc<Mutex<HashMap<PathBuf, u64>>>,
 }
@@ -68,13 +71,7 @@ impl Memory {
         // Write buffers count against the cache.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.write_buffer_bytes, false, cache.clone());
-        Self {
-            cache,
-            write_buffers,
-            reserve: options.reserve_bytes,
-            epoch: Arc::default(),
-            file_systems: Arc::default(),
-        }
+        Self { cache, write_buffers, reserve: options.reserve_bytes, map: Arc::default(), file_systems: Arc::default() }
     }
 
     /// Opens a disk's metadata database. Blocks the thread.
@@ -106,8 +103,8 @@ impl Memory {
         Ok(device)
     }
 
-    pub fn set_epoch(&self, epoch: Epoch) {
-        self.epoch.store(epoch.0, Ordering::Release);
+    pub fn set_map(&self, map: Arc<ClusterMap>) {
+        *self.map.write() = map;
     }
 }
 
@@ -151,6 +148,7 @@ pub struct LocalDisk {
     pub db: Arc<DiskDb>,
     pub scrub: Arc<Scrub>,
     pub walk: Arc<WalkProgress>,
+    pub ranges: Arc<RangeProgress>,
     metadata_scans: Arc<MetadataScans>,
     probe: Probe,
     /// The device number of the disk's file system.
@@ -167,7 +165,7 @@ pub struct LocalDisk {
     /// The placement generation (`World::generation`) in which a scan found each of this disk's chunks on all of its
     /// assigned disks; `u64::MAX` if there is none.
     pub settled: AtomicU64,
-    epoch: Arc<AtomicU64>,
+    map: Arc<RwLock<Arc<ClusterMap>>>,
     /// Why this is a stale copy of the disk, once that is known.
     superseded: OnceLock<&'static str>,
     /// Read-locked by `release` from its epoch check to the deletion. `hold` write-locks it to wait for such deletions
@@ -213,6 +211,7 @@ impl LocalDisk {
             scrub,
             metadata_scans,
             walk: Arc::default(),
+            ranges: Arc::default(),
             identity_file: Arc::new(IdentityFile::new(&directory)),
             probe: Probe::new(&directory.path),
             file_system,
@@ -225,14 +224,14 @@ impl LocalDisk {
             stop,
             misplaced: AtomicU64::new(0),
             settled: AtomicU64::new(u64::MAX),
-            epoch: memory.epoch.clone(),
+            map: memory.map.clone(),
             superseded: OnceLock::new(),
             release_lock: tokio::sync::RwLock::default(),
         }))
     }
 
     fn check_epoch(&self, epoch: Epoch) -> Result<(), DiskError> {
-        if self.epoch.load(Ordering::Acquire) == epoch.0 {
+        if self.map.read().epoch == epoch {
             return Ok(());
         }
         Err(DiskError::Refused(format!("this node's cluster map has a different epoch than {epoch}")))
@@ -254,6 +253,15 @@ impl LocalDisk {
         let store = self.serving()?;
         store.condemn(vec![id]).await?;
         store.drop_condemned(id, 0).await
+    }
+
+    /// Returns how many pieces are known to be misplaced, and whether the disk has checked that all are in place.
+    /// `generation` is the node's placement generation.
+    pub fn placement(&self, map: &ClusterMap, generation: u64) -> (u64, bool) {
+        if map.layout.uses_ranges() {
+            return (self.ranges.misplaced(), self.ranges.is_settled(map, self.id()));
+        }
+        (self.misplaced.load(Ordering::Acquire), self.settled.load(Ordering::Acquire) == generation)
     }
 
     pub fn id(&self) -> DiskId {
@@ -417,6 +425,7 @@ pub enum DiskFault {
 impl DiskService for LocalDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         match self.serving() {
+            Ok(_) if id.shard().is_some() => self.put_shard(id, data).boxed(),
             Ok(store) => DiskService::put(store, id, data),
             Err(error) => std::future::ready(Err(error)).boxed(),
         }
@@ -438,6 +447,10 @@ impl DiskService for LocalDisk {
 }
 
 impl RepairService for LocalDisk {
+    fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
+        Ok(self)
+    }
+
     fn list(&self, after: Option<ChunkId>, limit: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>> {
         async move {
             self.serving()?;
@@ -528,29 +541,6 @@ impl RepairService for LocalDisk {
             self.serving()?.verify(id).await
         }
         .boxed()
-    }
-}
-
-/// Placeholder for a disk in the cluster map that is not open here: every call fails as unavailable.
-pub struct AbsentDisk;
-
-impl AbsentDisk {
-    fn respond<T: Send + 'static>() -> BoxFuture<'static, Result<T, DiskError>> {
-        std::future::ready(Err(DiskError::Unavailable("the disk is not there".to_owned()))).boxed()
-    }
-}
-
-impl DiskService for AbsentDisk {
-    fn put(&self, _: ChunkId, _: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
-        Self::respond()
-    }
-
-    fn get(&self, _: ChunkId, _: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
-        Self::respond()
-    }
-
-    fn touch(&self, _: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
-        Self::respond()
     }
 }
 

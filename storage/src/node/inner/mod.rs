@@ -88,7 +88,8 @@ impl Inner {
         remote.set_places(peers.addresses(), &peers.places());
         remote.set_cluster(&map);
         publish_members(&replicas, &map);
-        memory.set_epoch(map.epoch);
+        let map = Arc::new(map);
+        memory.set_map(map.clone());
         let pace = Pace::new(options.repair.least_rate, options.repair.rate);
         Self {
             cluster: identity.cluster,
@@ -107,7 +108,7 @@ impl Inner {
             heartbeat_due: Notify::new(),
             refresh: Notify::new(),
             epoch: watch::Sender::new(map.epoch),
-            map: RwLock::new(Arc::new(map)),
+            map: RwLock::new(map),
             local: RwLock::default(),
             read_only: RwLock::default(),
             up: RwLock::default(),
@@ -133,7 +134,7 @@ impl Inner {
         let epoch = map.epoch;
         let moves = !map.places_like(&current);
         *current = Arc::new(map);
-        self.memory.set_epoch(epoch);
+        self.memory.set_map(current.clone());
         // Increment before the new map is visible; otherwise chunks checked under the old map would appear correctly
         // placed under the new one.
         if moves {
@@ -349,6 +350,7 @@ impl Inner {
         let news = |disk: &Arc<LocalDisk>| {
             let usage = disk.store.usage();
             let ended = ended.iter().filter(|(on, _)| *on == disk.id()).map(|(_, ended)| ended.clone());
+            let (misplaced, settled) = disk.placement(&map, self.generation.load(Ordering::Acquire));
             DiskNews {
                 id: disk.id(),
                 lives: disk.identity().lives.clone(),
@@ -358,8 +360,8 @@ impl Inner {
                 capacity: usage.capacity,
                 free: usage.free,
                 chunks: usage.chunks,
-                misplaced: disk.misplaced.load(Ordering::Acquire),
-                settled: disk.settled.load(Ordering::Acquire) == self.generation.load(Ordering::Acquire),
+                misplaced,
+                settled,
                 ended: ended.collect(),
             }
         };

@@ -76,7 +76,20 @@ pub async fn supervise(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<Loca
 
 fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
     let world: Arc<dyn World> = view.clone();
-    let walk = repair::walk_disk(world, disk.id(), disk.store.clone(), disk.walk.clone());
+    let (id, store, walk, progress) = (disk.id(), disk.store.clone(), disk.walk.clone(), disk.ranges.clone());
+    let mut epoch = view.inner.epoch.subscribe();
+    let walk = async move {
+        // Epoch 0 is a placeholder, which does not tell how the cluster places chunks.
+        let _ = epoch.wait_for(|epoch| epoch.0 > 0).await;
+        let uses_ranges =
+            async { while !world.client().map().layout.uses_ranges() && epoch.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = uses_ranges => {}
+            () = repair::walk_disk(world.clone(), id, store.clone(), walk.clone()) => {}
+        }
+        repair::maintain_ranges(repair::RangeDisk { world, id, store, walk, progress }).await;
+    };
     let stop = disk.stop.clone();
     tokio::spawn(async move { stop.run_until_cancelled(walk).await });
     let scrub = repair::scrub_disk(view.clone(), disk.id(), disk.store.clone(), disk.scrub.clone());

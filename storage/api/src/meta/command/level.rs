@@ -58,6 +58,7 @@ impl RootCommand {
     /// The lowest cluster level at which the command may be sent and applied; see [`Command::level`].
     pub fn level(&self) -> Level {
         match self {
+            Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.layout.level(),
             Self::FormClusterV1 { .. }
             | Self::ReplaceMapV1 { .. }
             | Self::AddUser { .. }
@@ -66,8 +67,6 @@ impl RootCommand {
             | Self::ReserveBucket { .. }
             | Self::ActivateBucket { .. }
             | Self::FreeBucket { .. }
-            | Self::FormCluster { .. }
-            | Self::ReplaceMap { .. }
             | Self::PutPolicy { .. }
             | Self::RemovePolicy { .. }
             | Self::PutGroup { .. }

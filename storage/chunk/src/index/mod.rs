@@ -10,11 +10,16 @@
 //! | `s` segment | the number of indexed chunks in the segment, and their bytes |
 //! | `p` | the checkpoint: all records before this position are indexed or abandoned |
 //! | `u` segment | an exception to the checkpoint: recovery failed to read records from this offset on |
+//! | `w` list, chunk id | an item of a worklist: its stamp (cluster level 3) |
+//! | `n` name | a note of a background task (cluster level 3) |
 //!
 //! Keys are big-endian, values little-endian. Values are format version 1.
 
+mod work;
+
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
@@ -79,6 +84,7 @@ pub struct Index {
     db: DB,
     /// The error of the first lookup that hit a corrupt RocksDB block or a missing table file.
     damage: OnceLock<String>,
+    has_worklists: AtomicBool,
     #[cfg(test)]
     synced: crate::sim::SyncedLog,
 }
@@ -121,7 +127,9 @@ impl Index {
     /// Opens the index, or creates an empty one.
     pub fn open(path: &Path, options: &crate::Options) -> Result<Self, ChunkError> {
         let db = DB::open(&database_options(options), path)?;
+        let has_worklists = db.get(work::note_key(work::ENABLED))?.is_some().into();
         Ok(Self {
+            has_worklists,
             db,
             damage: OnceLock::new(),
             #[cfg(test)]

@@ -1,0 +1,96 @@
+//! The part of the cluster map that decides how data is protected: failures to survive, forms and placement tables.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ChunkId, DiskId, Epoch, Form, Level, Scheme, Table};
+
+/// How a cluster protects its data. The default is the behaviour below cluster level 3: one failure, three copies,
+/// placed by rendezvous hashing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataLayout {
+    /// How many simultaneous failures the operator wants the cluster to survive: 1 or 2.
+    pub failures: u8,
+    /// The form that the operator chose. A scheme takes effect, in `shards`, once the cluster has the disks for it.
+    pub redundancy: Form,
+    /// The epoch of the cluster map in which `copies` was created, or `shards` last got another scheme or none.
+    pub epoch: Epoch,
+    /// The placement of copies; `None` under rendezvous hashing.
+    pub copies: Option<Arc<Table>>,
+    /// The scheme in which long chunks are stored now. Needs `copies`.
+    pub shards: Option<ShardTable>,
+    /// Earlier schemes whose shards are still read and converted, but no longer written. Their rows do not change.
+    pub retiring: Vec<ShardTable>,
+}
+
+/// A scheme with the placement of its shards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardTable {
+    pub scheme: Scheme,
+    pub table: Arc<Table>,
+}
+
+impl Default for DataLayout {
+    fn default() -> Self {
+        let (copies, shards, retiring) = (None, None, Vec::new());
+        Self { failures: 1, redundancy: Form::Copies, epoch: Epoch(0), copies, shards, retiring }
+    }
+}
+
+impl DataLayout {
+    /// The lowest cluster level at which a map with this layout may be stored or sent.
+    pub fn level(&self) -> Level {
+        if *self == Self::default() { Level::V1 } else { Level::V3 }
+    }
+
+    /// Whether tables place the chunks, rather than rendezvous hashing.
+    #[inline]
+    pub fn uses_ranges(&self) -> bool {
+        self.copies.is_some()
+    }
+
+    /// The scheme of which disks accept shards.
+    #[inline]
+    pub fn scheme(&self) -> Option<Scheme> {
+        self.shards.as_ref().map(|shards| shards.scheme)
+    }
+
+    /// Returns the form that a chunk of `stored_len` bytes (after encryption) should have.
+    #[inline]
+    pub fn form_for(&self, stored_len: u32) -> Form {
+        self.scheme().filter(|scheme| scheme.applies_to(stored_len)).map_or(Form::Copies, Form::Shards)
+    }
+
+    /// Returns the tables that take new pieces: that of the current scheme, if any, then that of copies.
+    pub fn current_tables(&self) -> impl Iterator<Item = (Form, &Table)> {
+        let shards = self.shards.iter().map(|shards| (Form::Shards(shards.scheme), &*shards.table));
+        shards.chain(self.copies.iter().map(|table| (Form::Copies, &**table)))
+    }
+
+    /// Returns all tables in the order in which readers try them: the current ones, then the retiring ones.
+    pub fn tables(&self) -> impl Iterator<Item = (Form, &Table)> {
+        self.current_tables().chain(self.retiring.iter().map(|shards| (Form::Shards(shards.scheme), &*shards.table)))
+    }
+
+    /// Returns the table of a current or retiring form.
+    pub fn table(&self, form: Form) -> Option<&Table> {
+        self.tables().find(|(of, _)| *of == form).map(|(_, table)| table)
+    }
+
+    /// Whether a piece of `len` bytes belongs on `disk` for good: it has the right form, and its slot is that disk's.
+    /// Always false under rendezvous hashing.
+    pub fn belongs_on(&self, piece: &ChunkId, len: u32, disk: DiskId) -> bool {
+        let position = |form| self.table(form).and_then(|table| table.row_of(piece).position(disk));
+        match piece.shard() {
+            Some(shard) => self.scheme() == Some(shard.scheme()) && position(piece.form()) == Some(shard.index()),
+            None => self.form_for(len) == Form::Copies && position(Form::Copies).is_some(),
+        }
+    }
+
+    /// Returns an epoch that rises whenever the form or the assigned disks of a chunk change. Two nodes that compute
+    /// the same epoch agree on where the chunk belongs.
+    pub fn assignment_epoch(&self, id: &ChunkId) -> Epoch {
+        self.current_tables().map(|(_, table)| table.row_of(id).epoch).fold(self.epoch, Epoch::max)
+    }
+}

@@ -1,0 +1,107 @@
+//! The postcard encoding of [`ClusterMap`], which logs, stored state, files and messages all contain.
+//!
+//! A map with the default [`DataLayout`] has exactly the bytes of cluster levels 1 and 2. There the last field is an
+//! `Option`, which postcard encodes like an enum of two variants. Each later format adds a variant, which older
+//! releases reject as malformed.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, Epoch, Generation, GroupEntry, NodeEntry};
+
+#[derive(Serialize, Deserialize)]
+struct Encoded<'a> {
+    cluster: ClusterId,
+    epoch: Epoch,
+    nodes: Cow<'a, [NodeEntry]>,
+    disks: Cow<'a, [DiskEntry]>,
+    groups: Cow<'a, [GroupEntry]>,
+    generation: Cow<'a, Generation>,
+    gc_grace_ms: Option<u64>,
+    tail: Tail<'a>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Tail<'a> {
+    NoOutAfter,
+    OutAfter(u64),
+    Level3 { out_after_ms: Option<u64>, layout: Cow<'a, DataLayout> },
+}
+
+impl Serialize for ClusterMap {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout } = self;
+        let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
+        let tail = if *layout == DataLayout::default() {
+            out_after_ms.map_or(Tail::NoOutAfter, Tail::OutAfter)
+        } else {
+            Tail::Level3 { out_after_ms, layout: Cow::Borrowed(layout) }
+        };
+        let (nodes, disks, groups, generation) = (nodes.into(), disks.into(), groups.into(), Cow::Borrowed(generation));
+        Encoded { cluster: *cluster, epoch: *epoch, nodes, disks, groups, generation, gc_grace_ms, tail }
+            .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ClusterMap {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let map = Encoded::deserialize(deserializer)?;
+        let (out_after_ms, layout) = match map.tail {
+            Tail::NoOutAfter => (None, DataLayout::default()),
+            Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default()),
+            Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned()),
+        };
+        Ok(Self {
+            cluster: map.cluster,
+            epoch: map.epoch,
+            nodes: map.nodes.into_owned(),
+            disks: map.disks.into_owned(),
+            groups: map.groups.into_owned(),
+            generation: map.generation.into_owned(),
+            settings: ClusterSettings { gc_grace_ms: map.gc_grace_ms, out_after_ms },
+            layout,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::types::{DiskId, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
+
+    #[test]
+    fn the_default_layout_keeps_the_encoding_of_level_1() {
+        for out_after_ms in [None, Some(600_000)] {
+            let settings = ClusterSettings { gc_grace_ms: Some(5), out_after_ms };
+            let map = ClusterMap { settings, ..ClusterMap::default() };
+            let fields = (map.cluster, map.epoch, &map.nodes, &map.disks, &map.groups, &map.generation, &map.settings);
+            let old = postcard::to_stdvec(&fields).unwrap();
+            assert_eq!(postcard::to_stdvec(&map).unwrap(), old);
+            assert_eq!(postcard::from_bytes(&old), Ok(map));
+        }
+    }
+
+    #[test]
+    fn the_encoding_of_level_3_is_frozen() {
+        let slots = vec![Slot { disk: DiskId([1; 16]), filling: false }, Slot { disk: DiskId([2; 16]), filling: true }];
+        let row = Row { epoch: Epoch(7), slots, leaving: vec![Leaver { disk: DiskId([1; 16]), position: 1 }] };
+        let table = Arc::new(Table::new(vec![row]).unwrap());
+        let scheme = Scheme::new(4, 2).unwrap();
+        let layout = DataLayout {
+            failures: 2,
+            redundancy: Form::Shards(scheme),
+            epoch: Epoch(9),
+            copies: Some(table.clone()),
+            shards: None,
+            retiring: vec![ShardTable { scheme, table }],
+        };
+        let map = ClusterMap { layout, ..ClusterMap::default() };
+        let bytes = postcard::to_stdvec(&map).unwrap();
+        let table = format!("02{}{}0107020003010001", "01".repeat(16), "02".repeat(16));
+        assert_eq!(hex::encode(&bytes[22..]), format!("0200020104020901{table}00010402{table}"));
+        assert_eq!(postcard::from_bytes(&bytes), Ok(map));
+    }
+}

@@ -1,0 +1,102 @@
+//! The index keys of worklists and notes, which need cluster level 3.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
+
+use cairn_storage_base::types::ChunkId;
+use rocksdb::{Direction, IteratorMode, ReadOptions};
+
+use super::{Changes, Entry, Index, chunk_key, malformed};
+use crate::error::ChunkError;
+use crate::format::u64_at;
+use crate::worklist::{WorkItem, Worklist};
+
+const WORK: u8 = b'w';
+const NOTE: u8 = b'n';
+/// The note whose presence enables the worklists.
+pub(super) const ENABLED: &str = "worklists";
+
+fn work_key(list: Worklist, id: &ChunkId) -> Vec<u8> {
+    [WORK, list as u8].into_iter().chain(id.to_bytes()).collect()
+}
+
+pub(super) fn note_key(name: &str) -> Vec<u8> {
+    [NOTE].into_iter().chain(name.bytes()).collect()
+}
+
+impl Index {
+    pub fn has_worklists(&self) -> bool {
+        self.has_worklists.load(Ordering::Acquire)
+    }
+
+    pub fn start_worklists(&self) -> Result<(), ChunkError> {
+        if !self.has_worklists() {
+            self.set_note(ENABLED, &[])?;
+            self.has_worklists.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    pub fn note(&self, name: &str) -> Result<Option<Vec<u8>>, ChunkError> {
+        Ok(self.db.get(note_key(name))?)
+    }
+
+    pub fn set_note(&self, name: &str, value: &[u8]) -> Result<(), ChunkError> {
+        let mut changes = Changes::default();
+        changes.0.put(note_key(name), value);
+        self.write(changes, true)
+    }
+
+    /// Returns the stamp with which a piece is on a list.
+    pub fn work_stamp(&self, list: Worklist, id: &ChunkId) -> Result<Option<u64>, ChunkError> {
+        Ok(self.db.get_pinned(work_key(list, id))?.and_then(|value| u64_at(&value, 0)))
+    }
+
+    pub fn work(&self, list: Worklist, after: Option<ChunkId>, limit: usize) -> Result<Vec<WorkItem>, ChunkError> {
+        let from = after.map_or_else(|| vec![WORK, list as u8], |id| successor(work_key(list, &id)));
+        self.between(&from, vec![WORK, list as u8 + 1], limit, |key, value| {
+            Some(WorkItem { list, id: ChunkId::from_bytes(key.get(2..)?)?, stamp: u64_at(value, 0)? })
+        })
+    }
+
+    pub fn list_span(&self, span: &RangeInclusive<ChunkId>, limit: usize) -> Result<Vec<(ChunkId, Entry)>, ChunkError> {
+        self.between(&chunk_key(span.start()), successor(chunk_key(span.end()).to_vec()), limit, |key, value| {
+            Some((ChunkId::from_bytes(key.get(1..)?)?, Entry::decode(value)?))
+        })
+    }
+
+    /// Decodes up to `limit` entries with keys in `from..until`. The upper bound keeps RocksDB from stepping over the
+    /// deleted keys beyond it.
+    fn between<T>(
+        &self,
+        from: &[u8],
+        until: Vec<u8>,
+        limit: usize,
+        decode: impl Fn(&[u8], &[u8]) -> Option<T>,
+    ) -> Result<Vec<T>, ChunkError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(until);
+        let items = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options).take(limit);
+        let decoded = items.map(|item| {
+            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
+            decode(&key, &value).ok_or_else(|| malformed("entry"))
+        });
+        decoded.collect()
+    }
+}
+
+/// Returns the first key that is greater than `key`.
+fn successor(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(0);
+    key
+}
+
+impl Changes {
+    /// Puts a piece on a list with this stamp, or removes it with `None`.
+    pub fn set_work(&mut self, list: Worklist, id: &ChunkId, stamp: Option<u64>) {
+        match stamp {
+            Some(stamp) => self.0.put(work_key(list, id), stamp.to_le_bytes()),
+            None => self.0.delete(work_key(list, id)),
+        }
+    }
+}

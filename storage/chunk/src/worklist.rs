@@ -1,0 +1,85 @@
+//! Persistent lists of the pieces that background tasks must look at, so that those tasks need not scan all pieces.
+//!
+//! The lists are keys of the index, and are kept only after [`ChunkStore::start_worklists`], which needs cluster level
+//! 3. Changes are not fsynced, but a crash loses only the latest ones, and recovery lists again every piece that it
+//! indexes. A rebuilt index has no lists and no notes.
+
+use std::ops::RangeInclusive;
+
+use cairn_storage_api::client::DiskError;
+use cairn_storage_base::types::{ChunkId, UnixMillis};
+
+use crate::commit::Op;
+use crate::damage::Damage;
+use crate::index::Entry;
+use crate::store::{ChunkInfo, ChunkStore};
+
+/// A list of pieces. Deleting a piece removes it from all lists. The numbers are part of the index format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Worklist {
+    /// Pieces that were stored and not checked yet. The store adds them itself.
+    New = 0,
+    /// Pieces that may be unreferenced.
+    Garbage = 1,
+    /// Pieces that do not belong on this disk, or whose chunk lacks a piece on another disk.
+    Placement = 2,
+}
+
+impl Worklist {
+    pub const ALL: [Self; 3] = [Self::New, Self::Garbage, Self::Placement];
+}
+
+/// A piece on a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WorkItem {
+    pub list: Worklist,
+    pub id: ChunkId,
+    /// Changes whenever the piece is added to the list, so that finishing an item cannot cancel a later addition.
+    pub(crate) stamp: u64,
+}
+
+/// A piece with its known damage.
+pub type StoredPiece = (ChunkId, ChunkInfo, Option<Damage>);
+
+impl ChunkStore {
+    /// Starts adding stored pieces to [`Worklist::New`], now and after every restart. Blocking.
+    pub fn start_worklists(&self) -> Result<(), DiskError> {
+        Ok(self.shared.index.start_worklists()?)
+    }
+
+    /// Returns up to `limit` items of a list in id order, starting after the id `after`. Blocking.
+    pub fn work(&self, list: Worklist, after: Option<ChunkId>, limit: usize) -> Result<Vec<WorkItem>, DiskError> {
+        Ok(self.shared.index.work(list, after, limit)?)
+    }
+
+    /// Atomically removes the `finished` items, except those that were added again since they were read, and then adds
+    /// those pieces of `added` that exist. Adds nothing before [`Self::start_worklists`].
+    pub async fn change_work(&self, finished: Vec<WorkItem>, added: Vec<(Worklist, ChunkId)>) -> Result<(), DiskError> {
+        self.change(|answer| Op::Work { finished, added, answer }).await.map(drop)
+    }
+
+    /// Lists up to `limit` pieces whose ids lie in `span`, in id order. Blocking.
+    pub fn list_span(&self, span: &RangeInclusive<ChunkId>, limit: usize) -> Result<Vec<StoredPiece>, DiskError> {
+        let describe = |(id, entry): (ChunkId, Entry)| {
+            let damage = self.shared.segments.damage(&id, &entry);
+            (id, entry.into(), damage)
+        };
+        Ok(self.shared.index.list_span(span, limit)?.into_iter().map(describe).collect())
+    }
+
+    /// Durably deletes each piece whose last touch is still at the given time, and returns for each whether it did. A
+    /// concurrent touch or put either comes first and keeps the piece, or comes later and does not find it.
+    pub async fn delete_untouched(&self, pieces: Vec<(ChunkId, UnixMillis)>) -> Result<Vec<bool>, DiskError> {
+        self.change(|answer| Op::DeleteUntouched { pieces, answer }).await
+    }
+
+    /// Returns the value that a background task saved under `name`. Blocking.
+    pub fn note(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
+        Ok(self.shared.index.note(name)?)
+    }
+
+    /// Durably saves a small value in the index, along with all earlier list changes. Blocking.
+    pub fn set_note(&self, name: &str, value: &[u8]) -> Result<(), DiskError> {
+        Ok(self.shared.index.set_note(name, value)?)
+    }
+}
