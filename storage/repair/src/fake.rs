@@ -2,18 +2,22 @@
 //! with chunks. Each group and disk can be made unresponsive.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError};
+use cairn_storage_api::client::{
+    Client, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
+};
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
-use cairn_storage_api::status::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::status::{Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::types::{
-    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId, Pressure,
+    ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Leaver, NodeEntry, NodeId, Pressure,
+    Row, Scheme, ShardTable, Slot, Table,
 };
+use cairn_storage_erasure::stripe;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -29,12 +33,19 @@ pub struct Disk {
     pub is_full: Mutex<bool>,
     /// Copies that appear to exist, but give an I/O error when read, until they are stored again.
     pub unreadable: Mutex<HashSet<ChunkId>>,
+    /// The pieces that garbage collection has marked.
+    pub marked: Mutex<HashSet<ChunkId>>,
     pub reads: AtomicUsize,
+    pub verifications: AtomicUsize,
+    /// The number of calls of `list_spans`, and of the pieces that they returned.
+    pub listings: AtomicUsize,
+    pub listed_pieces: AtomicUsize,
 }
 
 #[derive(Default)]
 pub struct Cluster {
-    map: Arc<ClusterMap>,
+    map: Mutex<Arc<ClusterMap>>,
+    pub down: Mutex<HashSet<DiskId>>,
     pub disks: HashMap<DiskId, Arc<Disk>>,
     pub silent_groups: Mutex<HashSet<GroupId>>,
     pub referenced: Mutex<HashSet<[u8; 32]>>,
@@ -55,6 +66,15 @@ pub struct Fake {
 
 pub fn disk_id(number: u8) -> DiskId {
     DiskId([number; 16])
+}
+
+/// Returns a row with these disks, of which `filling` are filling. Each leaver comes with its former slot.
+pub fn row(slots: &[u8], filling: &[u8], leaving: &[(u8, u8)]) -> Row {
+    Row {
+        epoch: Epoch(1),
+        slots: slots.iter().map(|disk| Slot { disk: disk_id(*disk), filling: filling.contains(disk) }).collect(),
+        leaving: leaving.iter().map(|&(disk, position)| Leaver { disk: disk_id(disk), position }).collect(),
+    }
 }
 
 impl Fake {
@@ -80,9 +100,45 @@ impl Fake {
             ..ClusterMap::default()
         };
         let disks = numbers.map(|number| (disk_id(number), Arc::default())).collect();
-        let cluster = Arc::new(Cluster { map: Arc::new(map), disks, ..Cluster::default() });
+        let cluster = Arc::new(Cluster { map: Mutex::new(Arc::new(map)), disks, ..Cluster::default() });
         let client = Client::new(cluster.clone(), cluster.clone());
         Arc::new(Self { client, cluster, pace: Pace::new(1 << 30, 1 << 30), pressure: Mutex::default() })
+    }
+
+    /// Creates a cluster whose tables each have 256 equal rows.
+    pub fn with_ranges(disks: u8, copies: Row, shards: Option<(Scheme, Row)>) -> Arc<Self> {
+        let table = |row: Row| Arc::new(Table::new(vec![row; 256]).unwrap());
+        let fake = Self::new(disks);
+        fake.change_map(|map| {
+            map.layout.copies = Some(table(copies));
+            map.layout.shards = shards.map(|(scheme, row)| ShardTable { scheme, table: table(row) });
+        });
+        fake
+    }
+
+    pub fn change_map(&self, change: impl FnOnce(&mut ClusterMap)) {
+        let mut map = self.cluster.map.lock();
+        let map = Arc::make_mut(&mut *map);
+        map.epoch.0 += 1;
+        change(map);
+    }
+
+    /// Returns the bytes of a chunk that is long enough for shards.
+    pub fn long_chunk(seed: u8) -> Bytes {
+        (0..300_001u32).map(|at| (at % 251) as u8 ^ seed).collect()
+    }
+
+    /// Stores shard `i` of a referenced [`Self::long_chunk`] on `disks[i]`, unless that is 0. Returns all shards.
+    pub fn stripe(&self, seed: u8, scheme: Scheme, disks: &[u8]) -> (ChunkId, Vec<Bytes>) {
+        let data = Self::long_chunk(seed);
+        let chunk = ChunkId::of(GroupId(1), &data);
+        let shards = stripe::encode(chunk, scheme, &[data]).unwrap();
+        let shards: Vec<Bytes> = shards.into_iter().map(|parts| parts.concat().into()).collect();
+        for ((shard, data), disk) in scheme.shards().zip(&shards).zip(disks).filter(|(_, disk)| **disk != 0) {
+            self.disk(disk_id(*disk)).chunks.lock().insert(chunk.with_shard(shard), data.clone());
+        }
+        self.cluster.referenced.lock().insert(chunk.hash);
+        (chunk, shards)
     }
 
     pub fn disk(&self, id: DiskId) -> &Disk {
@@ -128,7 +184,7 @@ impl MetaService for Cluster {
 
 impl Disks for Cluster {
     fn map(&self) -> Arc<ClusterMap> {
-        self.map.clone()
+        self.map.lock().clone()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
@@ -139,8 +195,8 @@ impl Disks for Cluster {
         Some(self.disks.get(&id)?.clone())
     }
 
-    fn is_up(&self, _: DiskId) -> bool {
-        true
+    fn is_up(&self, id: DiskId) -> bool {
+        !self.down.lock().contains(&id)
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
@@ -152,6 +208,16 @@ impl Disk {
     fn respond<T: Send + 'static>(&self, what: impl FnOnce(&Self) -> T) -> BoxFuture<'static, Result<T, DiskError>> {
         let silent = || DiskError::Unavailable("it is silent".to_owned());
         ready(if *self.is_silent.lock() { Err(silent()) } else { Ok(what(self)) }).boxed()
+    }
+
+    fn info(&self, id: ChunkId, data: &Bytes) -> PieceInfo {
+        PieceInfo {
+            id,
+            len: data.len() as u32,
+            stored_ms: 0,
+            touched_ms: 0,
+            is_marked: self.marked.lock().contains(&id),
+        }
     }
 
     pub fn has(&self, chunk: &ChunkId) -> bool {
@@ -182,7 +248,54 @@ impl DiskService for Disk {
     }
 }
 
+impl RangeService for Disk {
+    fn list_spans(
+        &self,
+        spans: Vec<RangeInclusive<ChunkId>>,
+        limit: u32,
+    ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>> {
+        self.respond(|disk| {
+            let chunks = disk.chunks.lock();
+            let pieces = spans.into_iter().flat_map(|span| chunks.range(span)).take(limit as usize);
+            let pieces: Vec<_> = pieces.map(|(id, data)| disk.info(*id, data)).collect();
+            disk.listings.fetch_add(1, Ordering::Relaxed);
+            disk.listed_pieces.fetch_add(pieces.len(), Ordering::Relaxed);
+            pieces
+        })
+    }
+
+    fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
+        self.respond(|disk| ids.iter().map(|id| Some(disk.info(*id, disk.chunks.lock().get(id)?))).collect())
+    }
+
+    fn fetch(&self, pieces: Vec<(ChunkId, u32)>) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, DiskError>> {
+        self.reads.fetch_add(pieces.len(), Ordering::Relaxed);
+        let read = |id| self.chunks.lock().get(id).filter(|_| !self.unreadable.lock().contains(id)).cloned();
+        self.respond(|_| pieces.iter().map(|(id, _)| read(id)).collect())
+    }
+
+    fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+        self.touch(pieces.into_iter().map(|(id, _)| id).collect())
+    }
+
+    fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+        self.respond(|disk| pieces.iter().map(|piece| disk.chunks.lock().remove(&piece.id).is_some()).collect())
+    }
+
+    fn hint_garbage(&self, _: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
+        self.respond(|_| ())
+    }
+
+    fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {
+        self.respond(|_| RangeReport::default())
+    }
+}
+
 impl RepairService for Disk {
+    fn ranges(&self) -> Result<&dyn RangeService, DiskError> {
+        Ok(self)
+    }
+
     fn list(&self, _: Option<ChunkId>, _: u32) -> BoxFuture<'_, Result<Vec<Listed>, DiskError>> {
         self.respond(|_| Vec::new())
     }
@@ -201,6 +314,7 @@ impl RepairService for Disk {
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
+        self.verifications.fetch_add(1, Ordering::Relaxed);
         if self.unreadable.lock().contains(&id) {
             return ready(Err(DiskError::Unreadable("a bad sector".to_owned()))).boxed();
         }
@@ -222,7 +336,7 @@ impl World for Fake {
     }
 
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
-        self.client.repair_disk(id)
+        self.client.repair_disk(id).filter(|_| self.client.is_up(id))
     }
 
     fn has_room(&self, id: DiskId, _: u32) -> bool {

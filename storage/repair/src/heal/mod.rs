@@ -1,6 +1,9 @@
 //! Processes the repair queue of each Raft group that this node leads: queries a chunk's assigned disks, and sends a
 //! verified copy to those that lack one. A chunk without an intact copy is rebuilt from the good blocks of its damaged
-//! copies. A chunk that cannot be rebuilt stays queued while an object needs it.
+//! copies. A chunk that cannot be rebuilt stays queued while an object needs it. `coded` handles the chunks of a cluster
+//! that has shards.
+
+mod coded;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +16,9 @@ use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, MAX_CHUNK_LEN, UnixMillis, now_ms};
 use cairn_storage_base::{placement, timer};
+use cairn_storage_erasure::locate::{Search, locate};
 use futures::StreamExt;
+use parking_lot::Mutex;
 
 use crate::plan::{CopyState, RepairWork, need};
 use crate::rebuild::{checked, rebuild};
@@ -34,8 +39,13 @@ type FirstSeen = HashMap<[u8; 32], Instant>;
 const FIRST_SEEN_TTL: Duration = Duration::from_secs(60);
 const MAX_SEEN: usize = 16 * PAGE as usize;
 
+/// The waiting entries whose pieces were verified after a report of damage, each with the time at which it was queued.
+/// The time is `None` after this node has requeued the entry itself.
+type Verified = Mutex<HashMap<ChunkId, Option<UnixMillis>>>;
+
 pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
     let mut seen: HashMap<GroupId, FirstSeen> = HashMap::new();
+    let verified = Verified::default();
     loop {
         let map = world.client().map();
         let (mut busy, mut stuck) = (false, false);
@@ -44,7 +54,7 @@ pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
                 seen.remove(&group);
                 continue;
             }
-            let heal = Heal { world: &*world, options: &options, map: &map, group };
+            let heal = Heal { world: &*world, options: &options, map: &map, group, verified: &verified };
             match heal.round(seen.entry(group).or_default()).await {
                 Ok(Round { settled, waiting }) => {
                     busy |= settled > 0;
@@ -67,6 +77,7 @@ struct Heal<'a> {
     options: &'a RepairOptions,
     map: &'a ClusterMap,
     group: GroupId,
+    verified: &'a Verified,
 }
 
 /// The outcome of processing one repair queue entry.
@@ -76,6 +87,16 @@ enum End {
     Waits(Option<DiskError>),
     /// The disks that are up have no good copy of some block.
     NoSource(DiskError),
+}
+
+impl End {
+    /// The outcome of a failure to read or store a chunk.
+    fn failed(error: DiskError) -> Self {
+        match error {
+            DiskError::NotFound | DiskError::Corrupt => Self::NoSource(error),
+            _ => Self::Waits(Some(error)),
+        }
+    }
 }
 
 /// How many repair queue entries a round finished, and how many stay queued.
@@ -113,11 +134,28 @@ impl Heal<'_> {
         let mut done: Vec<([u8; 32], UnixMillis)> = Vec::new();
         let (mut waiting, mut lost) = (Vec::new(), Vec::new());
         let mut failure = None;
+        let referenced = entries.iter().filter(|(_, need)| need.is_some() && self.has_shards());
+        let chunks: Vec<ChunkId> = referenced.map(|(entry, _)| self.chunk(entry)).collect();
+        let located = locate(client, self.map, &chunks, Search::Rows).await;
+        let mut located: HashMap<_, _> = chunks.into_iter().zip(located).collect();
         let mut ends = futures::stream::iter(entries)
-            .map(|(entry, need)| async move { (self.settle(&entry, need).await, entry) })
+            .map(|(entry, need): (RepairEntry, Option<RepairWork>)| {
+                let located = located.remove(&self.chunk(&entry));
+                async move {
+                    let end = match (need, located) {
+                        (None, _) => End::Done,
+                        (Some(need), None) => self.settle(&entry, need, None).await,
+                        (Some(need), Some(located)) => self.settle_coded(&entry, need, located).await,
+                    };
+                    (end, entry)
+                }
+            })
             .buffer_unordered(self.options.copies_at_a_time.max(1));
         while let Some((end, entry)) = ends.next().await {
+            self.note_verified(&entry, &end);
             match end {
+                // A disk that got a slot meanwhile may have listed its source before that had the piece.
+                End::Done if self.is_reassigned(&entry) => waiting.push(entry),
                 End::Done => {
                     seen.remove(&entry.hash);
                     done.push((entry.hash, entry.queued_ms));
@@ -153,6 +191,7 @@ impl Heal<'_> {
             // All entries are blocked. Requeue them so that later ones get a turn.
             let mut by_known: HashMap<Vec<DiskId>, Vec<[u8; 32]>> = HashMap::new();
             for entry in waiting {
+                self.verified.lock().entry(self.chunk(&entry)).and_modify(|queued_ms| *queued_ms = None);
                 by_known.entry(entry.known).or_default().push(entry.hash);
             }
             for (known, hashes) in by_known {
@@ -162,6 +201,33 @@ impl Heal<'_> {
         Ok(round)
     }
 
+    /// Whether any chunk may be stored as shards.
+    fn has_shards(&self) -> bool {
+        self.map.layout.shards.is_some() || !self.map.layout.retiring.is_empty()
+    }
+
+    /// Whether a newer cluster map has given the chunk another form or row.
+    fn is_reassigned(&self, entry: &RepairEntry) -> bool {
+        let chunk = self.chunk(entry);
+        self.world.client().map().layout.assignment_epoch(&chunk) != self.map.layout.assignment_epoch(&chunk)
+    }
+
+    /// Remembers an entry that waits only for a disk that is down or full, and forgets any other.
+    fn note_verified(&self, entry: &RepairEntry, end: &End) {
+        let mut verified = self.verified.lock();
+        if verified.len() >= MAX_SEEN {
+            verified.clear();
+        }
+        if self.map.layout.uses_ranges()
+            && entry.known.is_empty()
+            && matches!(end, End::Waits(None | Some(DiskError::Full)))
+        {
+            verified.insert(self.chunk(entry), Some(entry.queued_ms));
+        } else {
+            verified.remove(&self.chunk(entry));
+        }
+    }
+
     async fn command(&self, command: Command) -> Result<(), ServiceError> {
         if let Err(rejection) = self.world.client().command(self.group, command).await? {
             tracing::warn!(group = %self.group, %rejection, "a group rejected a repair command");
@@ -169,8 +235,11 @@ impl Heal<'_> {
         Ok(())
     }
 
-    /// Determines the repair work for each queue entry. A chunk that no manifest references needs none.
-    async fn with_needs(&self, entries: Vec<RepairEntry>) -> Result<Vec<(RepairEntry, RepairWork)>, ServiceError> {
+    /// Determines the repair work for each queue entry. A chunk that no manifest references gets `None`.
+    async fn with_needs(
+        &self,
+        entries: Vec<RepairEntry>,
+    ) -> Result<Vec<(RepairEntry, Option<RepairWork>)>, ServiceError> {
         let hashes: Vec<_> = entries.iter().map(|entry| entry.hash).collect();
         let count = hashes.len();
         let referenced = match self.world.client().query(self.group, Query::Referenced { hashes }).await? {
@@ -183,7 +252,7 @@ impl Heal<'_> {
         let needs = entries.into_iter().zip(homes).zip(referenced).enumerate().map(|(at, ((entry, homes), live))| {
             let state = |home: &DiskId| (*home, states.get(&(at, *home)).copied().unwrap_or(CopyState::Down));
             let states: Vec<_> = homes.iter().map(state).collect();
-            let need = if live { need(&states, &entry.known, entry.queued_ms) } else { RepairWork::default() };
+            let need = live.then(|| need(&states, &entry.known, entry.queued_ms));
             (entry, need)
         });
         Ok(needs.collect())
@@ -218,11 +287,18 @@ impl Heal<'_> {
         states
     }
 
-    async fn settle(&self, entry: &RepairEntry, mut need: RepairWork) -> End {
-        let chunk = self.chunk(entry);
-        for disk in std::mem::take(&mut need.doubtful) {
+    /// Verifies the doubtful pieces, and counts the bad ones as missing. Under placement by ranges, an entry that waits
+    /// for a disk is verified only once after each report of damage, and again before it is finished.
+    async fn verify_doubtful(&self, entry: &RepairEntry, need: &mut RepairWork, id_on: impl Fn(DiskId) -> ChunkId) {
+        let doubtful = std::mem::take(&mut need.doubtful);
+        let verified_at = self.verified.lock().get(&self.chunk(entry)).copied();
+        let was_verified = verified_at.is_some_and(|at| at.is_none_or(|at| at == entry.queued_ms));
+        if self.map.layout.uses_ranges() && need.waits && (was_verified || !entry.known.is_empty()) {
+            return;
+        }
+        for disk in doubtful {
             let verified = match self.world.repair_disk(disk) {
-                Some(service) => service.verify(chunk).await,
+                Some(service) => service.verify(id_on(disk)).await,
                 None => Err(DiskError::Unavailable("the disk went down".to_owned())),
             };
             match verified {
@@ -232,12 +308,17 @@ impl Heal<'_> {
                 Err(_) => need.missing.push(disk),
             }
         }
+    }
+
+    /// Completes the chunk's copies. `data` has its bytes, if they were read already.
+    async fn settle(&self, entry: &RepairEntry, mut need: RepairWork, data: Option<Vec<Bytes>>) -> End {
+        let chunk = self.chunk(entry);
+        self.verify_doubtful(entry, &mut need, |_| chunk).await;
         let is_full = self.substitute_full_disks(&chunk, &mut need).await;
         if !need.missing.is_empty()
-            && let Err(error) = self.copy(&chunk, entry, &need).await
+            && let Err(error) = self.copy(&chunk, entry, &need, data).await
         {
-            let has_no_source = matches!(error, DiskError::NotFound | DiskError::Corrupt);
-            return if has_no_source { End::NoSource(error) } else { End::Waits(Some(error)) };
+            return End::failed(error);
         }
         if is_full {
             return End::Waits(Some(DiskError::Full));
@@ -272,30 +353,39 @@ impl Heal<'_> {
     }
 
     /// Reads a verified copy of the chunk and stores it on the disks in `need.missing`.
-    async fn copy(&self, chunk: &ChunkId, entry: &RepairEntry, need: &RepairWork) -> Result<(), DiskError> {
+    async fn copy(
+        &self,
+        chunk: &ChunkId,
+        entry: &RepairEntry,
+        need: &RepairWork,
+        data: Option<Vec<Bytes>>,
+    ) -> Result<(), DiskError> {
         // The length is unknown if no assigned disk has the chunk.
         self.world.pace().take(need.len.unwrap_or(0)).await;
         let begun = Instant::now();
-        let data = self.read(chunk, entry, need).await?;
+        let data = match data {
+            Some(data) => data,
+            None if self.has_shards() => self.read_any_form(*chunk, &self.locate(*chunk, Search::Rows).await).await?,
+            None => self.read(chunk, entry, need).await?,
+        };
         let mut result = Ok(());
         for disk in &need.missing {
-            let stored = match self.world.repair_disk(*disk) {
-                Some(service) => service.put(*chunk, data.clone()).await,
-                None => Err(DiskError::Unavailable("the assigned disk went down".to_owned())),
-            };
-            match stored {
-                Ok(()) => {
-                    metrics::counter!("cairn_chunks_repaired_total").increment(1);
-                    tracing::debug!(%chunk, %disk, "restored a missing copy");
-                }
-                Err(error) => result = Err(error),
-            }
+            result = self.restore(*disk, *chunk, data.clone()).await.and(result);
         }
         if result.is_ok() {
             let len = data.iter().map(Bytes::len).sum::<usize>();
             self.world.pace().made(u32::try_from(len).unwrap_or(u32::MAX), begun.elapsed());
         }
         result
+    }
+
+    /// Stores a missing copy or shard.
+    async fn restore(&self, disk: DiskId, piece: ChunkId, data: Vec<Bytes>) -> Result<(), DiskError> {
+        let down = || DiskError::Unavailable("the assigned disk went down".to_owned());
+        self.world.repair_disk(disk).ok_or_else(down)?.put(piece, data).await?;
+        metrics::counter!("cairn_chunks_repaired_total").increment(1);
+        tracing::debug!(chunk = %piece, %disk, "restored a missing piece");
+        Ok(())
     }
 
     /// Reads the chunk from any disk, starting with those most likely to have a good copy. Falls back to rebuilding the

@@ -34,7 +34,7 @@ impl Queued {
     }
 
     async fn round_of(&self, options: &RepairOptions, seen: &mut FirstSeen) -> Round {
-        let heal = Heal { world: &*self.world, options, map: &self.map, group: GROUP };
+        let heal = Heal { world: &*self.world, options, map: &self.map, group: GROUP, verified: &Verified::default() };
         heal.round(seen).await.unwrap()
     }
 

@@ -1,0 +1,117 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use cairn_storage_base::types::{DiskState, Scheme};
+
+use super::super::{FirstSeen, Verified};
+use super::*;
+use crate::fake::{Fake, disk_id, row};
+use crate::{RepairOptions, World};
+
+/// Copies belong on disks 4, 5 and 6, and shards of 2+2 on disks 1 to 4.
+struct Test {
+    world: Arc<Fake>,
+    scheme: Scheme,
+    verified: Verified,
+}
+
+impl Test {
+    fn new() -> Self {
+        let scheme = Scheme::new(2, 2).unwrap();
+        let world = Fake::with_ranges(6, row(&[4, 5, 6], &[], &[]), Some((scheme, row(&[1, 2, 3, 4], &[], &[]))));
+        Self { world, scheme, verified: Verified::default() }
+    }
+
+    /// Queues a chunk as damaged, with shards and copies on these disks.
+    fn queue(&self, scheme: Scheme, shards: &[u8], copies: &[u8]) -> ChunkId {
+        let (chunk, _) = self.world.stripe(0, scheme, shards);
+        for disk in copies {
+            self.world.disk(disk_id(*disk)).chunks.lock().insert(chunk, Fake::long_chunk(0));
+        }
+        self.world.cluster.queue.lock().push(RepairEntry { hash: chunk.hash, queued_ms: 0, known: Vec::new() });
+        chunk
+    }
+
+    /// Returns whether the entry was finished.
+    async fn round(&self, chunk: ChunkId) -> bool {
+        let (map, options) = (self.world.client().map(), RepairOptions::default());
+        let heal =
+            Heal { world: &*self.world, options: &options, map: &map, group: chunk.group, verified: &self.verified };
+        heal.round(&mut FirstSeen::new()).await.unwrap().settled == 1
+    }
+
+    /// Returns the disks that have a shard of the current scheme, and those that have a copy.
+    fn holders(&self) -> (Vec<u8>, Vec<u8>) {
+        let with = |form| {
+            let has = |disk: &u8| self.world.disk(disk_id(*disk)).chunks.lock().keys().any(|id| id.form() == form);
+            (1..=6).filter(has).collect()
+        };
+        (with(Form::Shards(self.scheme)), with(Form::Copies))
+    }
+
+    fn reads(&self) -> usize {
+        let disks = self.world.cluster.disks.values();
+        disks.map(|disk| disk.reads.load(Ordering::Relaxed) + disk.verifications.load(Ordering::Relaxed)).sum()
+    }
+}
+
+#[tokio::test]
+async fn the_pieces_of_a_chunk_decide_which_form_is_completed() {
+    let all = vec![1, 2, 3, 4];
+    for (shards, copies, expected) in [
+        (&[0, 2, 0, 4][..], &[][..], (all.clone(), vec![])),
+        // Shards that a gateway wrote under an older map.
+        (&[5, 6, 0, 0], &[], (vec![1, 2, 3, 4, 5, 6], vec![])),
+        (&[], &[5], (vec![], vec![4, 5, 6])),
+        (&[1, 0, 0, 0], &[5], (all.clone(), vec![5])),
+        // Conversion is releasing the copies.
+        (&[1, 2, 3, 4], &[5], (all.clone(), vec![5])),
+    ] {
+        let test = Test::new();
+        assert!(test.round(test.queue(test.scheme, shards, copies)).await, "{shards:?} {copies:?}");
+        assert_eq!(test.holders(), expected, "{shards:?} {copies:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_in_a_retiring_scheme_gets_the_current_form() {
+    for is_coded in [true, false] {
+        let (test, old) = (Test::new(), Scheme::new(2, 1).unwrap());
+        test.world.change_map(|map| {
+            let table = cairn_storage_base::types::Table::new(vec![row(&[1, 2, 3], &[], &[])]).unwrap();
+            map.layout.retiring.push(ShardTable { scheme: old, table: Arc::new(table) });
+            map.layout.shards.take_if(|_| !is_coded);
+        });
+        assert!(test.round(test.queue(old, &[1, 0, 3], &[])).await);
+        assert_eq!(test.holders(), if is_coded { (vec![1, 2, 3, 4], vec![]) } else { (vec![], vec![4, 5, 6]) });
+    }
+}
+
+#[tokio::test]
+async fn an_entry_waits_for_a_down_disk_without_reads_but_not_for_one_that_is_out() {
+    let test = Test::new();
+    let chunk = test.queue(test.scheme, &[0, 0, 3, 0], &[5]);
+    test.world.cluster.down.lock().insert(disk_id(1));
+    assert!(!test.round(chunk).await);
+    assert_eq!(test.holders(), (vec![2, 3, 4], vec![4, 5, 6]), "the copies protect it meanwhile");
+    let reads = test.reads();
+    assert!(!test.round(chunk).await);
+    assert_eq!(test.reads(), reads);
+    test.world.change_map(|map| map.disks[0].state = DiskState::Out);
+    assert!(test.round(chunk).await);
+}
+
+#[tokio::test]
+async fn an_unreadable_shard_is_rewritten_and_a_chunk_without_a_source_stays_queued() {
+    let test = Test::new();
+    let chunk = test.queue(test.scheme, &[1, 2, 3, 4], &[]);
+    let disk = test.world.disk(disk_id(1));
+    disk.unreadable.lock().extend(chunk.piece(Form::Shards(test.scheme), 0));
+    assert!(test.round(chunk).await && disk.unreadable.lock().is_empty());
+
+    let test = Test::new();
+    let chunk = test.queue(test.scheme, &[1, 0, 0, 0], &[]);
+    assert!(!test.round(chunk).await);
+    test.world.cluster.referenced.lock().clear();
+    assert!(test.round(chunk).await);
+}

@@ -1,0 +1,292 @@
+//! Stores the listed pieces that this disk lacks. Copies are fetched in batches from the disk that listed them. A shard
+//! is copied from a disk that has the same one, or else encoded from its chunk.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, RepairService, ServiceError};
+use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::status::PieceInfo;
+use cairn_storage_base::shard::is_intact;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId};
+use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk, read_piece};
+use cairn_storage_erasure::stripe;
+use futures::{StreamExt, TryStreamExt};
+
+use super::FillError;
+use super::budget::Budget;
+use crate::World;
+
+/// The most bytes and copies in one batch. Its puts run concurrently, and share fsyncs.
+const BATCH_BYTES: u32 = MAX_FETCH_BYTES as u32 / 2;
+const BATCH_PIECES: usize = 128;
+/// The least memory that a batch is charged, in bytes. This also bounds the puts in the chunk store's queue.
+const BATCH_MEMORY: u32 = MAX_FETCH_BYTES as u32;
+/// How many batches, or single pieces, of one page are in progress.
+const CONCURRENT_BATCHES: usize = 6;
+const CONCURRENT_PIECES: usize = 16;
+/// Decoding and encoding a chunk holds up to this many times its length.
+const CODING_MEMORY_FACTOR: u32 = 3;
+
+/// Returns a disk that is up.
+pub fn service(world: &dyn World, disk: DiskId) -> Result<Arc<dyn RepairService>, FillError> {
+    world.repair_disk(disk).ok_or_else(|| FillError::Disk(disk, DiskError::Unavailable("the disk is down".to_owned())))
+}
+
+pub struct Puller<'a> {
+    pub world: &'a dyn World,
+    pub map: &'a ClusterMap,
+    /// The disk that is filling.
+    pub disk: DiskId,
+    pub budget: &'a Budget,
+    /// Counts the pieces that are known to be missing.
+    pub remaining: &'a AtomicU64,
+}
+
+impl Puller<'_> {
+    /// Takes the ids that this disk should have, each with the piece of the same chunk that `source` listed. On success
+    /// each of them is stored, is garbage, or is in the repair queue.
+    pub async fn pull(&self, source: DiskId, form: Form, listed: Vec<(ChunkId, PieceInfo)>) -> Result<(), FillError> {
+        if listed.is_empty() {
+            return Ok(());
+        }
+        let own = service(self.world, self.disk)?;
+        let lookup =
+            own.ranges().map_err(|error| self.failed(error))?.lookup(listed.iter().map(|(id, _)| *id).collect());
+        let present = lookup.await.map_err(|error| self.failed(error))?;
+        let lacking = listed.into_iter().zip(present).filter(|(_, present)| present.is_none());
+        let lacking: Vec<(ChunkId, PieceInfo)> = lacking.map(|(wanted, _)| wanted).collect();
+        let count = lacking.len() as u64;
+        self.remaining.fetch_add(count, Ordering::Relaxed);
+        let left = match form {
+            Form::Copies => self.pull_copies(source, lacking.into_iter().map(|(_, piece)| piece).collect()).await?,
+            Form::Shards(_) => lacking.into_iter().map(|(id, _)| id).collect(),
+        };
+        self.pull_singly(left).await?;
+        self.remaining.fetch_sub(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns the copies that `source` could not serve.
+    async fn pull_copies(&self, source: DiskId, copies: Vec<PieceInfo>) -> Result<Vec<ChunkId>, FillError> {
+        let copies = self.without_garbage(copies, |copy| copy.is_marked.then_some(copy.id)).await?;
+        let mut transfers = Vec::new();
+        for batch in batches(&copies) {
+            let len: u32 = batch.iter().map(|copy| copy.len).sum();
+            transfers.push(async move {
+                self.require_space(len)?;
+                self.budget
+                    .transfer(self.world.pace(), len, len.max(BATCH_MEMORY), self.copy_batch(source, batch))
+                    .await
+            });
+        }
+        futures::stream::iter(transfers).buffer_unordered(CONCURRENT_BATCHES).try_concat().await
+    }
+
+    async fn copy_batch(&self, source: DiskId, batch: &[PieceInfo]) -> Result<Vec<ChunkId>, FillError> {
+        let failed = |error| FillError::Disk(source, error);
+        let from = service(self.world, source)?;
+        let fetched: Vec<Option<Vec<Bytes>>> = match batch {
+            [large] if large.len > BATCH_BYTES => match from.get(large.id, 0..large.len).await {
+                Err(error @ (DiskError::Busy | DiskError::Unavailable(_))) => return Err(failed(error)),
+                result => vec![result.ok()],
+            },
+            _ => {
+                let fetch =
+                    from.ranges().map_err(failed)?.fetch(batch.iter().map(|copy| (copy.id, copy.len)).collect());
+                fetch.await.map_err(failed)?.into_iter().map(|data| Some(vec![data?])).collect()
+            }
+        };
+        let ids: Vec<ChunkId> = batch.iter().map(|copy| copy.id).collect();
+        let check = move || {
+            let (mut intact, mut left, mut fetched) = (Vec::new(), Vec::new(), fetched.into_iter());
+            for id in ids {
+                match fetched.next().flatten().filter(|data| is_intact(&id, data)) {
+                    Some(data) => intact.push((id, data)),
+                    None => left.push(id),
+                }
+            }
+            (intact, left)
+        };
+        let (intact, left) = off_thread(check).await.map_err(|error| self.failed(error))?;
+        self.store(intact).await?;
+        Ok(left)
+    }
+
+    /// Obtains each piece from whichever disks have a part of its chunk, and queues those that cannot be obtained.
+    async fn pull_singly(&self, ids: Vec<ChunkId>) -> Result<(), FillError> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let chunks: Vec<ChunkId> = ids.iter().map(|id| id.chunk()).collect();
+        let located = locate(self.world.client(), self.map, &chunks, Search::Rows).await;
+        let wanted = ids.into_iter().zip(located).filter(|(id, located)| !is_converted(*id, located)).collect();
+        let doubt = |(id, located): &(ChunkId, Located)| may_be_garbage(*id, located).then_some(*id);
+        let wanted = self.without_garbage(wanted, doubt).await?;
+        let mut transfers = Vec::new();
+        for (id, located) in &wanted {
+            transfers.push(self.pull_piece(*id, located));
+        }
+        let stored: Vec<bool> = futures::stream::iter(transfers).buffered(CONCURRENT_PIECES).try_collect().await?;
+        let lost = wanted.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|((id, _), _)| *id);
+        self.queue_repairs(by_group(lost)).await
+    }
+
+    /// Returns false if the piece cannot be obtained.
+    async fn pull_piece(&self, id: ChunkId, located: &Located) -> Result<bool, FillError> {
+        let (client, pace) = (self.world.client(), self.world.pace());
+        // `None` tells the budget that a transfer was incomplete, so that its duration does not count.
+        let outcome =
+            |result: Result<(), Option<FillError>>| result.map(|()| true).or_else(|error| error.map_or(Ok(false), Err));
+        for (disk, piece) in &located.pieces {
+            if piece.id != id {
+                continue;
+            }
+            self.require_space(piece.len)?;
+            let copy = async {
+                let data = read_piece(client, *disk, piece).await.map_err(|_| None)?;
+                self.store(vec![(id, data)]).await.map_err(Some)
+            };
+            if outcome(self.budget.transfer(pace, piece.len, piece.len, copy).await)? {
+                return Ok(true);
+            }
+        }
+        let Some(len) = located.pieces.iter().map(|(_, piece)| longest_chunk(piece)).min() else { return Ok(false) };
+        if located.readable_forms().is_empty() {
+            return Ok(false);
+        }
+        self.require_space(id.shard().map_or(len, |shard| len / shard.scheme().data() as u32))?;
+        let rebuild = async {
+            let chunk = read_chunk(client, id.chunk(), located).await.map_err(|_| None)?;
+            let data = off_thread(move || piece_of(id, chunk)).await.ok().flatten().ok_or(None)?;
+            self.store(vec![(id, data)]).await.map_err(Some)
+        };
+        outcome(self.budget.transfer(pace, len, len.saturating_mul(CODING_MEMORY_FACTOR), rebuild).await)
+    }
+
+    async fn store(&self, pieces: Vec<(ChunkId, Vec<Bytes>)>) -> Result<(), FillError> {
+        let own = service(self.world, self.disk)?;
+        let (mut puts, mut lens) = (Vec::new(), Vec::new());
+        for (id, data) in pieces {
+            lens.push(data.iter().map(Bytes::len).sum::<usize>() as u64);
+            puts.push(own.put(id, data));
+        }
+        let (mut count, mut bytes, mut result) = (0, 0, Ok(()));
+        for (put, len) in futures::future::join_all(puts).await.into_iter().zip(lens) {
+            match put {
+                Ok(()) => (count, bytes) = (count + 1, bytes + len),
+                Err(error) => result = Err(self.failed(error)),
+            }
+        }
+        metrics::counter!("cairn_moved_bytes_total").increment(bytes);
+        metrics::counter!("cairn_chunks_repaired_total").increment(count);
+        self.world.pace().settled(count);
+        result
+    }
+
+    /// Removes each item for which `doubt` returns a piece, unless a manifest references that piece's chunk. Storing
+    /// garbage would restart its grace time.
+    async fn without_garbage<T>(
+        &self,
+        mut items: Vec<T>,
+        doubt: impl Fn(&T) -> Option<ChunkId>,
+    ) -> Result<Vec<T>, FillError> {
+        let mut garbage = std::collections::HashSet::new();
+        let doubtful = by_group(items.iter().filter_map(&doubt));
+        for (group, hashes) in doubtful {
+            let failed = |error| FillError::Group(group, error);
+            match self
+                .world
+                .client()
+                .query(group, Query::Referenced { hashes: hashes.clone() })
+                .await
+                .map_err(failed)?
+            {
+                Answer::Referenced(referenced) if referenced.len() == hashes.len() => {
+                    let unreferenced = hashes.into_iter().zip(referenced).filter(|(_, is_referenced)| !is_referenced);
+                    garbage.extend(unreferenced.map(|(hash, _)| ChunkId { group, hash }));
+                }
+                _ => {
+                    return Err(failed(ServiceError::Refused(
+                        "unexpected response to a query of references".to_owned(),
+                    )));
+                }
+            }
+        }
+        items.retain(|item| doubt(item).is_none_or(|id| !garbage.contains(&id.chunk())));
+        Ok(items)
+    }
+
+    /// Queues the chunks that an object or upload needs, so that status stays degraded until they are repaired.
+    async fn queue_repairs(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
+        let client = self.world.client();
+        for (group, hashes) in lost {
+            let failed = |error| FillError::Group(group, error);
+            let needed = client.needed(group, hashes.clone()).await.map_err(failed)?;
+            let hashes: Vec<_> =
+                hashes.into_iter().zip(needed).filter_map(|(hash, is_needed)| is_needed.then_some(hash)).collect();
+            if !hashes.is_empty() {
+                tracing::warn!(disk = %self.disk, %group, chunks = hashes.len(), "queueing unreadable chunks for repair");
+                let queued = client.command(group, Command::QueueRepair { hashes, known: Vec::new() }).await;
+                queued.map_err(failed)?.map_err(|rejection| failed(ServiceError::Refused(rejection.to_string())))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn require_space(&self, len: u32) -> Result<(), FillError> {
+        if self.world.has_room(self.disk, len) { Ok(()) } else { Err(self.failed(DiskError::Full)) }
+    }
+
+    fn failed(&self, error: DiskError) -> FillError {
+        FillError::Disk(self.disk, error)
+    }
+}
+
+/// Splits copies into batches. A copy of more than [`BATCH_BYTES`] is a batch of its own.
+fn batches(mut copies: &[PieceInfo]) -> Vec<&[PieceInfo]> {
+    let mut batches = Vec::new();
+    while !copies.is_empty() {
+        let mut bytes = 0u32;
+        let fitting = copies.iter().take(BATCH_PIECES).take_while(|copy| {
+            bytes = bytes.saturating_add(copy.len);
+            bytes <= BATCH_BYTES
+        });
+        let (batch, rest) = copies.split_at(fitting.count().max(1));
+        batches.push(batch);
+        copies = rest;
+    }
+    batches
+}
+
+fn by_group(pieces: impl Iterator<Item = ChunkId>) -> BTreeMap<GroupId, Vec<[u8; 32]>> {
+    let mut groups: BTreeMap<GroupId, Vec<[u8; 32]>> = BTreeMap::new();
+    for chunk in pieces.map(ChunkId::chunk) {
+        groups.entry(chunk.group).or_default().push(chunk.hash);
+    }
+    groups
+}
+
+/// Whether `id` is a copy that conversion has released since it was listed.
+fn is_converted(id: ChunkId, located: &Located) -> bool {
+    id.shard().is_none() && located.of(Form::Copies).next().is_none() && !located.readable_forms().is_empty()
+}
+
+/// Whether the pieces of the form of `id` are all marked, or are too few to read, as after a failed upload or in the
+/// middle of a sweep.
+fn may_be_garbage(id: ChunkId, located: &Located) -> bool {
+    !located.readable_forms().contains(&id.form()) || located.of(id.form()).all(|(_, piece)| piece.is_marked)
+}
+
+/// Returns an upper bound of the length of a piece's chunk, in bytes.
+fn longest_chunk(piece: &PieceInfo) -> u32 {
+    piece.len.saturating_mul(piece.id.shard().map_or(1, |shard| shard.scheme().data() as u32))
+}
+
+/// Returns the bytes of the piece `id` of a chunk.
+fn piece_of(id: ChunkId, chunk: Vec<Bytes>) -> Option<Vec<Bytes>> {
+    let Some(shard) = id.shard() else { return Some(chunk) };
+    stripe::encode(id.chunk(), shard.scheme(), &chunk).ok()?.into_iter().nth(shard.index())
+}

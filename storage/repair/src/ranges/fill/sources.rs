@@ -1,0 +1,91 @@
+//! Decides which disks to list for a row, and when the row is filled. Pure.
+//!
+//! A row is filled once enough complete slots were listed to have seen every acknowledged chunk, or else every holder
+//! that is not out or removed. For copies one complete slot is enough, because any chunk that it lacks is in the repair
+//! queue or on a worklist. An acknowledged chunk has at least k+1 shards, so one of any m slots has a shard of it.
+//! Leavers never count, because they may have lost their slots while filling, or have released pieces.
+
+use cairn_storage_api::status::RowVersion;
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, Row};
+
+/// A holder of a row, to be listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Source {
+    pub disk: DiskId,
+    /// The index of the holder's shards; 0 for copies.
+    pub position: usize,
+    /// Whether the disk has the slot, and the slot is not filling.
+    is_complete: bool,
+}
+
+/// The next step for a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Next {
+    Done,
+    List(Source),
+    /// The remaining holders are down.
+    Wait,
+}
+
+/// The holders of a row whose pieces have been listed and pulled.
+#[derive(Debug, Default)]
+pub struct Listed {
+    sources: Vec<(DiskId, usize)>,
+    /// How many of them had complete slots and credible listings.
+    witnesses: usize,
+    failures: usize,
+}
+
+impl Listed {
+    /// Records a finished listing. An empty listing is not credible, because the source may have lost its chunk store.
+    pub fn record(&mut self, source: Source, is_credible: bool) {
+        self.sources.push((source.disk, source.position));
+        self.witnesses += usize::from(source.is_complete && is_credible);
+    }
+
+    /// Records a failed attempt, so that the next one prefers another source.
+    pub fn record_failure(&mut self) {
+        self.failures = self.failures.wrapping_add(1);
+    }
+
+    /// Returns the next step of `disk`, which has a slot in `row`.
+    pub fn next(
+        &self,
+        map: &ClusterMap,
+        version: RowVersion,
+        row: &Row,
+        disk: DiskId,
+        is_up: impl Fn(DiskId) -> bool,
+    ) -> Next {
+        let (needed, positions) = match version.form {
+            Form::Copies => (1, 1),
+            Form::Shards(scheme) => (scheme.parity(), scheme.width()),
+        };
+        // A disk that has lost its pieces lists all holders, since the others may have lost theirs in the same way.
+        let is_refill = row.slots.iter().any(|slot| slot.disk == disk && !slot.filling);
+        if self.witnesses >= needed && !is_refill {
+            return Next::Done;
+        }
+        let holders = row.holders().enumerate().map(|(at, (disk, position))| {
+            let is_complete = row.slots.get(at).is_some_and(|slot| !slot.filling);
+            Source { disk, position: position % positions, is_complete }
+        });
+        let is_present =
+            |disk| map.disk(disk).is_some_and(|entry| !matches!(entry.state, DiskState::Out | DiskState::Removed));
+        // This disk may itself be a leaver, with the shards of another slot.
+        let own = row.position(disk).map(|position| (disk, position % positions));
+        let is_new = |key| Some(key) != own && !self.sources.contains(&key);
+        let mut left: Vec<Source> =
+            holders.filter(|source| is_new((source.disk, source.position)) && is_present(source.disk)).collect();
+        if left.is_empty() {
+            return Next::Done;
+        }
+        left.retain(|source| is_up(source.disk));
+        if left.iter().any(|source| source.is_complete) {
+            left.retain(|source| source.is_complete);
+        }
+        // Rotating by the row's number spreads the reads over the sources.
+        let turn = (version.number as usize).wrapping_add(self.failures);
+        turn.checked_rem(left.len()).map_or(Next::Wait, |at| Next::List(left[at]))
+    }
+}
