@@ -147,6 +147,15 @@ const CASES: &[Case] = &[
         &["n3, run `cairn recover /d3` there, and start it; then stop the node at n4, run `cairn recover '/my disk'`"],
         &[],
     ),
+    (
+        |it| {
+            it.map().groups.iter_mut().for_each(|group| group.replicas.push((ReplicaId(4), disk(4))));
+            it.kill(1).kill(2).stall();
+        },
+        "no-majority",
+        &["`cairn recover /d3`", "`cairn recover /d4`", "most complete log", "loses no acknowledged metadata"],
+        &["latest writes"],
+    ),
     (|it| it.kill(1).kill(2).kill(3).stall(), "no-majority", &["/d3 on n3", "backup"], &["cairn recover"]),
     (
         |it| it.end_voters(1, false).end_voters(2, false).end_voters(3, false).stall(),

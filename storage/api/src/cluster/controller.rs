@@ -2,19 +2,28 @@
 //! the map and the disks' state. The root group's leader commits the plan. Each step is one new map, so the next leader
 //! can continue after a crash.
 //!
-//! A group has three voters, on distinct racks, else distinct nodes, else distinct disks. A voter on a disk that is out
-//! is replaced as soon as another disk is available, and counts as a voter until then. A voter that was lost on a
-//! healthy disk is also replaced, possibly on the same disk. A voter that failed on replicated data is not replaced,
-//! because each replacement would fail in the same way.
+//! A group has three voters, or up to five if the cluster is to survive two failures. They are on as many nodes as
+//! possible, and then on as many racks. A voter on a disk that is out is replaced as soon as another disk is available.
+//! Until then it counts as a voter, unless the group has three others. A voter that was lost on a healthy disk is also
+//! replaced, possibly on the same disk. A voter that failed on replicated data is not replaced, because each
+//! replacement would fail in the same way.
+//!
+//! A healthy voter moves only if that spreads its group further, or else evens out the number of voters on the nodes,
+//! or else on the racks. Each move lowers a sum of squares without raising an earlier one, so the moves come to an end.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use cairn_storage_base::types::{
-    ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, Joining, NodeId, ReplicaId,
+    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Joining, NodeId, ReplicaId,
 };
 
-/// Target number of voters per group.
-const VOTERS: usize = 3;
+use super::topology::{Site, Topology, domain_sizes, survived};
+
+/// The number of voters that survives one failure. No group has fewer while there are disks for them.
+const MIN_VOTERS: usize = 3;
+/// The number of voters that survives two failures.
+const MAX_VOTERS: usize = 5;
 /// How many low bits of a replica id number the replicas that one cluster map adds. The higher bits hold that map's
 /// epoch.
 const PER_EPOCH_BITS: u32 = 16;
@@ -27,6 +36,10 @@ pub trait Observed {
     fn is_out(&self, disk: DiskId) -> bool;
     /// The state of a replica whose disk is up.
     fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing;
+    /// Whether the disk is too full to take a voter only for the sake of an even load.
+    fn is_full(&self, _disk: DiskId) -> bool {
+        false
+    }
 }
 
 /// The state of a replica, as reported by its node.
@@ -63,15 +76,17 @@ pub fn plan(map: &ClusterMap, observed: &impl Observed) -> Option<ClusterMap> {
         }
     }
     let mut ids = Ids { base: (map.epoch.0 + 1) << PER_EPOCH_BITS, next: 0 };
-    let groups: Vec<GroupId> = new.groups.iter().map(|group| group.id).collect();
-    for group in groups {
-        let planner = Planner::new(&new, observed, group);
-        if let Some(entry) = planner.and_then(|planner| planner.plan(&mut ids))
-            && let Some(place) = new.groups.iter_mut().find(|candidate| candidate.id == group)
-        {
-            *place = entry;
+    let mut groups = std::mem::take(&mut new.groups);
+    let mut disks = Disks::new(&new, observed);
+    groups.iter().for_each(|entry| disks.add_load(entry, 1));
+    for entry in &mut groups {
+        if let Some(planned) = (Planner { map: &new, disks: &disks, observed, entry }).plan(&mut ids) {
+            disks.add_load(entry, -1);
+            disks.add_load(&planned, 1);
+            *entry = planned;
         }
     }
+    new.groups = groups;
     (new != *map).then_some(new)
 }
 
@@ -117,24 +132,93 @@ impl Ids {
     }
 }
 
+type Voter = (ReplicaId, DiskId);
+
+/// The disks of the cluster, as places for voters.
+struct Disks<'a> {
+    topology: Topology<'a>,
+    /// The disks that are active and up.
+    candidates: Vec<Site>,
+    /// The candidates that are not full.
+    with_space: Vec<Site>,
+    /// How many voters a group should have.
+    voters: usize,
+    /// How many voters each disk, node and rack has once the changes in progress are complete.
+    disk_load: Vec<i32>,
+    node_load: Vec<i32>,
+    rack_load: Vec<i32>,
+}
+
+impl<'a> Disks<'a> {
+    fn new(map: &'a ClusterMap, observed: &impl Observed) -> Self {
+        let topology = Topology::of(map);
+        let mut candidates = topology.select(DiskEntry::accepts_chunks);
+        let voters = match domain_sizes(&candidates, |site| site.node)[..] {
+            _ if map.layout.failures < 2 => MIN_VOTERS,
+            // Further voters would all be on the first node, and the group would no longer survive its loss.
+            [_, 1, 1] => MIN_VOTERS,
+            _ => candidates.len().clamp(MIN_VOTERS, MAX_VOTERS),
+        };
+        candidates.retain(|site| observed.is_up(topology.entry(*site).id));
+        let with_space =
+            candidates.iter().copied().filter(|site| !observed.is_full(topology.entry(*site).id)).collect();
+        let zeros = || vec![0; map.disks.len()];
+        Self { topology, candidates, with_space, voters, disk_load: zeros(), node_load: zeros(), rack_load: zeros() }
+    }
+
+    fn add_load(&mut self, entry: &GroupEntry, amount: i32) {
+        let stays = |(replica, _): &&Voter| entry.joining.iter().all(|one| one.replaces != Some(*replica));
+        let voters = entry.replicas.iter().filter(stays).map(|(_, disk)| *disk);
+        for site in voters.chain(entry.joining.iter().map(|one| one.disk)).filter_map(|disk| self.topology.site(disk)) {
+            self.disk_load[site.disk] += amount;
+            self.node_load[site.node] += amount;
+            self.rack_load[site.rack] += amount;
+        }
+    }
+
+    fn sites(&self, voters: &[Voter]) -> Vec<Site> {
+        voters.iter().filter_map(|(_, disk)| self.topology.site(*disk)).collect()
+    }
+
+    /// Rates `site` as the place for a voter beside the group's `others`. `vacated` is the site that the voter has now,
+    /// if any; the load is counted without it.
+    fn cost(&self, site: Site, others: &[Site], vacated: Option<Site>) -> Cost {
+        let on_node = others.iter().filter(|other| other.node == site.node).count();
+        let in_rack = others.iter().filter(|other| other.rack == site.rack).count();
+        let node_load = self.node_load[site.node] - i32::from(vacated.is_some_and(|from| from.node == site.node));
+        let rack_load = self.rack_load[site.rack] - i32::from(vacated.is_some_and(|from| from.rack == site.rack));
+        Cost { crowding: (on_node, in_rack), load: (node_load, rack_load) }
+    }
+
+    /// Returns the cheapest of `sites`. Among equals, the disk with the fewest voters wins.
+    fn cheapest(&self, sites: impl Iterator<Item = Site>, cost: impl Fn(Site) -> Cost) -> Option<Site> {
+        sites.min_by_key(|site| (cost(*site), self.disk_load[site.disk], self.topology.entry(*site).id))
+    }
+}
+
+/// The cost of a voter's place. Each pair counts other voters on the same node, then in the same rack.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    /// Counts the voters of the same group.
+    crowding: (usize, usize),
+    /// Counts the voters of all groups.
+    load: (i32, i32),
+}
+
+/// How many nodes a group with these voters can lose.
+fn nodes_survived(voters: &[Site]) -> usize {
+    survived(voters, voters.len() / 2 + 1).map_or(0, |tolerance| tolerance.nodes)
+}
+
 /// Plans the voters of one group.
 struct Planner<'a, O> {
     map: &'a ClusterMap,
+    disks: &'a Disks<'a>,
     observed: &'a O,
     entry: &'a GroupEntry,
-    /// How many replicas each disk has, of all groups.
-    load: HashMap<DiskId, usize>,
 }
 
-impl<'a, O: Observed> Planner<'a, O> {
-    fn new(map: &'a ClusterMap, observed: &'a O, group: GroupId) -> Option<Self> {
-        let mut load = HashMap::new();
-        for (_, disk) in map.groups.iter().flat_map(GroupEntry::all) {
-            *load.entry(disk).or_insert(0) += 1;
-        }
-        Some(Self { map, observed, entry: map.group(group)?, load })
-    }
-
+impl<O: Observed> Planner<'_, O> {
     fn plan(&self, ids: &mut Ids) -> Option<GroupEntry> {
         let mut entry = self.entry.clone();
         // A joining replica that cannot join leaves without ever voting. So does one that was to replace, on the same
@@ -157,114 +241,138 @@ impl<'a, O: Observed> Planner<'a, O> {
 
     /// Plans a change to the group's voters. Call it only when no other such change is in progress.
     fn change(&self, entry: &mut GroupEntry, ids: &mut Ids) {
-        let has_quorum = self.has_quorum();
-        let is_good =
-            |(replica, disk): &&(ReplicaId, DiskId)| self.is_active(*disk) && !(has_quorum && self.is_lost(*replica));
-        let (good, mut bad): (Vec<_>, Vec<_>) = entry.replicas.iter().partition(is_good);
-        let mut disks: Vec<DiskId> = good.iter().map(|(_, disk)| *disk).collect();
-        while disks.len() < VOTERS {
-            let Some(best) = self.best(&disks, has_quorum) else { break };
-            disks.push(best);
-            // A disk holds one replica per group, so a new replica on a lost voter's disk must replace that voter.
-            let victim = bad.iter().position(|(_, disk)| *disk == best).or(bad.len().checked_sub(1));
-            let replaces = victim.map(|victim| bad.remove(victim).0);
-            entry.joining.push(Joining { replica: ids.take(), disk: best, replaces });
-        }
-        if !entry.joining.is_empty() {
+        let has_quorum = self.is_majority_running(&entry.replicas);
+        // Without a majority, a lost voter is left alone: no replacement could join, and its remaining data may be the
+        // last copy.
+        let is_good = |(replica, disk): &&Voter| self.is_active(*disk) && !(has_quorum && self.is_lost(*replica));
+        let (good, bad): (Vec<Voter>, Vec<Voter>) = entry.replicas.iter().partition(is_good);
+        entry.joining = pair_up(&self.additions(&good, has_quorum), &bad, ids);
+        // Without a majority the membership cannot change, and the map must keep showing which voters are missing.
+        if !entry.joining.is_empty() || !has_quorum {
             return;
         }
-        // No replacement is available, so remove the voters that will never vote again. A voter on a draining disk
-        // leaves too if no disk could ever replace it, or the drain would never end.
-        let may_shrink = self.are_the_only_disks(&good);
-        let leaves = |disk: DiskId| self.is_removed(disk) || may_shrink && self.is_draining(disk);
-        let removed: Vec<_> = bad.into_iter().filter(|(_, disk)| leaves(*disk)).collect();
-        if !removed.is_empty() && !good.is_empty() {
-            entry.replicas.retain(|replica| !removed.contains(replica));
-            entry.leaving.extend(removed);
-            return;
-        }
-        if good.len() == entry.replicas.len()
+        let removed = self.removals(&good, &bad);
+        if !removed.is_empty() {
+            entry.replicas.retain(|voter| !removed.contains(voter));
+            entry.leaving = removed;
+        } else if bad.is_empty()
             && let Some((victim, disk)) = self.better_placement(&good)
         {
             entry.joining.push(Joining { replica: ids.take(), disk, replaces: Some(victim) });
         }
     }
 
-    /// Whether `voters` are all running, and no other disk could ever join them: not even one that is down for now.
-    fn are_the_only_disks(&self, voters: &[(ReplicaId, DiskId)]) -> bool {
-        let mut staying = self.map.disks.iter().filter(|disk| matches!(disk.state, DiskState::Active | DiskState::Out));
-        let runs = |(replica, disk): &(ReplicaId, DiskId)| {
-            self.observed.is_up(*disk) && self.observed.standing(self.entry.id, *replica) == Standing::Runs
-        };
-        voters.iter().all(runs) && staying.all(|disk| voters.iter().any(|(_, voter)| *voter == disk.id))
+    /// Picks the disks for the voters that are missing beside `good`. A lost voter's disk qualifies only if
+    /// `over_lost`.
+    fn additions(&self, good: &[Voter], over_lost: bool) -> Vec<DiskId> {
+        let mut taken = self.entry.replicas.clone();
+        taken.retain(|(replica, _)| !(over_lost && self.is_lost(*replica)));
+        let (taken, mut sites) = (self.disks.sites(&taken), self.disks.sites(good));
+        while sites.len() < self.disks.voters {
+            let free = self.disks.candidates.iter().copied().filter(|it| !taken.contains(it) && !sites.contains(it));
+            let Some(best) = self.disks.cheapest(free, |site| self.disks.cost(site, &sites, None)) else { break };
+            sites.push(best);
+        }
+        // While the disks that it needs are down, a larger group may survive fewer nodes than the present one.
+        let present = self.entry.replicas.len().max(MIN_VOTERS);
+        while sites.len() > present && nodes_survived(&sites) < nodes_survived(&sites[..present]) {
+            sites.pop();
+        }
+        sites.iter().skip(good.len()).map(|site| self.disks.topology.entry(*site).id).collect()
     }
 
-    fn is_draining(&self, disk: DiskId) -> bool {
-        self.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Draining)
+    /// Picks the voters that leave without a successor. A running voter leaves only while all that stay are running.
+    fn removals(&self, good: &[Voter], bad: &[Voter]) -> Vec<Voter> {
+        let all_run = good.iter().all(|voter| self.runs(voter));
+        if all_run && good.len() >= self.disks.voters {
+            // All surplus voters leave in one change, because four may survive fewer nodes than five or three.
+            let (mut staying, mut removed) = (good.to_vec(), bad.to_vec());
+            while staying.len() > self.disks.voters {
+                let Some((costliest, ..)) = self.costs(&staying).max_by_key(|(voter, _, cost, _)| (*cost, *voter))
+                else {
+                    break;
+                };
+                staying.retain(|voter| *voter != costliest);
+                removed.push(costliest);
+            }
+            return removed;
+        }
+        // No replacement is available, so remove the voters that will never vote again. A voter on a draining disk
+        // leaves too if no disk could ever replace it, or the drain would never end.
+        let leaves = |(_, disk): &Voter| match self.disk(*disk).map(|entry| entry.state) {
+            None | Some(DiskState::Removed) => true,
+            Some(DiskState::Draining) => all_run && self.are_the_only_disks(good),
+            Some(DiskState::Active | DiskState::Out) => false,
+        };
+        if good.is_empty() { Vec::new() } else { bad.iter().copied().filter(leaves).collect() }
+    }
+
+    /// Returns each voter with its site, the cost of that site, and the sites of the other voters.
+    fn costs<'v>(&'v self, voters: &'v [Voter]) -> impl Iterator<Item = (Voter, Site, Cost, Vec<Site>)> + 'v {
+        voters.iter().filter_map(move |voter| {
+            let site = self.disks.topology.site(voter.1)?;
+            let mut others = self.disks.sites(voters);
+            others.retain(|other| *other != site);
+            Some((*voter, site, self.disks.cost(site, &others, Some(site)), others))
+        })
+    }
+
+    /// Finds a voter, and a disk on which it costs less.
+    fn better_placement(&self, voters: &[Voter]) -> Option<(ReplicaId, DiskId)> {
+        let all_run = voters.iter().all(|voter| self.runs(voter));
+        let moves = self.costs(voters).filter_map(|((victim, _), from, now, others)| {
+            let cost = |site| self.disks.cost(site, &others, Some(from));
+            let cheapest = |sites: &[Site]| {
+                let elsewhere = sites.iter().copied().filter(|site| site.node != from.node && !others.contains(site));
+                self.disks.cheapest(elsewhere, cost)
+            };
+            let is_crowded = now.crowding > (0, 0);
+            let spreading = is_crowded.then(|| cheapest(&self.disks.candidates)).flatten();
+            let to = spreading.filter(|to| cost(*to).crowding < now.crowding).or_else(|| {
+                let may_even_out = all_run && now.load > (0, 0);
+                may_even_out.then(|| cheapest(&self.disks.with_space)).flatten().filter(|to| cost(*to) < now)
+            })?;
+            Some((now, Reverse(cost(to)), self.disks.disk_load[from.disk], victim, self.disks.topology.entry(to).id))
+        });
+        moves.max().map(|(.., victim, to)| (victim, to))
+    }
+
+    /// Whether no disk could ever join `voters`: not even one that is down for now.
+    fn are_the_only_disks(&self, voters: &[Voter]) -> bool {
+        let mut staying = self.map.disks.iter().filter(|disk| matches!(disk.state, DiskState::Active | DiskState::Out));
+        staying.all(|disk| voters.iter().any(|(_, voter)| *voter == disk.id))
     }
 
     fn is_lost(&self, replica: ReplicaId) -> bool {
         self.observed.standing(self.entry.id, replica) == Standing::Lost
     }
 
-    /// Whether a majority of the voters is running. Otherwise a lost voter is left alone: no replacement could join,
-    /// and its remaining data may be the last copy.
-    fn has_quorum(&self) -> bool {
-        let voters = &self.entry.replicas;
-        let run = voters.iter().filter(|(replica, disk)| {
-            self.observed.is_up(*disk) && self.observed.standing(self.entry.id, *replica) == Standing::Runs
-        });
-        2 * run.count() > voters.len()
+    fn runs(&self, (replica, disk): &Voter) -> bool {
+        self.observed.is_up(*disk) && self.observed.standing(self.entry.id, *replica) == Standing::Runs
+    }
+
+    fn is_majority_running(&self, voters: &[Voter]) -> bool {
+        2 * voters.iter().filter(|voter| self.runs(voter)).count() > voters.len()
+    }
+
+    fn disk(&self, disk: DiskId) -> Option<&DiskEntry> {
+        self.disks.topology.site(disk).map(|site| self.disks.topology.entry(site))
     }
 
     fn is_active(&self, disk: DiskId) -> bool {
-        self.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Active && entry.weight > 0)
+        self.disk(disk).is_some_and(DiskEntry::accepts_chunks)
     }
+}
 
-    fn is_removed(&self, disk: DiskId) -> bool {
-        self.map.disk(disk).is_none_or(|entry| entry.state == DiskState::Removed)
-    }
-
-    /// Picks the best disk for a new voter beside the voters on `with`: the disk with which they span the most racks
-    /// and nodes, then the one with the fewest replicas. A lost voter's disk qualifies only if `over_lost`.
-    fn best(&self, with: &[DiskId], over_lost: bool) -> Option<DiskId> {
-        let candidates = self.map.disks.iter().map(|disk| disk.id).filter(|disk| {
-            let stays = |replica| !(over_lost && self.is_lost(replica));
-            let is_member = self.entry.all().any(|(replica, member)| member == *disk && stays(replica));
-            !is_member && !with.contains(disk) && self.is_active(*disk) && self.observed.is_up(*disk)
-        });
-        candidates.max_by_key(|disk| {
-            let together: Vec<DiskId> = with.iter().copied().chain([*disk]).collect();
-            let load = self.load.get(disk).copied().unwrap_or(0);
-            (self.spread(&together), std::cmp::Reverse((load, *disk)))
-        })
-    }
-
-    /// Finds a voter, and a disk to move it to, such that the group spans more racks or nodes.
-    fn better_placement(&self, good: &[(ReplicaId, DiskId)]) -> Option<(ReplicaId, DiskId)> {
-        let disks = |without: Option<ReplicaId>| -> Vec<DiskId> {
-            good.iter().filter(|(replica, _)| Some(*replica) != without).map(|(_, disk)| *disk).collect()
-        };
-        let now = self.spread(&disks(None));
-        let moves = good.iter().filter_map(|(victim, from)| {
-            let mut others = disks(Some(*victim));
-            let to = self.best(&others, false)?;
-            others.push(to);
-            let load = self.load.get(from).copied().unwrap_or(0);
-            Some((self.spread(&others), load, *victim, to))
-        });
-        let best = moves.max_by_key(|(spread, load, victim, _)| (*spread, *load, *victim))?;
-        (best.0 > now).then_some((best.2, best.3))
-    }
-
-    /// How many racks and how many nodes the disks are on.
-    fn spread(&self, disks: &[DiskId]) -> (usize, usize) {
-        let nodes: BTreeSet<NodeId> =
-            disks.iter().filter_map(|disk| self.map.disk(*disk)).map(|disk| disk.node).collect();
-        let racks: BTreeSet<&str> =
-            nodes.iter().filter_map(|node| self.map.node(*node)).map(|node| node.rack.as_str()).collect();
-        (racks.len(), nodes.len())
-    }
+/// Creates a joining replica on each of `disks`, and lets each replace one of the `bad` voters while any is left.
+fn pair_up(disks: &[DiskId], bad: &[Voter], ids: &mut Ids) -> Vec<Joining> {
+    // A disk holds one replica per group, so a new replica on a lost voter's disk must replace that voter.
+    let mut elsewhere: Vec<&Voter> = bad.iter().filter(|(_, disk)| !disks.contains(disk)).collect();
+    let join = |disk: &DiskId| {
+        let victim = bad.iter().find(|(_, on)| on == disk).or_else(|| elsewhere.pop());
+        Joining { replica: ids.take(), disk: *disk, replaces: victim.map(|(replica, _)| *replica) }
+    };
+    disks.iter().map(join).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
-use cairn_storage_base::types::{ClusterId, DiskEntry, Epoch, NodeEntry, ROOT_GROUP};
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{ClusterId, NodeEntry, ROOT_GROUP};
+use proptest::prelude::*;
 
 use super::*;
 
@@ -8,6 +10,7 @@ use super::*;
 struct Seen {
     down: HashSet<DiskId>,
     out: HashSet<DiskId>,
+    full: HashSet<DiskId>,
     lost: HashSet<(GroupId, ReplicaId)>,
     broken: HashSet<(GroupId, ReplicaId)>,
 }
@@ -19,6 +22,10 @@ impl Observed for Seen {
 
     fn is_out(&self, disk: DiskId) -> bool {
         self.out.contains(&disk)
+    }
+
+    fn is_full(&self, disk: DiskId) -> bool {
+        self.full.contains(&disk)
     }
 
     fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {
@@ -282,4 +289,151 @@ fn a_drained_voter_leaves_without_a_successor_only_if_there_can_be_none() {
     assert_eq!(plan(&map, &down(2)), None, "the two that stay must both run");
     map.disks.push(active(4, 3));
     assert_eq!(plan(&map, &down(4)), None, "its successor is only down");
+}
+
+fn with_failures(mut map: ClusterMap, failures: u8) -> ClusterMap {
+    map.layout.failures = failures;
+    map
+}
+
+fn tolerance(map: &ClusterMap, disks: &[DiskId]) -> Tolerance {
+    Tolerance::of(map, disks, disks.len() / 2 + 1).unwrap()
+}
+
+fn tolerance_of(map: &ClusterMap, group: GroupId) -> Tolerance {
+    tolerance(map, &Vec::from_iter(voters(map, group)))
+}
+
+fn load_of(map: &ClusterMap, node: NodeId) -> usize {
+    map.groups.iter().flat_map(GroupEntry::all).filter(|(_, disk)| map.disk(*disk).unwrap().node == node).count()
+}
+
+#[test]
+fn two_failures_get_as_many_voters_as_help() {
+    for (nodes, count, survived) in [
+        (&[1, 1, 1, 1][..], 4, 0),
+        (&[1; 6], 5, 0),
+        (&[1, 2, 3, 4], 4, 1),
+        (&[1, 1, 2, 2, 3, 3], 5, 1),
+        (&[1, 1, 1, 2, 3], 3, 1),
+        (&[1, 1, 2, 3, 4, 5, 6], 5, 2),
+    ] {
+        let map = settled(with_failures(cluster(nodes, 1), 2), &Seen::default());
+        assert_eq!(
+            (voters(&map, ROOT_GROUP).len(), tolerance_of(&map, ROOT_GROUP).nodes),
+            (count, survived),
+            "{nodes:?}"
+        );
+    }
+}
+
+#[test]
+fn a_group_neither_grows_nor_shrinks_into_a_weaker_one_while_a_disk_is_down() {
+    let three = settled(cluster(&[1, 1, 2, 2, 3], 0), &Seen::default());
+    let spare = (1..=5).map(disk).find(|disk| !voters(&three, ROOT_GROUP).contains(disk)).unwrap();
+    let down = Seen { down: HashSet::from([spare]), ..Seen::default() };
+    assert_eq!(plan(&with_failures(three.clone(), 2), &down), None);
+    let back = with_failures(settled(with_failures(three, 2), &Seen::default()), 1);
+    assert_eq!(plan(&back, &down), None);
+    let next = plan(&back, &Seen::default()).unwrap();
+    assert_eq!((next.groups[0].leaving.len(), tolerance_of(&next, ROOT_GROUP).nodes), (2, 1));
+}
+
+#[test]
+fn five_voters_drop_those_that_are_out_and_grow_again() {
+    let five = settled(with_failures(cluster(&[1, 2, 3, 4, 5], 0), 2), &Seen::default());
+    let gone = HashSet::from([disk(4), disk(5)]);
+    let three = settled(five, &Seen { down: gone.clone(), out: gone, ..Seen::default() });
+    assert_eq!(voters(&three, ROOT_GROUP), BTreeSet::from([1, 2, 3].map(disk)));
+    assert_eq!(voters(&settled(three, &Seen::default()), ROOT_GROUP).len(), 5);
+}
+
+#[test]
+fn a_group_without_a_majority_keeps_its_removed_voters_for_the_recovery() {
+    let mut map = settled(with_failures(cluster(&[1, 2, 3, 4], 0), 2), &Seen::default());
+    map.disks[2..].iter_mut().for_each(|disk| disk.state = DiskState::Removed);
+    assert_eq!(plan(&map, &Seen { down: HashSet::from([disk(3), disk(4)]), ..Seen::default() }), None);
+}
+
+#[test]
+fn no_voter_moves_within_a_node_or_to_a_full_disk_for_an_even_load() {
+    let mut single = settled(cluster(&[1, 1, 1], 4), &Seen::default());
+    single.disks.push(active(4, 1));
+    assert_eq!(plan(&single, &Seen::default()), None);
+
+    let full = Seen { full: HashSet::from([disk(4)]), ..Seen::default() };
+    let mut map = cluster(&[1, 2, 3, 4], 4);
+    map.groups = settled(cluster(&[1, 2, 3], 4), &Seen::default()).groups;
+    assert_eq!(plan(&map, &full), None);
+    assert_eq!(plan(&map, &Seen { down: HashSet::from([disk(1)]), ..Seen::default() }), None);
+    let next = plan(&map, &Seen::default()).unwrap();
+    assert_eq!(next.groups.iter().map(|group| group.joining.len()).collect::<Vec<_>>(), [1, 1, 1, 0, 0]);
+}
+
+#[test]
+fn voters_spread_over_a_thousand_nodes_in_twenty_racks() {
+    let mut map = with_failures(cluster(&[0], 63), 2);
+    let node = |id: u64| NodeEntry { id: NodeId(id), address: String::new(), rack: (id / 50).to_string() };
+    map.nodes = (0..1000).map(node).collect();
+    let entry = |number: u64| DiskEntry { id: DiskId(u128::from(number).to_be_bytes()), ..active(0, number / 4) };
+    map.disks.extend((1..4000).map(entry));
+    let map = settled(map, &Seen::default());
+    let mut racks = [0; 20];
+    let nodes: BTreeSet<NodeId> = map.groups.iter().flat_map(|group| nodes_of(&map, group.id)).collect();
+    nodes.iter().for_each(|node| racks[node.0 as usize / 50] += 1);
+    assert_eq!(racks, [16; 20]);
+}
+
+proptest! {
+    #[test]
+    fn growing_and_changing_the_setting_ends_in_the_best_placement(
+        nodes in prop::collection::vec(1..7u64, 3..9), racks in 1..5u64, settings in prop::collection::vec(1..=2u8, 9),
+    ) {
+        let whole = cluster(&nodes, 3);
+        let mut map = ClusterMap { disks: Vec::new(), ..whole.clone() };
+        map.nodes.iter_mut().for_each(|node| node.rack = (node.id.0 % racks).to_string());
+        for (disk, failures) in whole.disks.iter().zip(settings) {
+            map.disks.push(disk.clone());
+            map = settled(with_failures(map, failures), &Seen::default());
+        }
+        // Every set of voters that the setting allows, rated by nodes, then size, then racks.
+        let rate = |disks: &[DiskId]| (tolerance(&map, disks).nodes, disks.len(), tolerance(&map, disks).racks);
+        let subset = |bits: u32| (0..nodes.len()).filter(|at| bits >> at & 1 == 1).map(|at| map.disks[at].id).collect();
+        let sizes = 3..=2 * usize::from(map.layout.failures) + 1;
+        let all = (0..1 << nodes.len()).map(subset).filter(|disks: &Vec<_>| sizes.contains(&disks.len()));
+        let best = all.map(|disks| rate(&disks)).max().unwrap();
+        for group in &map.groups {
+            prop_assert_eq!(rate(&Vec::from_iter(voters(&map, group.id))), best);
+        }
+        if racks == 1 && map.nodes.len() >= 5 {
+            let loads: BTreeSet<usize> = map.nodes.iter().map(|node| load_of(&map, node.id)).collect();
+            prop_assert!(loads.last().unwrap() - loads.first().unwrap() <= 1, "{loads:?}");
+        }
+    }
+
+    #[test]
+    fn no_plan_takes_a_running_majority_away_or_puts_two_replicas_on_a_disk(
+        nodes in prop::collection::vec(1..7u64, 3..9), before in 1..=2u8, after in 1..=2u8,
+        faults in prop::collection::vec(0..12u8, 9),
+    ) {
+        let mut map = with_failures(settled(with_failures(cluster(&nodes, 0), before), &Seen::default()), after);
+        let mut seen = Seen::default();
+        for (disk, fault) in map.disks.iter_mut().zip(faults) {
+            let voter = map.groups[0].replicas.iter().find(|(_, on)| *on == disk.id);
+            match fault {
+                0 => _ = seen.down.insert(disk.id),
+                1 => _ = (seen.down.insert(disk.id), seen.out.insert(disk.id)),
+                2 => disk.state = DiskState::Draining,
+                3 => seen.lost.extend(voter.map(|(replica, _)| (ROOT_GROUP, *replica))),
+                _ => {}
+            }
+        }
+        let has_majority = |map: &ClusterMap| {
+            let runs = |(replica, disk): &&Voter| seen.is_up(*disk) && !seen.lost.contains(&(ROOT_GROUP, *replica));
+            2 * map.groups[0].replicas.iter().filter(runs).count() > map.groups[0].replicas.len()
+        };
+        let end = settled(map.clone(), &seen);
+        prop_assert!(!has_majority(&map) || has_majority(&end));
+        prop_assert_eq!(voters(&end, ROOT_GROUP).len(), end.groups[0].replicas.len());
+    }
 }

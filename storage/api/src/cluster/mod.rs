@@ -1,5 +1,5 @@
-//! Cluster administration that needs no network: the secrets, the planning of cluster map changes (`controller`), and
-//! the diagnosis of problems from the nodes' reports.
+//! Cluster administration that needs no network: the secrets, the planning of cluster map changes (`controller`), the
+//! failures that the cluster survives (`tolerance`), and the diagnosis of problems from the nodes' reports.
 
 pub mod controller;
 pub mod diagnosis;
@@ -7,6 +7,8 @@ mod error;
 pub mod fill_order;
 pub mod report;
 pub mod secret;
+pub mod tolerance;
+mod topology;
 
 pub use error::StartError;
 pub use fill_order::{fill_order, spare_pieces};

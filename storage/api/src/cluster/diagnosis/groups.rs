@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_storage_base::types::{DiskId, GroupEntry, GroupId, NodeId, ReplicaId};
+use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, ReplicaId};
 
 use super::{Facts, Problem, join};
 use crate::cluster::controller::Observed;
@@ -15,7 +15,7 @@ enum Voter {
     Running,
     /// The voter's disk is down, and may return.
     Absent,
-    /// The voter's metadata is missing or damaged.
+    /// The voter's metadata is missing or damaged, or its disk was removed.
     Lost,
     /// The voter's state machine failed.
     Broken,
@@ -37,6 +37,7 @@ fn voter(facts: &Facts<'_>, group: GroupId, (replica, disk): (ReplicaId, DiskId)
         Some(ended) if ended.broken => Voter::Broken,
         Some(_) => Voter::Lost,
         None if facts.is_up(disk) => Voter::Running,
+        None if facts.map().disk(disk).is_some_and(|entry| entry.state == DiskState::Removed) => Voter::Lost,
         None if facts.report(disk).is_some_and(DiskReport::has_damaged_metadata) => Voter::Lost,
         None => Voter::Absent,
     }
@@ -119,10 +120,18 @@ fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem
 /// cluster map, so the node of its survivor comes first.
 fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
     let mut nodes: Vec<NodeId> = Vec::new();
+    let (mut is_spread, mut may_lose) = (false, false);
     for group in groups {
         let disks = disks_in(facts, group, Voter::Running);
-        let survivor = disks.first().and_then(|disk| facts.map().disk(*disk)).map(|disk| disk.node);
-        nodes.extend(survivor.filter(|node| !nodes.contains(node)));
+        let survivors: BTreeSet<NodeId> = disks.iter().filter_map(|disk| Some(facts.map().disk(*disk)?.node)).collect();
+        is_spread |= survivors.len() > 1;
+        // Every majority includes one of any half of the voters.
+        may_lose |= 2 * disks.len() < group.replicas.len() || !group.leaving.is_empty();
+        for node in survivors {
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
     }
     let steps = nodes.iter().map(|node| {
         let disks = facts.reports.iter().filter(|report| report.node == *node).flat_map(|report| &report.disks);
@@ -133,7 +142,12 @@ fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
     });
     let steps = steps.collect::<Vec<_>>().join("; then ");
     let others = if facts.map().nodes.len() > 1 { " Leave the other nodes running meanwhile." } else { "" };
-    format!("{steps}.{others} This can lose the latest writes.")
+    let spread = match is_spread {
+        true => " Each run recovers the groups whose most complete log is on its node; stop when all are available.",
+        false => "",
+    };
+    let loss = if may_lose { "This can lose the latest writes." } else { "This loses no acknowledged metadata." };
+    format!("{steps}.{others}{spread} {loss}")
 }
 
 fn shell_word(path: &str) -> String {

@@ -12,6 +12,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId, GroupId, NodeId, ReplicaId};
 use serde::Serialize;
 
 use super::controller::{self, Observed, Standing};
+use super::tolerance::{self, Reached};
 use crate::cluster::report::{AddressConflict, DiskReport, NodeReport};
 use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
 
@@ -84,6 +85,12 @@ impl<'a> Facts<'a> {
     /// Whether the controller has yet to add, move or drop a voter.
     pub fn has_pending_changes(&self) -> bool {
         controller::plan(self.map(), self).is_some()
+    }
+
+    /// The failures that the cluster survives now. Voters that have stopped on a disk that is up do not count.
+    pub fn tolerance(&self) -> Reached {
+        let runs = |group, replica| self.standing(group, replica) == Standing::Runs;
+        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs)
     }
 
     fn map(&self) -> &'a ClusterMap {

@@ -1,0 +1,191 @@
+//! Computes the failures that a cluster survives in its current state, and words them for an operator. No I/O.
+
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, Form, GroupId, ReplicaId, Row};
+
+use super::topology::{Site, Topology, domain_sizes, survived};
+
+/// The failures that a cluster survives now, which may be fewer than the operator chose.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reached {
+    /// The further failures after which all metadata groups keep a majority and all chunks stay readable. Zero if that
+    /// is already untrue.
+    pub tolerance: Tolerance,
+    /// The tolerance in words, such as "survives the loss of any 2 nodes".
+    pub text: String,
+    /// If the cluster survives less than its `failures` setting asks: why, and what to do, in whole sentences.
+    pub shortfall: Option<String>,
+}
+
+/// Returns the weakest tolerance of all groups' voters and of all chunks' pieces, counting only disks that are up.
+pub fn reached(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> Reached {
+    reached_with_voters(map, is_up, |_, _| true)
+}
+
+/// Like [`reached`], but counts a voter only if `runs` confirms it.
+pub(super) fn reached_with_voters(
+    map: &ClusterMap,
+    is_up: impl Fn(DiskId) -> bool,
+    runs: impl Fn(GroupId, ReplicaId) -> bool,
+) -> Reached {
+    let up = map.disks.iter().map(|disk| disk.state != DiskState::Removed && is_up(disk.id)).collect();
+    let cluster = Cluster { map, topology: Topology::of(map), up };
+    let voters = |needed: fn(usize) -> usize| {
+        weakest(map.groups.iter().map(|group| {
+            let running = group.replicas.iter().filter(|(replica, _)| runs(group.id, *replica));
+            let sites: Vec<Site> = running.filter_map(|(_, disk)| cluster.site_if_up(*disk)).collect();
+            survived(&sites, needed(group.replicas.len()))
+        }))
+    };
+    let chunks = cluster.chunks();
+    let tolerance = voters(|all| all / 2 + 1).weakest(chunks);
+    let mut text = match losses(tolerance) {
+        Some(losses) => format!("survives the loss of {losses}"),
+        None => "survives no further failure".to_owned(),
+    };
+    // Chunks are of no use without a replica of their metadata.
+    let stored = chunks.weakest(voters(|_| 1));
+    // By default a write waits for only two of its three copies, so the third is not advertised.
+    let is_promised = map.layout.failures > 1 || map.layout.scheme().is_some();
+    let is_more = stored.disks > tolerance.disks || stored.nodes > tolerance.nodes;
+    if let Some(losses) = losses(stored).filter(|_| is_promised && is_more) {
+        text = format!("{text}; stored data survives the loss of {losses}");
+    }
+    Reached { tolerance, text, shortfall: cluster.shortfall(tolerance) }
+}
+
+/// Returns the lowest of each count. `None` stands for too few pieces or voters, and counts as zero.
+fn weakest(all: impl Iterator<Item = Option<Tolerance>>) -> Tolerance {
+    all.map(Option::unwrap_or_default).reduce(Tolerance::weakest).unwrap_or_default()
+}
+
+/// Lists the losses, such as "any 1 node or any 2 disks". Omits a count that the larger domain implies.
+fn losses(Tolerance { disks, nodes, racks }: Tolerance) -> Option<String> {
+    let counts = [(racks, 0, "rack"), (nodes, racks, "node"), (disks, nodes, "disk")];
+    let stated = counts.into_iter().filter(|(count, implied, _)| count > implied);
+    stated.map(|(count, _, noun)| format!("any {}", counted(count, noun))).reduce(|all, one| format!("{all} or {one}"))
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+struct Cluster<'a> {
+    map: &'a ClusterMap,
+    topology: Topology<'a>,
+    /// Whether each disk of the map is up.
+    up: Vec<bool>,
+}
+
+impl Cluster<'_> {
+    fn site_if_up(&self, disk: DiskId) -> Option<Site> {
+        self.topology.site(disk).filter(|site| self.up[site.disk])
+    }
+
+    /// The tolerance of the weakest chunk.
+    fn chunks(&self) -> Tolerance {
+        let layout = &self.map.layout;
+        let hashed = self.by_rendezvous();
+        if !layout.uses_ranges() {
+            return hashed.unwrap_or_default();
+        }
+        weakest(layout.tables().flat_map(|(form, table)| {
+            table.rows().iter().map(move |row| {
+                // While a new table of copies is first filled, the copies stay where rendezvous hashing put them.
+                let is_first_fill = row.epoch == layout.epoch && row.slots.iter().any(|slot| slot.filling);
+                match form {
+                    Form::Copies if is_first_fill => hashed,
+                    Form::Copies => survived(&self.holders(row, form), 1),
+                    Form::Shards(scheme) => survived(&self.holders(row, form), scheme.data()),
+                }
+            })
+        }))
+    }
+
+    /// Returns the distinct disks that are up and have all of the row's pieces for one slot. A leaver stands in for a
+    /// slot that is filling.
+    fn holders(&self, row: &Row, form: Form) -> Vec<Site> {
+        let complete = row.slots.iter().filter(|slot| !slot.filling);
+        let mut sites: Vec<Site> = complete.filter_map(|slot| self.site_if_up(slot.disk)).collect();
+        for (position, _) in row.slots.iter().enumerate().filter(|(_, slot)| slot.filling) {
+            let leavers =
+                row.leaving.iter().filter(|one| form == Form::Copies || usize::from(one.position) == position);
+            let stand_in = leavers.filter_map(|one| self.site_if_up(one.disk)).find(|site| !sites.contains(site));
+            sites.extend(stand_in);
+        }
+        sites
+    }
+
+    /// The tolerance of the weakest chunk under rendezvous hashing, which puts copies on distinct racks, else distinct
+    /// nodes, else distinct disks.
+    fn by_rendezvous(&self) -> Option<Tolerance> {
+        let active = self.topology.select(DiskEntry::accepts_chunks);
+        let down: Vec<Site> = active.iter().copied().filter(|site| !self.up[site.disk]).collect();
+        let copies = self.map.copies();
+        // The domains that a chunk's copies span, and the most copies that can be down.
+        let spread = |domain: fn(&Site) -> usize| {
+            let spanned = domain_sizes(&active, domain).len().min(copies);
+            let lost = domain_sizes(&down, domain).into_iter().map(|size| size.min(copies + 1 - spanned));
+            (spanned, lost.sum::<usize>())
+        };
+        let ((nodes, lost_by_node), (racks, lost_by_rack)) = (spread(|site| site.node), spread(|site| site.rack));
+        let lost = lost_by_node.min(lost_by_rack);
+        let disks = copies.checked_sub(lost + 1)?;
+        Some(Tolerance { disks, nodes: nodes.saturating_sub(lost + 1), racks: racks.saturating_sub(lost + 1) })
+    }
+
+    /// Explains why `tolerance` is less than the operator chose. The failures are those of nodes, or of disks if there
+    /// is only one node.
+    fn shortfall(&self, tolerance: Tolerance) -> Option<String> {
+        let layout = &self.map.layout;
+        let failures = usize::from(layout.failures);
+        let is_member = |disk: &DiskEntry| disk.weight > 0 && matches!(disk.state, DiskState::Active | DiskState::Out);
+        let members = self.topology.select(is_member);
+        let up: Vec<Site> = members.iter().copied().filter(|site| self.up[site.disk]).collect();
+        let nodes = |sites: &[Site]| domain_sizes(sites, |site| site.node).len();
+        let (noun, survives, present, running) = match nodes(&members) {
+            0 | 1 => ("disk", tolerance.disks, members.len(), up.len()),
+            present => ("node", tolerance.nodes, present, nodes(&up)),
+        };
+        let (needed, down) = (2 * failures + 1, members.len() - up.len());
+        // The operator of a small single node with the default setting knows that it has no redundancy.
+        if survives >= failures || (noun == "disk" && failures == 1 && present < needed && down == 0) {
+            return None;
+        }
+        let mut sentences = Vec::new();
+        if present < needed {
+            sentences.push(format!(
+                "Surviving the loss of {} takes {needed} {noun}s, and the cluster has {present}: add {}.",
+                counted(failures, noun),
+                counted(needed - present, noun)
+            ));
+        }
+        if down > 0 {
+            let (verb, pronoun) = if down == 1 { ("is", "it") } else { ("are", "them") };
+            sentences
+                .push(format!("{} {verb} down: bring {pronoun} back or replace {pronoun}.", counted(down, "disk")));
+        }
+        if sentences.is_empty() {
+            let is_crowded = |width: usize, parity: usize| {
+                noun == "node" && failures * (width / present) + failures.min(width % present) > parity
+            };
+            sentences.push(match layout.scheme().filter(|scheme| is_crowded(scheme.width(), scheme.parity())) {
+                Some(scheme) => format!(
+                    "Scheme {scheme} puts several shards of a chunk on one node: add nodes, or choose a scheme with \
+                     fewer data shards."
+                ),
+                None => "Voters or data are still being moved or rebuilt. No action needed.".to_owned(),
+            });
+        }
+        let promised = Tolerance::promised(self.map);
+        let margin = if noun == "node" { promised.nodes } else { promised.disks }.min(running.saturating_sub(1));
+        if margin == 1 && failures > 1 {
+            sentences.push(format!("Until then, new writes have a margin of only one {noun}."));
+        }
+        Some(sentences.join(" "))
+    }
+}
+
+#[cfg(test)]
+#[path = "tolerance_test.rs"]
+mod tests;

@@ -1,0 +1,137 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cairn_storage_base::placement;
+use cairn_storage_base::types::{
+    ChunkId, Epoch, GroupEntry, Leaver, NodeEntry, NodeId, ROOT_GROUP, Scheme, ShardTable, Slot, Table,
+};
+use proptest::prelude::*;
+
+use super::*;
+
+fn disk(number: u8) -> DiskId {
+    DiskId([number; 16])
+}
+
+/// A cluster of one rack whose disks, numbered from zero, are on the given nodes. The first disks are the voters.
+fn cluster(nodes: &[u64], voters: u8, failures: u8) -> ClusterMap {
+    let node = |id: &u64| NodeEntry { id: NodeId(*id), address: String::new(), rack: String::new() };
+    let entry = |(node, number): (&u64, u8)| DiskEntry {
+        id: disk(number),
+        node: NodeId(*node),
+        weight: 1,
+        state: DiskState::Active,
+    };
+    let voters = (0..voters).map(|number| (ReplicaId(number.into()), disk(number))).collect();
+    let mut map = ClusterMap {
+        nodes: nodes.iter().collect::<BTreeSet<_>>().into_iter().map(node).collect(),
+        disks: nodes.iter().zip(0..).map(entry).collect(),
+        groups: vec![GroupEntry::new(ROOT_GROUP, voters)],
+        ..ClusterMap::default()
+    };
+    map.layout.failures = failures;
+    map
+}
+
+fn row(width: u8) -> Row {
+    let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
+    Row { epoch: Epoch(1), slots, leaving: Vec::new() }
+}
+
+fn coded(mut map: ClusterMap, data: u8, shards: Row) -> ClusterMap {
+    let table = |row| Arc::new(Table::new(vec![row]).unwrap());
+    let scheme = Scheme::new(data, shards.slots.len() as u8 - data).unwrap();
+    map.layout.copies = Some(table(row(3)));
+    map.layout.shards = Some(ShardTable { scheme, table: table(shards) });
+    map
+}
+
+fn without(map: &ClusterMap, down: &[u8]) -> Reached {
+    reached(map, |id| !down.contains(&id.0[0]))
+}
+
+#[test]
+fn the_text_names_the_largest_losses_that_are_survived() {
+    let mut racks = cluster(&[1, 2, 3, 4, 5], 5, 2);
+    racks.nodes.iter_mut().for_each(|node| node.rack = (node.id.0 % 3).to_string());
+    for (map, text) in [
+        (cluster(&[1], 1, 1), "survives no further failure"),
+        (cluster(&[1, 1, 1], 3, 1), "survives the loss of any 1 disk"),
+        (cluster(&[1, 2, 3], 3, 1), "survives the loss of any 1 node"),
+        (cluster(&[1, 2, 3, 4, 5], 5, 2), "survives the loss of any 2 nodes"),
+        (racks, "survives the loss of any 1 rack or any 2 nodes"),
+        (
+            coded(cluster(&[1; 6], 3, 1), 4, row(6)),
+            "survives the loss of any 1 disk; stored data survives the loss of any 2 disks",
+        ),
+    ] {
+        let found = without(&map, &[]);
+        assert_eq!((found.text.as_str(), found.shortfall), (text, None));
+    }
+    let map = coded(cluster(&[1, 2, 3, 1, 2, 3], 5, 2), 4, row(6));
+    assert_eq!(without(&map, &[]).text, "survives the loss of any 1 node or any 2 disks");
+}
+
+#[test]
+fn a_shortfall_names_its_cause_and_the_remedy() {
+    let five = cluster(&[1, 2, 3, 4, 5], 5, 2);
+    for (map, down, parts) in [
+        (cluster(&[1, 2, 3], 3, 2), &[][..], &["add 2 nodes", "margin of only one node"][..]),
+        (cluster(&[1; 4], 4, 2), &[], &["takes 5 disks", "add 1 disk."]),
+        (cluster(&[1, 2], 2, 1), &[], &["add 1 node."]),
+        (five.clone(), &[4], &["1 disk is down"]),
+        (five.clone(), &[2, 3, 4], &["3 disks are down", "margin of only one node"]),
+        (cluster(&[1, 2, 3, 4, 5], 3, 2), &[], &["No action needed"]),
+        (coded(cluster(&[1, 2, 3, 4, 5, 5], 5, 2), 4, row(6)), &[], &["Scheme 4+2", "add nodes"]),
+    ] {
+        let shortfall = without(&map, down).shortfall.unwrap();
+        assert!(parts.iter().all(|part| shortfall.contains(part)), "{shortfall}");
+        assert_eq!(shortfall.contains("margin"), parts.concat().contains("margin"), "{shortfall}");
+    }
+    assert_eq!(without(&five, &[4]).tolerance.nodes, 1);
+    assert_eq!(reached_with_voters(&five, |_| true, |_, replica| replica.0 > 1).tolerance, Tolerance::default());
+}
+
+#[test]
+fn a_filling_slot_counts_only_through_the_leaver_of_its_position() {
+    let survives = |position: u8, down: &[u8]| {
+        let mut shards = row(6);
+        shards.slots[5].filling = true;
+        shards.leaving.push(Leaver { disk: disk(6), position });
+        without(&coded(cluster(&[1; 7], 5, 2), 4, shards), down).tolerance.disks
+    };
+    assert_eq!([survives(5, &[]), survives(5, &[6]), survives(4, &[])], [2, 1, 1]);
+}
+
+#[test]
+fn a_retiring_scheme_and_the_first_fill_of_a_table_count() {
+    let mut map = coded(cluster(&[1; 6], 5, 2), 4, row(5));
+    map.layout.retiring.extend(map.layout.shards.take());
+    assert_eq!(without(&map, &[]).tolerance.disks, 1);
+
+    let mut new = row(3);
+    new.slots.iter_mut().for_each(|slot| slot.filling = true);
+    map.layout.retiring.clear();
+    (map.layout.epoch, map.layout.copies) = (new.epoch, Table::new(vec![new]).map(Arc::new));
+    assert_eq!(without(&map, &[]).tolerance.disks, 2);
+}
+
+proptest! {
+    #[test]
+    fn no_chunk_survives_less_than_is_reported_under_rendezvous_hashing(
+        nodes in prop::collection::vec(0..5u64, 1..9), racks in 1..5u64, down in prop::collection::vec(0..9u8, 0..3),
+        hash: [u8; 32],
+    ) {
+        let mut map = cluster(&nodes, 1, 1);
+        map.nodes.iter_mut().for_each(|node| node.rack = (node.id.0 % racks).to_string());
+        let up = (0..nodes.len() as u8).map(|number| !down.contains(&number)).collect();
+        let cluster = Cluster { map: &map, topology: Topology::of(&map), up };
+        let mut disks = placement::homes(&ChunkId { group: GroupId(1), hash }, &map);
+        disks.retain(|id| !down.contains(&id.0[0]));
+        let actual = Tolerance::of(&map, &disks, 1);
+        let sites: Vec<Site> = disks.iter().filter_map(|id| cluster.site_if_up(*id)).collect();
+        prop_assert_eq!(survived(&sites, 1), actual);
+        prop_assert!(actual.unwrap_or_default().covers(cluster.chunks()));
+        prop_assert!(!down.is_empty() || actual == Some(cluster.chunks()));
+    }
+}
