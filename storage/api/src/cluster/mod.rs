@@ -5,6 +5,7 @@ pub mod controller;
 pub mod diagnosis;
 mod error;
 pub mod fill_order;
+pub mod heartbeat_plan;
 pub mod report;
 pub mod secret;
 pub mod tolerance;
