@@ -1,39 +1,23 @@
 //! The balancer: pure functions that create the placement tables and plan their next step.
+//!
+//! All results depend only on the arguments, and use no floating point, so any root leader continues where the last one
+//! stopped. A function that returns the successor of a map leaves `epoch` as it is: the commit increments it.
+//!
+//! `spread` decides which sets of disks may form a row, `share` how many slots each disk should have, and `table` moves
+//! slots until both hold.
 
-use cairn_storage_api::status::RangeReport;
-use cairn_storage_base::types::{ClusterMap, DiskId, Form, Scheme};
+mod layout;
+mod loads;
+mod progress;
+mod scheme;
+mod share;
+mod spread;
+mod table;
+mod topology;
 
-/// Why the redundancy cannot be changed, worded for an operator.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Refusal(pub String);
+pub use layout::{initial, moved_by_ranges, plan, with_ranges, with_redundancy};
+pub use progress::{disks_with_work, refill_returned, step_interval};
+pub use scheme::{Refusal, check_scheme};
 
-/// Returns the next cluster map, or `None` if no table needs to change.
-pub fn plan(_map: &ClusterMap, _reports: &[(DiskId, RangeReport)]) -> Option<ClusterMap> {
-    None
-}
-
-/// Returns the first map of a new cluster, with its tables.
-pub fn initial(map: ClusterMap) -> ClusterMap {
-    map
-}
-
-/// Returns the successor of `map` that places chunks by ranges.
-pub fn with_ranges(map: &ClusterMap) -> ClusterMap {
-    map.clone()
-}
-
-/// Returns the successor of `map` that stores chunks in `form`.
-pub fn with_redundancy(map: &ClusterMap, _form: Form) -> Result<ClusterMap, Refusal> {
-    Ok(map.clone())
-}
-
-/// Checks that the disks of `map` can hold `scheme`. The refusal names the schemes that they can hold.
-pub fn check_scheme(_map: &ClusterMap, _scheme: Scheme) -> Result<(), Refusal> {
-    Ok(())
-}
-
-/// Estimates the fraction of the stored copies that [`with_ranges`] would move.
-pub fn moved_by_ranges(_map: &ClusterMap) -> f64 {
-    0.0
-}
+#[cfg(test)]
+mod tests;

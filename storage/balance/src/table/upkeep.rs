@@ -1,0 +1,91 @@
+//! The changes to a table that choose no disk. Each copies the rows only if it changes one.
+
+use std::borrow::Cow;
+
+use cairn_storage_api::status::{RangeReport, RowVersion};
+use cairn_storage_base::types::{DiskId, Epoch, Form, Leaver, Row};
+
+use super::MAX_LEAVERS;
+use crate::topology::{Role, Topology};
+
+/// Counts the leavers that are not out, and so can finish their work.
+pub fn reachable_leavers(rows: &[Row], topology: &Topology) -> usize {
+    rows.iter().flat_map(|row| &row.leaving).filter(|leaver| topology.role(leaver.disk) != Role::Out).count()
+}
+
+/// Records the work that disks finished on the current version of a row.
+pub fn apply_reports(rows: &mut Cow<[Row]>, topology: &Topology, form: Form, reports: &[(DiskId, RangeReport)]) {
+    let current = |rows: &[Row], version: &RowVersion| {
+        let number = version.number as usize;
+        let is_current = rows.get(number).is_some_and(|row| row.epoch == version.epoch);
+        (is_current && version.form == form && version.rows as usize == rows.len()).then_some(number)
+    };
+    for (disk, report) in reports {
+        // A disk that takes no writes falls behind again.
+        for version in report.filled.iter().filter(|_| topology.index(*disk).is_some()) {
+            if let Some(number) = current(rows, version)
+                && let Some(position) = rows[number].position(*disk)
+                && rows[number].slots[position].filling
+            {
+                rows.to_mut()[number].slots[position].filling = false;
+            }
+        }
+        for version in &report.released {
+            if let Some(number) = current(rows, version)
+                && rows[number].leaving.iter().any(|leaver| leaver.disk == *disk)
+            {
+                rows.to_mut()[number].leaving.retain(|leaver| leaver.disk != *disk);
+            }
+        }
+    }
+}
+
+pub fn drop_removed_leavers(rows: &mut Cow<[Row]>, topology: &Topology) {
+    let stays = |leaver: &Leaver| topology.role(leaver.disk) != Role::Removed;
+    if !rows.iter().flat_map(|row| &row.leaving).all(stays) {
+        rows.to_mut().iter_mut().for_each(|row| row.leaving.retain(stays));
+    }
+}
+
+/// Splits each row in two until there are `wanted`, as far as there is space for the leavers. No chunk changes disks.
+pub fn double(rows: &mut Cow<[Row]>, topology: &Topology, wanted: usize) {
+    while rows.len() < wanted && 2 * reachable_leavers(rows, topology) <= MAX_LEAVERS {
+        *rows = rows.iter().flat_map(|row| [row.clone(), row.clone()]).collect();
+    }
+}
+
+/// Removes the slots whose disks accept no chunks from a table of copies. In a very large drain, the disks keep some of
+/// their slots until there is space for more leavers.
+pub fn drop_unusable_copies(rows: &mut Cow<[Row]>, topology: &Topology, epoch: Epoch) {
+    let mut leavers = reachable_leavers(rows, topology);
+    for number in 0..rows.len() {
+        for position in (0..rows[number].slots.len()).rev() {
+            let disk = rows[number].slots[position].disk;
+            let role = topology.role(disk);
+            if matches!(role, Role::Accepting(_)) || role == Role::Draining && leavers >= MAX_LEAVERS {
+                continue;
+            }
+            let row = &mut rows.to_mut()[number];
+            row.slots.remove(position);
+            row.epoch = epoch;
+            if role != Role::Removed {
+                row.leaving.push(Leaver { disk, position: position as u8 });
+            }
+            leavers += usize::from(role == Role::Draining);
+        }
+    }
+}
+
+/// Forgets leavers that are out while the table has more than [`MAX_LEAVERS`]. If such a disk returns, its own scan
+/// finds the pieces that no row names, and hands them over.
+pub fn limit_leavers(rows: &mut Cow<[Row]>, topology: &Topology) {
+    let mut excess = rows.iter().map(|row| row.leaving.len()).sum::<usize>().saturating_sub(MAX_LEAVERS);
+    for number in 0..rows.len() {
+        while excess > 0
+            && let Some(at) = rows[number].leaving.iter().position(|leaver| topology.role(leaver.disk) == Role::Out)
+        {
+            rows.to_mut()[number].leaving.remove(at);
+            excess -= 1;
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The disks, nodes and racks of a cluster map, numbered so that the planner never searches the map.
+
+use std::collections::{BTreeMap, HashMap};
+
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, NodeId};
+
+/// What a disk can do for a row. Slots whose disks have a later role are replaced first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// The disk accepts chunks, and has this index in [`Topology::disks`].
+    Accepting(usize),
+    Draining,
+    Out,
+    Removed,
+}
+
+/// A disk that accepts chunks.
+pub struct Disk {
+    pub id: DiskId,
+    pub weight: u32,
+    pub node: usize,
+    pub rack: usize,
+}
+
+/// The disks that accept chunks, with their nodes and racks. The numbering does not depend on the order in the map.
+pub struct Topology {
+    pub disks: Vec<Disk>,
+    /// The disks of each node.
+    pub nodes: Vec<Vec<usize>>,
+    /// The nodes of each rack.
+    pub racks: Vec<Vec<usize>>,
+    roles: HashMap<DiskId, Role>,
+}
+
+impl Topology {
+    pub fn of(map: &ClusterMap) -> Self {
+        let rack_of: HashMap<NodeId, &str> = map.nodes.iter().map(|node| (node.id, node.rack.as_str())).collect();
+        let mut roles = HashMap::with_capacity(map.disks.len());
+        let mut tree: BTreeMap<Option<&str>, BTreeMap<NodeId, BTreeMap<DiskId, u32>>> = BTreeMap::new();
+        for disk in &map.disks {
+            let role = match disk.state {
+                _ if disk.accepts_chunks() => {
+                    let rack = tree.entry(rack_of.get(&disk.node).copied()).or_default();
+                    rack.entry(disk.node).or_default().insert(disk.id, disk.weight);
+                    continue;
+                }
+                DiskState::Active | DiskState::Draining => Role::Draining,
+                DiskState::Out => Role::Out,
+                DiskState::Removed => Role::Removed,
+            };
+            roles.insert(disk.id, role);
+        }
+        let (mut disks, mut nodes, mut racks) = (Vec::new(), Vec::new(), Vec::new());
+        for rack in tree.into_values() {
+            let first_node = nodes.len();
+            for node in rack.into_values() {
+                let first_disk = disks.len();
+                for (id, weight) in node {
+                    roles.insert(id, Role::Accepting(disks.len()));
+                    disks.push(Disk { id, weight, node: nodes.len(), rack: racks.len() });
+                }
+                nodes.push((first_disk..disks.len()).collect());
+            }
+            racks.push((first_node..nodes.len()).collect());
+        }
+        Self { disks, nodes, racks, roles }
+    }
+
+    /// A disk that is not in the map counts as removed.
+    pub fn role(&self, disk: DiskId) -> Role {
+        self.roles.get(&disk).copied().unwrap_or(Role::Removed)
+    }
+
+    /// Returns the index of a disk that accepts chunks.
+    pub fn index(&self, disk: DiskId) -> Option<usize> {
+        if let Role::Accepting(index) = self.role(disk) { Some(index) } else { None }
+    }
+}
