@@ -1,6 +1,5 @@
 //! Reconciles replicas with the cluster map: starts those assigned to local disks, retires those that left their
-//! groups, and changes the membership of groups that this node leads. The root group's leader also plans the next
-//! cluster map.
+//! groups, and changes the membership of groups that this node leads. `root_leader` plans the next cluster map.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +18,9 @@ use super::form::{self, SettleError};
 use super::inner::{Inner, View};
 
 /// How often local replicas and group memberships are brought in line with the cluster map while it is unchanged.
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
+pub const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
+/// How many times a change to a group's entry is tried while other writers keep replacing the cluster map.
+const CHANGE_ATTEMPTS: usize = 4;
 /// Pause between leadership transfers, long enough for all nodes to learn of the last one.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a replica that was offered leadership is not offered it again, in case it cannot stay leader.
@@ -134,17 +135,11 @@ pub async fn spread_leaders(view: Arc<View>) {
     }
 }
 
-/// Runs the leader tasks until cancelled: updates the cluster map if this node leads the root group, and brings the
-/// membership of each Raft group that it leads in line with that map.
+/// Brings the membership of each Raft group that this node leads in line with the cluster map. Runs until cancelled.
 pub async fn lead(view: Arc<View>) {
     let busy: Arc<Mutex<HashSet<GroupId>>> = Arc::default();
     let mut epoch = view.inner.epoch.subscribe();
     loop {
-        if view.inner.leads(ROOT_GROUP)
-            && let Err(error) = decide(&view).await
-        {
-            tracing::debug!(%error, "failed to update the cluster map; will retry");
-        }
         for group in view.inner.map().groups.iter().filter(|group| view.inner.leads(group.id)) {
             if !busy.lock().insert(group.id) {
                 continue;
@@ -184,15 +179,6 @@ impl Observed for Inner {
             Some(false) => Standing::Lost,
             None => Standing::Runs,
         }
-    }
-}
-
-async fn decide(view: &View) -> Result<(), SettleError> {
-    // The map may have been changed through another node.
-    let map = form::refresh_map(view).await?;
-    match controller::plan(&map, &*view.inner) {
-        Some(new) => replace_map(view, map.epoch, new).await,
-        None => Ok(()),
     }
 }
 
@@ -277,9 +263,16 @@ fn promote(entry: &mut GroupEntry) {
 /// Applies `change` to a Raft group's entry in the cluster map, unless the entry no longer equals `acted_on`.
 async fn change_entry(view: &View, acted_on: &GroupEntry, change: impl Fn(&mut GroupEntry)) -> Result<(), SettleError> {
     let mut map = (*view.inner.map()).clone();
-    match map.groups.iter_mut().find(|group| group.id == acted_on.id) {
-        Some(entry) if *entry == *acted_on => change(entry),
-        _ => return Ok(()),
+    for _ in 0..CHANGE_ATTEMPTS {
+        match map.groups.iter_mut().find(|group| group.id == acted_on.id) {
+            Some(entry) if *entry == *acted_on => change(entry),
+            _ => return Ok(()),
+        }
+        match replace_map(view, map.epoch, map).await {
+            // While data moves, the placement tables change the map several times a second.
+            Err(SettleError::Rejected(Rejection::MapChanged)) => map = form::refresh_map(view).await?,
+            result => return result,
+        }
     }
-    replace_map(view, map.epoch, map).await
+    Err(Rejection::MapChanged.into())
 }

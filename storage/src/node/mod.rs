@@ -15,6 +15,7 @@ mod options;
 mod recover;
 mod replace;
 mod report;
+mod root_leader;
 mod space;
 mod status;
 mod store;
@@ -187,6 +188,7 @@ impl Node {
         }
         status::export_absent_disks(&view.inner);
         self.spawn(control::lead(view.clone()));
+        self.spawn(root_leader::run(view.clone()));
         self.spawn(control::spread_leaders(view.clone()));
         self.spawn(replace::follow(view.clone()));
         let world: Arc<dyn World> = view.clone();
