@@ -8,6 +8,7 @@ use cairn_cli_admin::fault::Fault;
 use cairn_cli_admin::gc::Gc;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
 use cairn_cli_admin::identities::{Group, Key, Policy, User};
+use cairn_cli_admin::redundancy::Confirmation;
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
 use cairn_cli_tools::bench::Bench;
@@ -17,8 +18,8 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::options::{SettingArgs, section};
 
-/// An S3-compatible object store in one binary. Keeps three copies and makes each write durable before acknowledging
-/// it.
+/// An S3-compatible object store in one binary. Keeps three copies or erasure-coded shards, and makes each write durable
+/// before acknowledging it.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, arg_required_else_help = true)]
 pub struct Arguments {
@@ -97,7 +98,7 @@ pub enum Command {
     /// List, drain and remove disks.
     #[command(subcommand)]
     Disk(Member),
-    /// Show where an object is stored and whether each copy is intact, or explain an access decision.
+    /// Show where an object is stored and whether each copy or shard is intact, or explain an access decision.
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Explain {
         #[command(subcommand)]
@@ -112,10 +113,10 @@ pub enum Command {
     ///
     /// Exits with 0 if the cluster is clean, 1 if problems were found, and 2 if the check could not run.
     Fsck {
-        /// Also read and verify every copy.
+        /// Also read and verify every copy and shard.
         #[arg(long)]
         verify: bool,
-        /// Rebuild missing and corrupt copies.
+        /// Rebuild missing and corrupt copies and shards.
         #[arg(long)]
         repair: bool,
         #[command(flatten)]
@@ -232,13 +233,18 @@ pub enum Config {
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Change a cluster-wide setting: `gc-grace`, `gc-pressure`, `gc-pressure-grace` or `out-after`.
+    /// Change a cluster-wide setting.
+    ///
+    /// A change that moves data first prints how much will move, and on a terminal asks for confirmation.
     Set {
-        /// Name of the setting.
+        /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace` or `out-after`.
         #[arg(value_name = "NAME")]
         name: String,
-        /// A duration such as 12h. For `gc-pressure`, a disk usage threshold such as 90%, or off.
+        /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
+        /// `gc-pressure`, a disk usage threshold such as 90%, or off. Otherwise a duration such as 12h.
         value: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         endpoint: Endpoint,
     },

@@ -38,7 +38,9 @@ pub async fn run(command: Config) -> Result<()> {
         Config::Check(server) => check(server).await,
         Config::Show { of: Some(of), .. } => show(of),
         Config::Show { of: None, endpoint } => cluster::show_config(endpoint).await,
-        Config::Set { name, value, endpoint } => cluster::set_config(endpoint, name, value).await,
+        Config::Set { name, value, confirmation, endpoint } => {
+            cluster::set_config(endpoint, name, value, *confirmation).await
+        }
     }
 }
 

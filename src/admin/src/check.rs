@@ -151,23 +151,33 @@ fn render(object: &Value) -> String {
         out += "The object's data is stored inline with its metadata.\n";
     }
     for chunk in array(object, "chunks") {
-        out += &format!("\nChunk {} at {}, {} bytes\n", text(chunk, "hash"), chunk["offset"], chunk["length"]);
+        let scheme = chunk["form"].as_str().filter(|form| *form != "copies");
+        let coded = scheme.map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
+        out += &format!("\nChunk {} at {}, {} bytes{coded}\n", text(chunk, "hash"), chunk["offset"], chunk["length"]);
         for copy in array(chunk, "copies") {
-            let elsewhere = if copy["home"] == true { "" } else { " (to be moved to its assigned disk)" };
+            let elsewhere = match (copy["home"] == true, copy["form"] == chunk["form"]) {
+                (true, _) => "",
+                (false, true) => " (to be moved to its assigned disk)",
+                (false, false) => " (another form; being converted)",
+            };
+            let shard = copy["shard"].as_u64().map(|index| format!("shard {index} of {} on ", text(copy, "form")));
             out += &format!(
-                "  {:<12}disk {} of node {}{elsewhere}\n",
+                "  {:<12}{}disk {} of node {}{elsewhere}\n",
                 text(copy, "state"),
+                shard.unwrap_or_default(),
                 text(copy, "disk"),
                 copy["node"]
             );
         }
     }
     out += "\nImpact of losing each node:\n";
+    let is_coded = array(object, "chunks").flat_map(|chunk| array(chunk, "copies")).any(|copy| copy["shard"].is_u64());
+    let at_risk = if is_coded { "left without redundancy" } else { "down to one copy" };
     for node in array(object, "nodes") {
         let mut effects = Vec::new();
         let count = |field: &str| node[field].as_u64().filter(|count| *count > 0);
         effects.extend(count("lost").map(|count| format!("{count} chunks LOST")));
-        effects.extend(count("last_copy").map(|count| format!("{count} chunks down to one copy")));
+        effects.extend(count("last_copy").map(|count| format!("{count} chunks {at_risk}")));
         effects.extend(array(node, "groups").map(|group| format!("metadata group {group} stops")));
         let effects = if effects.is_empty() { "no impact".to_owned() } else { effects.join(", ") };
         out += &format!("  {:<20}{effects}\n", node["node"].to_string());
@@ -457,6 +467,20 @@ mod tests {
             "2 chunks LOST, metadata group 1 stops",
             "8                   no impact",
         ] {
+            assert!(shown.contains(part), "{part} is not in\n{shown}");
+        }
+    }
+
+    #[test]
+    fn an_explanation_shows_the_form_and_the_disk_of_each_shard() {
+        let shown = render(&json!({
+            "chunks": [{"form": "4+2", "copies": [
+                {"disk": "d", "node": 7, "home": true, "state": "whole", "form": "4+2", "shard": 5},
+                {"disk": "e", "node": 7, "home": false, "state": "whole", "form": "copies", "shard": null},
+            ]}],
+            "nodes": [{"node": 7, "last_copy": 1}],
+        }));
+        for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (another form", "without redundancy"] {
             assert!(shown.contains(part), "{part} is not in\n{shown}");
         }
     }

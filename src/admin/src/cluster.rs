@@ -11,6 +11,8 @@ use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::Value;
 
+use crate::redundancy::{self, Confirmation};
+
 const API: &str = "/_cairn/admin/v1";
 /// Width of a disk usage bar, in characters.
 const BAR: usize = 20;
@@ -28,7 +30,7 @@ pub enum Member {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]
         id: String,
-        /// Drain even if too few disks remain for the current number of copies.
+        /// Drain even if too few disks remain for the current number of copies or shards.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -154,7 +156,15 @@ pub async fn show_config(endpoint: &Endpoint) -> Result<()> {
 ///
 /// # Errors
 /// The name or the value is invalid, or the admin API request fails; see [`call`].
-pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<()> {
+pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<()> {
+    if redundancy::SETTINGS.contains(&name) {
+        let config = redundancy::set(endpoint, name, value, confirmation).await?;
+        if endpoint.json || !confirmation.dry_run {
+            print_config(&config, endpoint.json);
+        }
+        return Ok(());
+    }
+    ensure!(!confirmation.dry_run, "--dry-run applies only to failures, placement and redundancy; nothing was changed");
     ensure!(
         name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'),
         "{name} is not a setting; see `cairn config show`"
@@ -185,6 +195,10 @@ fn print_config(config: &Value, json: bool) {
         println!("gc-pressure        {percent}");
         println!("gc-pressure-grace  {}", time("gc_pressure_grace_ms"));
         println!("out-after          {}", time("out_after_ms"));
+        // An older server does not have these.
+        for name in redundancy::SETTINGS.into_iter().filter(|name| !config[name].is_null()) {
+            println!("{name:<19}{}", config[name].as_str().map_or_else(|| config[name].to_string(), str::to_owned));
+        }
     }
 }
 
@@ -255,8 +269,7 @@ fn render(status: &Value) -> String {
         "degraded" => colour("33", health),
         _ => colour("31", health),
     };
-    let mut out =
-        format!("Cluster {} is {health}; {} copies of each chunk\n\n", text(status, "cluster"), status["copies"]);
+    let mut out = format!("Cluster {} is {health}; {}\n", text(status, "cluster"), redundancy::protection(status));
     out += &nodes(status);
     out.push('\n');
     out += &disks(status);
@@ -281,6 +294,7 @@ fn render(status: &Value) -> String {
         let left = status["seconds_left"].as_u64().map(std::time::Duration::from_secs);
         out += &left.map_or("\n".to_owned(), |left| format!(", about {} left\n", humantime::format_duration(left)));
     }
+    out += &redundancy::progress(status);
     for events in array(status, "events") {
         let [waiting, lost] = ["waiting", "lost"].map(|field| events[field].as_u64().unwrap_or(0));
         if waiting + lost > 0 {
@@ -381,6 +395,7 @@ fn hints(status: &Value) -> Vec<String> {
         None => derived_problems(status),
     };
     hints.extend(warnings(status).map(str::to_owned));
+    hints.extend(status["tolerance"]["shortfall"].as_str().map(str::to_owned));
     if array(status, "groups").any(|group| group["changing"] == true) && status["health"] == "degraded" {
         hints.push("Metadata voters are being added or moved. No action needed.".to_owned());
     }

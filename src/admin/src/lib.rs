@@ -7,4 +7,5 @@ pub mod fault;
 pub mod gc;
 pub mod grants;
 pub mod identities;
+pub mod redundancy;
 pub mod upgrade;

@@ -39,7 +39,7 @@ pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Res
     let texts: Vec<String> =
         serde_json::from_slice(&document).map_err(|_| invalid("The body must be a JSON list of chunks."))?;
     drop(document);
-    let chunks: Result<Vec<ChunkId>, _> = texts.iter().map(|text| text.parse()).collect();
+    let chunks: Result<Vec<ChunkId>, _> = texts.iter().map(|text| text.parse().map(ChunkId::chunk)).collect();
     let chunks = chunks.map_err(|_| invalid("The list contains an invalid chunk ID."))?;
 
     let bucket = match request.query.get("bucket") {

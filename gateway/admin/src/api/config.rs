@@ -1,7 +1,7 @@
 //! Cluster-wide settings. `GET /_cairn/admin/v1/config` returns `{"gc_grace_ms", "gc_pressure_percent",
 //! "gc_pressure_grace_ms", "out_after_ms"}`. `POST .../config/gc-grace`, `.../gc-pressure-grace` and `.../out-after`
 //! with `?ms=N`, and `.../gc-pressure` with `?percent=N` or `?percent=off`, change one setting and return the same JSON
-//! as `GET`.
+//! as `GET`. That JSON also has `"failures"`, `"placement"` and `"redundancy"`, which the `redundancy` module changes.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{ClusterMap, ClusterSettings, Grace, Pressure, PressureChange};
+use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Pressure, PressureChange};
 use serde_json::{Value, json};
 
 /// The maximum number of attempts to change the cluster map when concurrent changes conflict.
-const ATTEMPTS: usize = 5;
+pub const ATTEMPTS: usize = 5;
 /// Timeout for sending a changed grace time (how soon deleted data is collected) to a Raft group. After a timeout, the
 /// group's leader applies the setting later.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 const BOUNDS_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
 
 pub async fn show(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
-    Ok(render(&newest(gateway, pass).await?.settings, &pressure(gateway, pass).await?))
+    Ok(render(&newest(gateway, pass).await?, &pressure(gateway, pass).await?))
 }
 
 pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>) -> Result<Value, S3Error> {
@@ -30,6 +30,11 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
         let percent = percent.map_err(|_| S3Error::with(Code::InvalidArgument, rule))?;
         return change_pressure(gateway, pass, PressureChange::Percent(percent), rule).await;
+    }
+    if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
+        let message = "There is no such setting; choose failures, gc-grace, gc-pressure, gc-pressure-grace, out-after, \
+                       placement or redundancy.";
+        return Err(S3Error::with(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
     let ms =
@@ -43,18 +48,14 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         let expected = map.epoch;
         match name {
             "gc-grace" => map.settings.gc_grace_ms = Some(ms),
-            "out-after" => map.settings.out_after_ms = Some(ms),
-            _ => {
-                let message = "There is no such setting; choose gc-grace, gc-pressure, gc-pressure-grace or out-after.";
-                return Err(S3Error::with(Code::InvalidArgument, message));
-            }
+            _ => map.settings.out_after_ms = Some(ms),
         }
         match gateway.root_command(pass, RootCommand::ReplaceMap { expected, map }).await? {
             Ok(Outcome::Map(map)) => {
                 tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
                 let pressure = pressure(gateway, pass).await?;
                 notify_groups(gateway, pass, &map, Grace::of(&map.settings, &pressure)).await;
-                return Ok(render(&map.settings, &pressure));
+                return Ok(render(&map, &pressure));
             }
             Err(Rejection::MapChanged) => {}
             _ => return Err(unexpected("ReplaceMap")),
@@ -112,11 +113,19 @@ async fn notify_groups(gateway: &Gateway, pass: Pass, map: &ClusterMap, grace: G
     futures::future::join_all(sent).await;
 }
 
-fn render(settings: &ClusterSettings, pressure: &Pressure) -> Value {
+/// Returns the value of the setting `placement`.
+pub fn placement_name(layout: &DataLayout) -> &'static str {
+    if layout.uses_ranges() { "ranges" } else { "rendezvous" }
+}
+
+pub fn render(map: &ClusterMap, pressure: &Pressure) -> Value {
     json!({
-        "gc_grace_ms": settings.gc_grace_ms(),
+        "failures": map.layout.failures,
+        "placement": placement_name(&map.layout),
+        "redundancy": map.layout.redundancy.to_string(),
+        "gc_grace_ms": map.settings.gc_grace_ms(),
         "gc_pressure_percent": pressure.percent,
         "gc_pressure_grace_ms": pressure.grace_ms,
-        "out_after_ms": settings.out_after_ms(),
+        "out_after_ms": map.settings.out_after_ms(),
     })
 }

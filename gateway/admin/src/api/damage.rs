@@ -30,11 +30,11 @@ const NAMED_FILES: usize = 3;
 /// Counts of damaged chunks, by severity. Only chunks that an object or upload still needs are counted.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
-    /// Chunks in which some block has no good copy on any disk.
+    /// Chunks in which some block has no good copy on any disk, and that have too few intact shards.
     lost: usize,
     /// Chunks that cannot be recovered from the disks that respond, but may have a copy on a disk that does not.
     unreachable: usize,
-    /// Chunks that have a corrupt copy and can be repaired.
+    /// Chunks that have a corrupt copy or shard and can be repaired.
     corrupt: usize,
 }
 
@@ -54,7 +54,7 @@ async fn add_damage_report(client: &Client, map: &ClusterMap, status: &mut Value
     let groups = map.metadata_groups().map(|group| {
         let sampled = disks.iter().flat_map(|(_, condition)| &condition.corrupt_sample);
         let corrupt: BTreeSet<ChunkId> =
-            sampled.filter(|chunk| chunk.group == group).take(MAX_EXAMINED).copied().collect();
+            sampled.map(|piece| piece.chunk()).filter(|chunk| chunk.group == group).take(MAX_EXAMINED).collect();
         async move {
             if corrupt.is_empty() && !is_repairing {
                 return Counts::default();
@@ -123,7 +123,7 @@ async fn count(
     }
     let chunks: Vec<ChunkId> = chunks.into_iter().collect();
     let mut found = copies::locate(client, map, &chunks, false).await;
-    found.retain(|copies| !copies.has(Copy::Whole) || copies.has(Copy::Corrupt));
+    found.retain(|copies| !copies.is_readable() || copies.has(Copy::Corrupt));
     let needed = client.needed(group, found.iter().map(|copies| copies.chunk.hash).collect()).await.ok()?;
     let found: Vec<&Copies> =
         found.iter().zip(needed).filter(|(_, needed)| *needed).map(|(copies, _)| copies).collect();

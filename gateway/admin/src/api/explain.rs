@@ -2,11 +2,14 @@
 //!
 //! The response describes the current version and up to [`CHUNKS`] chunks from byte `offset` on. Each copy is read and
 //! verified on its disk: `{"bucket", "key", "group", "etag", "size", "modified", "inline", "chunks": [{"offset",
-//! "length", "hash", "copies": [{"disk", "node", "home", "state"}]}], "next", "nodes": [{"node", "lost", "last_copy",
-//! "groups"}]}`.
+//! "length", "hash", "form", "spare", "copies": [{"disk", "node", "home", "state", "form", "shard"}]}], "next",
+//! "nodes": [{"node", "lost", "last_copy", "groups"}]}`.
+//!
+//! `form` is `copies` or a scheme such as `4+2`. Shards are listed under `copies`, with their index in `shard`.
+//! `spare` is the number of further pieces whose loss the chunk survives, or `null` if it is unreadable.
 //!
 //! `home` is true if the cluster map assigns the chunk to that disk. `next` is the offset of the next page. `nodes`
-//! reports, for the loss of each node, how many of these chunks would be lost or down to one copy, and whether the
+//! reports, for the loss of each node, how many of these chunks would be lost or have no redundancy, and whether the
 //! object's Raft group or the root group (the Raft group with the cluster map, users and bucket names) would lose its
 //! majority.
 
@@ -23,7 +26,7 @@ use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, NodeId, ROOT_GROUP};
 use serde_json::{Value, json};
 
-use super::copies::{self, Copies, Copy};
+use super::copies::{self, Copies, Piece};
 
 /// The maximum number of chunks per response. Every copy of each chunk is read.
 const CHUNKS: u32 = 32;
@@ -93,22 +96,31 @@ pub async fn explain(gateway: &Gateway, pass: Pass, request: &Request) -> Result
 
 fn chunk(map: &ClusterMap, span: &ChunkSpan, copies: &Copies) -> Value {
     let copy = |home: bool| {
-        move |(disk, copy): &(DiskId, Copy)| {
+        move |Piece { disk, id, state }: &Piece| {
             json!({
                 "disk": disk.to_string(),
                 "node": map.disk(*disk).map(|entry| entry.node.0),
                 "home": home,
-                "state": copy.name(),
+                "state": state.name(),
+                "form": id.form().to_string(),
+                "shard": id.shard().map(|shard| shard.index()),
             })
         }
     };
-    let copies: Vec<Value> =
+    let pieces: Vec<Value> =
         copies.homes.iter().map(copy(true)).chain(copies.elsewhere.iter().map(copy(false))).collect();
-    json!({ "offset": span.offset, "length": span.len, "hash": hex::encode(span.hash), "copies": copies })
+    json!({
+        "offset": span.offset,
+        "length": span.len,
+        "hash": hex::encode(span.hash),
+        "form": copies.form.to_string(),
+        "spare": copies.spare_without(|_| false),
+        "copies": pieces,
+    })
 }
 
-/// Reports, for each node, how many of these chunks its loss would leave with no copy or only one, and whether `group`
-/// or the root Raft group would lose its majority.
+/// Reports, for each node, how many of these chunks its loss would leave unreadable or without redundancy, and whether
+/// `group` or the root Raft group would lose its majority.
 fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies], is_up: impl Fn(DiskId) -> bool) -> Vec<Value> {
     let node_of = |disk: DiskId| map.disk(disk).map(|entry| entry.node);
     let mut without: BTreeMap<NodeId, (u64, u64)> = map.nodes.iter().map(|node| (node.id, (0, 0))).collect();
@@ -116,9 +128,9 @@ fn nodes(map: &ClusterMap, group: GroupId, copies: &[Copies], is_up: impl Fn(Dis
         let holders: Vec<NodeId> = copies.holders().filter_map(node_of).collect();
         for (node, (lost, last_copy)) in &mut without {
             if holders.contains(node) {
-                let left = holders.iter().filter(|holder| *holder != node).count();
-                *lost += u64::from(left == 0);
-                *last_copy += u64::from(left == 1);
+                let spare = copies.spare_without(|disk| node_of(disk) == Some(*node));
+                *lost += u64::from(spare.is_none());
+                *last_copy += u64::from(spare == Some(0));
             }
         }
     }

@@ -12,7 +12,9 @@
 //! The response is `{"checked", "next", "position", "unreachable_copies", "garbage_chunks", "garbage_bytes",
 //! "misplaced", "findings": [{"problem", "chunk", "disks"}]}`. `next` is the cursor of the next page, and `position`
 //! the progress from 0 to 1. Garbage and misplaced chunks are not findings: garbage is collected within the grace time
-//! (`gc-grace`), and misplaced chunks are moved to their assigned disks.
+//! (`gc-grace`), and misplaced chunks are moved to their assigned disks or converted to their form.
+//!
+//! A shard counts as a copy. A chunk that has several forms during a conversion is checked in its best one.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -24,10 +26,10 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_api::status::{Listed, MetadataCheck};
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId};
 use serde_json::{Value, json};
 
-use super::copies::{self, Copies, Copy};
+use super::copies::{self, Copies, Copy, Piece};
 
 /// Chunks per page, without and with `verify`.
 const PAGE: u32 = 1000;
@@ -72,7 +74,7 @@ pub async fn group(
     };
     let ids: Vec<ChunkId> = hashes.iter().map(|hash| ChunkId { group, hash: *hash }).collect();
     let looked = copies::locate(client, &client.map(), &ids, options.verify).await;
-    let unreachable = looked.iter().flat_map(|copies| &copies.homes).filter(|(_, copy)| *copy == Copy::Unreachable);
+    let unreachable = looked.iter().flat_map(|copies| &copies.homes).filter(|piece| piece.state == Copy::Unreachable);
     let unreachable = unreachable.count();
     let mut bad: Vec<Copies> = looked.into_iter().filter(|copies| problem(copies).is_some()).collect();
     if !bad.is_empty() {
@@ -107,10 +109,10 @@ async fn recheck(client: &Client, group: GroupId, bad: Vec<Copies>) -> Result<Ve
     Ok(all.filter(|(copies, needed)| *needed && problem(copies).is_some()).map(|(copies, _)| copies).collect())
 }
 
-/// Returns a chunk's most severe problem, if it has any. A disk that is down is not a problem while another disk has
-/// the chunk.
+/// Returns a chunk's most severe problem, if it has any. A disk that is down is not a problem while the other disks
+/// can serve the chunk.
 fn problem(copies: &Copies) -> Option<&'static str> {
-    let at_home = |copy: Copy| copies.homes.iter().any(|(_, found)| *found == copy);
+    let at_home = |copy: Copy| copies.homes.iter().any(|piece| piece.state == copy);
     match copies.is_recoverable() {
         false if copies.has(Copy::Unreachable) => Some("unreachable"),
         // A later read may succeed, so the chunk is not reported as lost.
@@ -122,9 +124,42 @@ fn problem(copies: &Copies) -> Option<&'static str> {
 }
 
 fn finding(copies: &Copies) -> Value {
-    let bad = copies.homes.iter().filter(|(_, copy)| *copy != Copy::Whole);
-    let disks: Vec<String> = bad.map(|(disk, copy)| format!("{disk} {}", copy.name())).collect();
-    json!({ "problem": problem(copies), "chunk": copies.chunk.to_string(), "disks": disks })
+    let bad = copies.homes.iter().filter(|piece| piece.state != Copy::Whole);
+    let describe = |Piece { disk, id, state }: &Piece| match id.shard() {
+        Some(shard) => format!("{disk} {} shard {}", state.name(), shard.index()),
+        None => format!("{disk} {}", state.name()),
+    };
+    json!({
+        "problem": problem(copies),
+        "chunk": copies.chunk.to_string(),
+        "form": copies.form.to_string(),
+        "disks": bad.map(describe).collect::<Vec<_>>(),
+    })
+}
+
+/// Whether a piece that `disk` lists has to move to another disk, or to be converted.
+fn is_misplaced(map: &ClusterMap, disk: DiskId, listed: &Listed) -> bool {
+    match map.layout.uses_ranges() {
+        true => !map.layout.belongs_on(&listed.id, listed.len, disk),
+        false => !placement::homes(&listed.id, map).contains(&disk),
+    }
+}
+
+/// Estimates the fraction of a disk's pieces that sort before `piece`. A disk lists the copies group by group, and then
+/// the shards of each index likewise.
+fn position_on_disk(map: &ClusterMap, piece: ChunkId) -> f64 {
+    let mut spans = Vec::new();
+    for group in map.metadata_groups() {
+        let chunk = ChunkId { group, ..piece };
+        spans.push(group);
+        for (form, _) in map.layout.tables() {
+            if let Form::Shards(scheme) = form {
+                spans.extend(scheme.shards().map(|shard| chunk.with_shard(shard).group));
+            }
+        }
+    }
+    let before = spans.iter().filter(|span| **span < piece.group).count();
+    ((before as f64 + share(&piece.hash)) / spans.len().max(1) as f64).min(1.0)
 }
 
 /// Checks, for one page of a disk's chunks, whether the metadata still refers to them.
@@ -144,7 +179,7 @@ pub async fn disk(gateway: &Gateway, pass: Pass, disk: &str, after: Option<&str>
     let groups: HashSet<GroupId> = map.metadata_groups().collect();
     let (mut findings, mut garbage_chunks, mut garbage_bytes, mut misplaced) = (Vec::new(), 0u64, 0u64, 0u64);
     for chunks in chunks.chunk_by(|left, right| left.id.group == right.id.group) {
-        let Some(group) = chunks.first().map(|first| first.id.group) else { continue };
+        let Some(group) = chunks.first().map(|first| first.id.chunk().group) else { continue };
         if !groups.contains(&group) {
             let unknown = |listed: &Listed| json!({ "problem": "of an unknown group", "chunk": listed.id.to_string(), "disks": [disk.to_string()] });
             findings.extend(chunks.iter().map(unknown));
@@ -158,16 +193,13 @@ pub async fn disk(gateway: &Gateway, pass: Pass, disk: &str, after: Option<&str>
             if !referenced {
                 garbage_chunks += 1;
                 garbage_bytes += u64::from(listed.len);
-            } else if !placement::homes(&listed.id, &map).contains(&disk) {
+            } else if is_misplaced(&map, disk, listed) {
                 misplaced += 1;
             }
         }
     }
     let next = chunks.last().filter(|_| chunks.len() == PAGE as usize).map(|listed| listed.id);
-    let position = next.map_or(1.0, |next| {
-        let before = groups.iter().filter(|group| **group < next.group).count();
-        (before as f64 + share(&next.hash)) / groups.len().max(1) as f64
-    });
+    let position = next.map_or(1.0, |next| position_on_disk(&map, next));
     Ok(json!({
         "checked": chunks.len(),
         "next": next.map(|next| next.to_string()),
@@ -224,18 +256,28 @@ mod tests {
 
     #[test]
     fn an_unreadable_copy_is_a_finding_and_a_disk_that_is_down_is_not() {
-        let of = |found: [Copy; 2]| {
-            let homes = found.map(|copy| (DiskId([1; 16]), copy)).to_vec();
-            let copies = Copies {
-                chunk: ChunkId { group: GroupId(1), hash: [0; 32] },
-                homes,
-                elsewhere: Vec::new(),
-                bad_blocks: Vec::new(),
-            };
-            (problem(&copies), copies.is_damaged())
-        };
-        assert_eq!(of([Copy::Whole, Copy::Unreadable]), (Some("unreadable"), true));
-        assert_eq!(of([Copy::Missing, Copy::Unreadable]), (Some("unreadable"), true));
-        assert_eq!(of([Copy::Whole, Copy::Unreachable]), (None, false));
+        let of = |assigned| (problem(&copies::found(assigned)), copies::found(assigned).is_damaged());
+        assert_eq!(of("copies:wu"), (Some("unreadable"), true));
+        assert_eq!(of("copies:mu"), (Some("unreadable"), true));
+        assert_eq!(of("copies:w?"), (None, false));
+    }
+
+    #[test]
+    fn a_coded_chunk_is_lost_only_if_no_form_is_readable() {
+        for (assigned, expected) in [
+            ("4+2:wwwwww copies:mmm", None),
+            ("4+2:wwww?? copies:mm?", None),
+            ("4+2:wmmmmm copies:www", None),
+            ("4+2:wwwwmm copies:mmm", Some("missing")),
+            ("4+2:wwwmmm copies:wmm", Some("missing")),
+            ("4+2:wwcwww copies:mmm", Some("corrupt")),
+            ("4+2:wwwmm? copies:mmm", Some("unreachable")),
+            ("4+2:mmmmm? copies:mmm", Some("unreachable")),
+            ("4+2:wwwcmm copies:mmm 2+2:wmmm", Some("lost")),
+        ] {
+            assert_eq!(problem(&copies::found(assigned)), expected, "{assigned}");
+        }
+        let shown = finding(&copies::found("4+2:wwcwww copies:mmm"));
+        assert_eq!(shown["disks"], json!([format!("{} corrupt shard 2", DiskId([2; 16]))]));
     }
 }

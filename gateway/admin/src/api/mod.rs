@@ -7,9 +7,9 @@
 //!   "access_key", "root", "created"}]}`.
 //! - `DELETE /_cairn/admin/v1/users/NAME` removes a user who owns no buckets, and returns 204.
 //!
-//! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config`
-//! (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities` (permissions),
-//! `rotate` (the master key), and `faults` (fault injection).
+//! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config` and
+//! `redundancy` (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities`
+//! (permissions), `rotate` (the master key), and `faults` (fault injection).
 
 mod access;
 mod affected;
@@ -25,8 +25,11 @@ mod fsck;
 mod gc;
 pub(crate) mod identities;
 pub mod quota;
+mod redundancy;
 mod repairs;
 mod rotate;
+#[cfg(test)]
+mod samples;
 mod scrub;
 mod upgrade;
 
@@ -84,6 +87,10 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
         ("GET", ("upgrade", "")) => Ok(json_response(upgrade::status(gateway.client(pass)).await)),
         ("POST", ("upgrade", "finish")) => upgrade::finish(gateway.client(pass)).await.map(json_response),
         ("GET", ("config", "")) => config::show(gateway, pass).await.map(json_response),
+        ("POST", ("config", name @ ("failures" | "placement" | "redundancy"))) => {
+            let (value, is_dry_run) = (request.query.get("value").unwrap_or_default(), request.query.has("dry-run"));
+            redundancy::set(gateway, pass, name, value, is_dry_run).await.map(json_response)
+        }
         ("POST", ("config", name)) => {
             let value = request.query.get(if name == "gc-pressure" { "percent" } else { "ms" });
             config::set(gateway, pass, name, value).await.map(json_response)

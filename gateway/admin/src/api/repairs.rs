@@ -10,7 +10,8 @@ use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, now_ms};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, GroupId, now_ms};
+use cairn_storage_erasure::locate::{Located, Search, locate};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -39,6 +40,9 @@ async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
     if is_stuck || entries.len() >= BACKLOG as usize {
         return false;
     }
+    if map.layout.shards.is_some() {
+        return arrive_in_any_form(client, map, group, entries).await;
+    }
     let mut by_home: HashMap<DiskId, Vec<RepairEntry>> = HashMap::new();
     for entry in entries {
         let chunk = ChunkId { group, hash: entry.hash };
@@ -47,6 +51,38 @@ async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
         }
     }
     !join_all(by_home.into_iter().map(|(home, queued)| arrive_at(client, group, home, queued))).await.contains(&false)
+}
+
+/// Waits until every chunk in `queued` is complete as shards or as copies. Returns `false` if a disk does not respond.
+async fn arrive_in_any_form(client: &Client, map: &ClusterMap, group: GroupId, mut queued: Vec<RepairEntry>) -> bool {
+    loop {
+        let chunks: Vec<ChunkId> = queued.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
+        let located = locate(client, map, &chunks, Search::Rows).await;
+        if located.iter().any(|located| !located.unreachable.is_empty()) {
+            return false;
+        }
+        let mut found = chunks.into_iter().zip(&located);
+        queued.retain(|entry| !found.next().is_some_and(|(chunk, located)| is_complete(map, chunk, entry, located)));
+        if queued.is_empty() {
+            return true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns whether, in one of the current forms, each assigned disk that accepts chunks has a good piece.
+fn is_complete(map: &ClusterMap, chunk: ChunkId, entry: &RepairEntry, located: &Located) -> bool {
+    map.layout.current_tables().any(|(form, table)| {
+        let has_piece = |disk: DiskId, position: usize| {
+            let piece = chunk.piece(form, position).and_then(|id| located.on(disk, id));
+            piece.is_some_and(|piece| counts(entry, disk, Stat { len: piece.len, stored_ms: piece.stored_ms }))
+        };
+        let slots = table.row_of(&chunk).slots.iter().enumerate();
+        let open: Vec<_> =
+            slots.filter(|(_, slot)| map.disk(slot.disk).is_some_and(DiskEntry::accepts_chunks)).collect();
+        let needed = if let Form::Shards(scheme) = form { scheme.data() } else { 1 };
+        open.len() >= needed && open.iter().all(|(position, slot)| has_piece(slot.disk, *position))
+    })
 }
 
 /// Waits until the disk `home` has a good copy (see [`counts`]) of every chunk in `queued`. Returns `false` if the disk
@@ -71,8 +107,26 @@ fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_api::status::PieceInfo;
 
+    use super::super::samples::{coded_map, disk};
     use super::*;
+
+    #[test]
+    fn a_queued_chunk_has_arrived_once_one_form_is_complete() {
+        let (map, chunk) = (coded_map(), ChunkId { group: GroupId(1), hash: [0; 32] });
+        let entry = RepairEntry { hash: chunk.hash, queued_ms: 0, known: vec![disk(0)] };
+        let arrived = |shards: u8, copies: u8| {
+            let piece = |form: Form, at: u8| {
+                let id = chunk.piece(form, at.into()).unwrap();
+                (disk(at), PieceInfo { id, len: 1, stored_ms: 0, touched_ms: 0, is_marked: false })
+            };
+            let shards = (0..shards).map(|at| piece(map.layout.redundancy, at));
+            let pieces = shards.chain((0..copies).map(|at| piece(Form::Copies, at))).collect();
+            is_complete(&map, chunk, &entry, &Located { pieces, unreachable: Vec::new() })
+        };
+        assert_eq!([arrived(6, 0), arrived(0, 3), arrived(5, 2), arrived(0, 0)], [true, true, false, false]);
+    }
 
     #[test]
     fn a_copy_that_may_be_unreadable_is_not_taken_for_one_in_flight() {

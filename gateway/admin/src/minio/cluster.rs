@@ -2,7 +2,7 @@
 //!
 //! `mc` derives a pool's capacity from the drives that come first in their erasure set. Cairn places copies on any of
 //! its disks, so no choice of sets gives the right sum. The response therefore has one set in which every drive comes
-//! first, and `mc` shows the raw capacity. The stripe size is the number of copies.
+//! first, and `mc` shows the raw capacity. The stripe size is the number of shards, or else of copies.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,6 +13,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_base::text_file;
+use cairn_storage_base::types::Form;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -70,6 +71,10 @@ fn render(status: &Value, details: &Details) -> Value {
     let (nodes, disks) = (list("nodes"), list("disks"));
     let sum = |field: &str| list("groups").iter().filter_map(|group| group[field].as_u64()).sum::<u64>();
     let copies = status["copies"].as_u64().unwrap_or(1).max(1);
+    let (width, parity) = match status["redundancy_in_effect"].as_str().and_then(|form| form.parse().ok()) {
+        Some(Form::Shards(scheme)) => (scheme.width() as u64, scheme.parity() as u64),
+        _ => (copies, copies - 1),
+    };
     let online = disks.iter().filter(|disk| disk["up"] == true).count();
     let servers = nodes.iter().map(|node| {
         let own = disks.iter().filter(|disk| disk["node"] == node["id"]);
@@ -100,10 +105,10 @@ fn render(status: &Value, details: &Details) -> Value {
             "backendType": "Erasure",
             "onlineDisks": online,
             "offlineDisks": disks.len() - online,
-            "standardSCParity": copies - 1,
-            "rrSCParity": copies - 1,
+            "standardSCParity": parity,
+            "rrSCParity": parity,
             "totalSets": [1],
-            "totalDrivesPerSet": [copies],
+            "totalDrivesPerSet": [width],
         },
         "servers": servers.collect::<Vec<_>>(),
     })
@@ -150,6 +155,17 @@ mod tests {
         assert_eq!(drives.iter().map(|drive| &drive["totalspace"]).collect::<Vec<_>>(), [50, 50, 100, 0]);
         assert_eq!([&info["buckets"]["count"], &info["versions"]["count"]], [5, 7]);
         assert!(info["buckets"]["error"].is_string());
+    }
+
+    #[test]
+    fn the_stripe_is_that_of_the_redundancy_in_effect() {
+        for (form, width, parity) in [("copies", 3, 2), ("8+3", 11, 3)] {
+            let info = render(&json!({ "copies": 3, "redundancy_in_effect": form }), &Details::default());
+            assert_eq!(
+                [&info["backend"]["totalDrivesPerSet"][0], &info["backend"]["standardSCParity"]],
+                [width, parity]
+            );
+        }
     }
 
     #[test]

@@ -104,8 +104,9 @@ fn may_lack_space(status: &Value, unit: &Unit<'_>) -> bool {
     used.fold(0, u64::saturating_add) > free.fold(0, u64::saturating_add)
 }
 
-/// Returns whether the node or disk to be removed may hold the last copy of a chunk. This is possible because the admin
-/// API allows removing a disk that is marked out, even before its chunks have been re-replicated.
+/// Returns whether the node or disk to be removed may hold the last copy of a chunk. This is possible because, under
+/// rendezvous hashing, the admin API allows removing a disk that is marked out, even before its chunks have been
+/// re-replicated.
 fn may_hold_last_copy(status: &Value, unit: &Unit<'_>) -> bool {
     let is_copying = number(status, "queued_repairs") > 0 || number(status, "misplaced") > 0;
     let is_unknown = status["checking"] == true || status["health"] == "unavailable";
@@ -117,10 +118,15 @@ fn consequences(status: &Value, after: &ClusterMap) -> Markup {
     let active: Vec<_> = after.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
     let (now, then) = (number(status, "copies"), after.copies() as u64);
+    let scheme = after.layout.scheme();
     html! {
         dl.outcome {
-            div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } }
+            @if let Some(scheme) = scheme { div { dt { (t("Erasure coding")) } dd { (scheme.to_string()) } } }
+            @else { div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } } }
             div { dt { (t("Disks accepting data")) } dd { (items(&status["disks"]).iter().filter(|disk| takes_data(disk)).count()) " → " (active.len()) } }
+        }
+        @if scheme.is_some_and(|scheme| active.len() < scheme.width()) {
+            p.notice.caution { (t("Afterwards, too few disks remain for all shards. Add a replacement first if you can.")) }
         }
         @if then < now || active.len() < after.copies() || nodes < 3 && items(&status["nodes"]).len() >= 3 {
             p.notice.caution { (t("Afterwards, one more failure can stop the cluster. Add a replacement first if you can.")) }

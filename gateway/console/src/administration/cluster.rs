@@ -61,8 +61,15 @@ pub(super) fn live_heading(title: &str, status: Option<&Value>) -> Markup {
     html! {
         div.head { h1 { (title) } label.check { input id="live" type="checkbox" checked; (t("Auto-refresh")) } }
         p.notice.bad id="stale" role="alert" hidden { (t("This page is out of date: the gateway is not responding.")) }
-        div id="glance" data-live role="status" { section class={ "card glance " (severity) } { h2 { (headline) } @for line in &more { p { (line) } } } }
+        div id="glance" data-live role="status" { section class={ "card glance " (severity) } { h2 { (headline) } @for line in &more { p { (line) } } @if let Some(status) = status { (tolerance(status)) } } }
     }
+}
+
+/// Renders the failures that the cluster survives now, in the words of `cairn status`.
+fn tolerance(status: &Value) -> Markup {
+    html! { @if let Some(words) = status["tolerance"]["text"].as_str() {
+        p { (t("Tolerance")) ": " span lang="en" { (words) "." @if let Some(shortfall) = status["tolerance"]["shortfall"].as_str() { " " (shortfall) } } }
+    } }
 }
 
 /// A node or a disk, as the target of a drain or removal.
@@ -184,7 +191,10 @@ pub(super) fn figures(status: &Value) -> Markup {
         (t("Buckets"), sum("buckets").map(grouped)),
         (t("Objects"), sum("objects").map(grouped)),
         (t("Stored"), sum("object_bytes").map(size)),
-        (t("Copies of each chunk"), status["copies"].as_u64().map(grouped)),
+        match status["redundancy_in_effect"].as_str().filter(|form| *form != "copies") {
+            Some(scheme) => (t("Erasure coding"), Some(scheme.to_owned())),
+            None => (t("Copies of each chunk"), status["copies"].as_u64().map(grouped)),
+        },
     ];
     html! { dl.totals { @for (name, figure) in figures { div.card { dt { (name) } dd { (figure.as_deref().unwrap_or("–")) } } } } }
 }
@@ -285,6 +295,19 @@ mod tests {
     fn a_warning_is_shown_though_the_cluster_is_healthy() {
         let page = page(Some(&json!({ "health": "healthy", "warnings": ["add a node"] })), ROOT).into_string();
         assert!(page.contains("add a node.") && !page.contains("The cluster is healthy."), "{page}");
+    }
+
+    #[test]
+    fn the_page_shows_the_scheme_the_tolerance_and_the_conversion() {
+        let status = json!({
+            "health": "degraded", "copies": 3, "redundancy_in_effect": "4+2", "misplaced": 7, "rows": 512, "rows_filling": 3,
+            "tolerance": { "text": "survives the loss of any 2 nodes" }, "conversion": { "to": "4+2", "pieces_left": 7 },
+        });
+        let page = page(Some(&status), ROOT).into_string();
+        for part in ["<dd>4+2</dd>", "any 2 nodes.", "to 4+2: at least 7", "3 of 512 ranges"] {
+            assert!(page.contains(part), "{part} is not in {page}");
+        }
+        assert!(!page.contains("Copies of each chunk"), "{page}");
     }
 
     #[test]

@@ -32,22 +32,12 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let found = visit.admin(call.with("offset", visit.query.get("after").unwrap_or("0"))).await?;
     let status = api::status(visit.gateway, admit(visit, INSPECT_DATA)?).await?;
     let (chunks, title) = (items(&found["chunks"]), t("Storage locations").to_owned());
-    let intact = |chunk: &Value| items(&chunk["copies"]).iter().filter(|copy| copy["state"] == "whole").count() as u64;
-    let (severity, verdict) = match chunks.iter().map(intact).min() {
-        None => ("good", t("This object is small and is stored inline with its metadata.").to_owned()),
-        Some(0) => ("bad", t("Part of this object is currently unreadable.").to_owned()),
-        Some(fewest) => (
-            if fewest < number(&status, "copies") { "fair" } else { "good" },
-            tn(
-                "Each chunk shown has at least {count} intact copy.",
-                "Each chunk shown has at least {count} intact copies.",
-                fewest,
-            ),
-        ),
-    };
+    let is_coded = chunks.iter().any(|chunk| chunk["form"].as_str().is_some_and(|form| form != "copies"));
+    let (severity, verdict) =
+        if is_coded { verdict_on_shards(chunks) } else { verdict_on_copies(chunks, number(&status, "copies")) };
     let risks: Vec<_> = items(&found["nodes"])
         .iter()
-        .filter_map(|node| Some((risk(node)?, by_id(&status["nodes"], &node["node"]))))
+        .filter_map(|node| Some((risk(node, is_coded)?, by_id(&status["nodes"], &node["node"]))))
         .collect();
     let content = html! {
         (crumbs(&link("object", &place), &format!("{}/{}", place[0].1, place[1].1), &title))
@@ -71,11 +61,48 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title, content })
 }
 
-fn risk(node: &Value) -> Option<&'static str> {
+/// Returns the severity and the headline for chunks that should each have `copies` copies.
+fn verdict_on_copies(chunks: &[Value], copies: u64) -> (&'static str, String) {
+    let is_intact = |copy: &&Value| copy["state"] == "whole" && copy["shard"].is_null();
+    match chunks.iter().map(|chunk| items(&chunk["copies"]).iter().filter(is_intact).count() as u64).min() {
+        None => ("good", t("This object is small and is stored inline with its metadata.").to_owned()),
+        Some(0) => ("bad", t("Part of this object is currently unreadable.").to_owned()),
+        Some(fewest) => (
+            if fewest < copies { "fair" } else { "good" },
+            tn(
+                "Each chunk shown has at least {count} intact copy.",
+                "Each chunk shown has at least {count} intact copies.",
+                fewest,
+            ),
+        ),
+    }
+}
+
+/// Returns the severity and the headline for chunks of which some are erasure coded.
+fn verdict_on_shards(chunks: &[Value]) -> (&'static str, String) {
+    let Some(spare) = chunks.iter().map(|chunk| chunk["spare"].as_u64()).min().flatten() else {
+        return ("bad", t("Part of this object is currently unreadable.").to_owned());
+    };
+    let mut pieces = chunks.iter().flat_map(|chunk| items(&chunk["copies"]));
+    let is_complete = pieces.all(|piece| piece["home"] != true || piece["state"] == "whole");
+    let verdict = tn(
+        "Each chunk shown survives the loss of {count} more shard or copy.",
+        "Each chunk shown survives the loss of {count} more shards or copies.",
+        spare,
+    );
+    (if is_complete { "good" } else { "fair" }, verdict)
+}
+
+fn risk(node: &Value, is_coded: bool) -> Option<&'static str> {
     if number(node, "lost") > 0 || !items(&node["groups"]).is_empty() {
         return Some(t("The object would be unreadable."));
     }
-    (number(node, "last_copy") > 0).then(|| t("Chunks would be down to their last copy."))
+    let at_risk = if is_coded {
+        t("Chunks would be left without redundancy.")
+    } else {
+        t("Chunks would be down to their last copy.")
+    };
+    (number(node, "last_copy") > 0).then_some(at_risk)
 }
 
 fn picture(found: &Value, status: &Value) -> Markup {
@@ -98,6 +125,13 @@ fn picture(found: &Value, status: &Value) -> Markup {
     let range = |first: &Value, last: &Value| {
         format!("{} – {}", size(number(first, "offset")), size(number(last, "offset") + number(last, "length")))
     };
+    let piece = |chunk: &Value, copy: &Value| match copy["shard"].as_u64() {
+        Some(index) => {
+            let shard = tf("Shard {index} of {scheme}", &[("index", &index), ("scheme", &text(copy, "form"))]);
+            format!("{}, {shard}", range(chunk, chunk))
+        }
+        None => range(chunk, chunk),
+    };
     html! {
         svg width=(x(chunks.len()).max(x(0) + 200 * chunks.len().min(1))) height=(ROW * (rows.len() + 1) + 8) {
             text.middle.faint x=(left + METADATA / 2) y="40" { (t("Metadata")) }
@@ -115,7 +149,7 @@ fn picture(found: &Value, status: &Value) -> Markup {
                         (cell((left, METADATA), if disk["up"] == true { "whole" } else { "unreachable" }, t("Metadata"), group["leader"]["disk"] == disk["id"]))
                     }
                     @for (column, chunk) in chunks.iter().enumerate() {
-                        @if let Some(copy) = on(&chunk["copies"], disk) { (cell((x(column), step), text(&copy, "state"), &range(chunk, chunk), false)) }
+                        @if let Some(copy) = on(&chunk["copies"], disk) { (cell((x(column), step), text(&copy, "state"), &piece(chunk, &copy), false)) }
                     }
                 }
             }
@@ -132,5 +166,20 @@ fn cell((x, width): (usize, usize), state: &str, what: &str, is_leader: bool) ->
             rect x=(x) y="8" width=(width - 3) height="30" rx="6" {}
             text.middle x=(x + width / 2 - 1) y="28" { (sign) @if is_leader { " ★" } }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn intact_shards_are_not_taken_for_copies() {
+        let chunk = |spare: Option<u64>, state| json!({ "spare": spare, "copies": [{ "home": true, "state": state }] });
+        let severity = |other| verdict_on_shards(&[chunk(Some(2), "whole"), other]).0;
+        let others = [chunk(Some(2), "whole"), chunk(Some(1), "missing"), chunk(None, "whole")];
+        assert_eq!(others.map(severity), ["good", "fair", "bad"]);
     }
 }

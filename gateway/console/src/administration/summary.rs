@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::{items, number};
+use super::{items, number, text};
 use crate::formatting::duration;
 use crate::language::{grouped, t, tf, tn};
 
@@ -28,7 +28,18 @@ pub(super) fn summarize(status: &Value) -> (&'static str, &'static str, Vec<Stri
             repairs,
         ));
     }
-    if misplaced > 0 {
+    let (conversion, filling) = (&status["conversion"], number(status, "rows_filling"));
+    if filling > 0 {
+        let (count, rows) = (grouped(filling), grouped(number(status, "rows")));
+        more.push(tf("Rebalance: {count} of {rows} ranges are being filled.", &[("count", &count), ("rows", &rows)]));
+    }
+    if !conversion.is_null() {
+        let form = if conversion["to"] == "copies" { t("copies") } else { text(conversion, "to") };
+        more.push(tf(
+            "Conversion to {form}: at least {count} copies and shards left.",
+            &[("form", &form), ("count", &grouped(number(conversion, "pieces_left")))],
+        ));
+    } else if misplaced > 0 {
         more.push(tn("Rebalance: {count} chunk has to move.", "Rebalance: {count} chunks have to move.", misplaced));
     }
     if let Some(seconds) = status["seconds_left"].as_u64().filter(|_| !is_healthy) {
@@ -51,7 +62,7 @@ pub(super) fn summarize(status: &Value) -> (&'static str, &'static str, Vec<Stri
         ("bad", t("Some buckets are currently unavailable."))
     } else if number(status, "lost_chunks") > 0 {
         ("bad", t("Some data is lost and cannot be read."))
-    } else if may_lack_copies(disks, repairs + misplaced > 0 || status["checking"] == true) {
+    } else if may_lack_copies(status, repairs + misplaced + filling > 0 || status["checking"] == true) {
         ("bad", t("Several disks are missing: some reads and writes may fail."))
     } else if disks.iter().any(is_nearly_full) {
         ("fair", t("Everything can be read, but disks are nearly full."))
@@ -68,13 +79,15 @@ pub(super) fn is_nearly_full(disk: &Value) -> bool {
     number(disk, "capacity").saturating_sub(number(disk, "used")) < (number(disk, "capacity") / 20).min(100 << 30)
 }
 
-/// Returns whether two copies of a chunk may be on disks that are down. With three or more nodes, no node holds two
-/// copies. A disk that is marked out counts as down until its data has been re-replicated.
-fn may_lack_copies(disks: &[Value], is_copying: bool) -> bool {
-    let counted: Vec<_> = disks.iter().filter(|disk| is_copying || disk["state"] != "out").collect();
+/// Returns whether more disks and nodes are down than the cluster is set up to survive. A cluster survives the loss of
+/// one node if it has three, and with `failures` set to 2, of two if it has five. A disk that is marked out counts as
+/// down until its data has been rebuilt.
+fn may_lack_copies(status: &Value, is_copying: bool) -> bool {
+    let counted: Vec<_> = items(&status["disks"]).iter().filter(|disk| is_copying || disk["state"] != "out").collect();
     let down: Vec<_> = counted.iter().copied().filter(|disk| disk["up"] != true).collect();
     let nodes = |disks: &[&Value]| disks.iter().map(|disk| number(disk, "node")).collect::<HashSet<_>>().len();
-    down.len() > 1 && (nodes(&down) > 1 || nodes(&counted) < 3)
+    let failures = if status["failures"] == 2 { 2 } else { 1 };
+    down.len() > 1 && nodes(&down) > failures.min(nodes(&counted).saturating_sub(1) / 2)
 }
 
 #[cfg(test)]
@@ -123,6 +136,12 @@ mod tests {
             [(30, 1), (30, 2), (2, 1)].map(|(nodes, down)| summarize(&status(nodes, down)).0),
             ["fair", "bad", "bad"]
         );
+        let with_two_failures = |nodes, down| {
+            let mut status = status(nodes, down);
+            status["failures"] = 2.into();
+            summarize(&status).0
+        };
+        assert_eq!([with_two_failures(5, 2), with_two_failures(5, 3), with_two_failures(4, 2)], ["fair", "bad", "bad"]);
         let said = |health, used| {
             summarize(&json!({ "health": health, "disks": [{ "up": true, "capacity": 100, "used": used }] })).0
         };

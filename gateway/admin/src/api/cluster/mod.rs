@@ -4,6 +4,7 @@
 //! - `POST /_cairn/admin/v1/nodes/ID/drain`, `.../undrain`, `.../remove`, and the same for `disks/ID`: change the state
 //!   of a node's disks, or of one disk, in the cluster map. The response is the new status.
 
+mod layout;
 mod problems;
 
 use std::collections::{HashMap, HashSet};
@@ -16,7 +17,7 @@ use cairn_storage_api::cluster::diagnosis::Facts;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_api::status::{DiskNews, Overview};
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId, ROOT_GROUP};
 use serde_json::{Value, json};
 
 use super::{events, repairs};
@@ -31,7 +32,7 @@ const ATTEMPTS: usize = 5;
 pub enum Change {
     /// Moves the disks' data to other disks.
     Drain,
-    /// Drains even if that reduces the number of copies of each chunk.
+    /// Drains even if that reduces the number of copies of each chunk, or leaves too few disks for the shards.
     ForceDrain,
     /// Lets drained disks accept data again.
     Undrain,
@@ -60,10 +61,12 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
             _ => None,
         }
     });
-    let (statistics, events, reports) = tokio::join!(
+    let newest_map = tokio::time::timeout(GROUP_TIMEOUT, gateway.client(pass).query(ROOT_GROUP, Query::Map));
+    let (statistics, events, reports, newest_map) = tokio::join!(
         futures::future::join_all(queries),
         events::waiting(gateway, pass),
-        gateway.client(pass).reports()
+        gateway.client(pass).reports(),
+        newest_map
     );
     let statistics: HashMap<_, _> = statistics.into_iter().flatten().collect();
     let unavailable: Vec<GroupId> = groups.iter().copied().filter(|group| !statistics.contains_key(group)).collect();
@@ -73,6 +76,12 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     let mut status = render(&overview, &statistics);
     let facts = Facts { overview: &overview, reports: &reports, unavailable: &unavailable };
     problems::add(&mut status, &facts, gateway.master_key_problem());
+    layout::add(&mut status, &overview.map, &facts.tolerance());
+    // The node that reported the overview may not know yet of a change that gives the disks work.
+    let is_outdated = matches!(&newest_map, Ok(Ok(Answer::Map(Some(map)))) if map.epoch > overview.map.epoch);
+    if is_outdated && status["health"] == "healthy" {
+        status["health"] = "degraded".into();
+    }
     let is_in_doubt = status["health"] == "healthy" && status["queued_repairs"] != 0;
     if is_in_doubt && !repairs::are_only_in_flight(gateway.client(pass), &overview.map).await {
         status["health"] = "degraded".into();
@@ -254,7 +263,8 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
                 let fewer = (map.copies() < copies).then(|| {
                     format!("copies of each chunk fall from {copies} to {}: add a node or a disk", map.copies())
                 });
-                status["warnings"] = warnings(&map).into_iter().map(str::to_owned).chain(fewer).collect();
+                let all = warnings(&map).into_iter().map(str::to_owned).chain(layout::warnings(&map));
+                status["warnings"] = all.chain(fewer).collect();
                 return Ok(status);
             }
             Err(Rejection::MapChanged) => {}
@@ -272,8 +282,11 @@ pub async fn preview(gateway: &Gateway, pass: Pass, target: Target, change: Chan
     Ok(new)
 }
 
-/// Refuses an unforced drain that leaves too few disks for the current number of copies.
+/// Refuses an unforced drain that leaves too few disks for the current number of copies, or for the current scheme.
 fn check_copies(map: &ClusterMap, new: &ClusterMap, change: Change) -> Result<(), S3Error> {
+    if change == Change::Drain {
+        layout::check_drain(map, new).map_err(|message| S3Error::with(Code::OperationAborted, message))?;
+    }
     let (before, after) = (map.copies(), new.copies());
     if change != Change::Drain || after >= before {
         return Ok(());
@@ -342,7 +355,13 @@ fn check_removable(map: &ClusterMap, overview: &Overview, disk: DiskId) -> Resul
         let news = node.disks.iter().find(|news| news.id == disk)?;
         Some((node.up && news.up, news.settled && node.epoch >= map.epoch, news))
     });
-    match (map.disk(disk).map(|entry| entry.state), report) {
+    let state = map.disk(disk).map(|entry| entry.state);
+    if matches!((state, report), (Some(DiskState::Out), _) | (Some(DiskState::Draining), Some((true, ..))))
+        && let Some(reason) = layout::why_needed(map, disk)
+    {
+        return refuse(&reason);
+    }
+    match (state, report) {
         (Some(DiskState::Out), _) => Ok(()),
         // Anything left on the disk at this point is garbage.
         (Some(DiskState::Draining), Some((true, true, DiskNews { misplaced: 0, .. }))) => Ok(()),

@@ -1,0 +1,208 @@
+//! Evaluates the pieces (copies and shards) found of a chunk: its best form, and whether it can be read. No I/O.
+
+use std::collections::HashSet;
+
+use cairn_storage_api::client::blocks::can_rebuild;
+use cairn_storage_base::types::{ChunkId, DiskId, Form};
+
+/// The state of a copy or shard on one disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Copy {
+    /// The piece exists and, if it was verified, is intact.
+    Whole,
+    Missing,
+    /// The piece is damaged. The disk keeps it, and serves its good blocks, until it is replaced.
+    Corrupt,
+    /// Reading the piece gave an I/O error. The disk keeps it until it is replaced.
+    Unreadable,
+    /// The disk does not respond.
+    Unreachable,
+}
+
+impl Copy {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Whole => "whole",
+            Self::Missing => "missing",
+            Self::Corrupt => "corrupt",
+            Self::Unreadable => "unreadable",
+            Self::Unreachable => "unreachable",
+        }
+    }
+
+    fn exists(self) -> bool {
+        !matches!(self, Self::Missing | Self::Unreachable)
+    }
+}
+
+/// A copy or shard that was looked for on a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Piece {
+    pub disk: DiskId,
+    pub id: ChunkId,
+    pub state: Copy,
+}
+
+/// The pieces found of a chunk.
+#[derive(Debug)]
+pub struct Copies {
+    pub chunk: ChunkId,
+    /// The form that protects the chunk best. During a conversion, a chunk has pieces of two forms.
+    pub form: Form,
+    /// The pieces of `form` on their assigned disks, in any state.
+    pub homes: Vec<Piece>,
+    /// The other pieces that exist. If the chunk cannot be recovered, also one entry for each other unreachable disk.
+    pub elsewhere: Vec<Piece>,
+    /// For each corrupt full copy, a bit mask of its bad 64 KiB blocks.
+    bad_blocks: Vec<u128>,
+}
+
+impl Copies {
+    /// Evaluates the `assigned` pieces of every form, the current form first, and the pieces on `other` disks.
+    pub fn new(chunk: ChunkId, assigned: &[Piece], other: &[Piece], bad_blocks: Vec<u128>) -> Self {
+        let all = || assigned.iter().chain(other);
+        let rank = |form: &Form| {
+            let spare = spare(*form, all());
+            let is_recoverable = spare.is_some() || *form == Form::Copies && can_rebuild(bad_blocks.iter().copied());
+            let mut own = assigned.iter().filter(|piece| piece.id.form() == *form);
+            let is_complete = is_recoverable && own.all(|piece| matches!(piece.state, Copy::Whole | Copy::Unreachable));
+            let exists = all().any(|piece| piece.id.form() == *form && piece.state.exists());
+            (is_recoverable, is_complete, spare, exists, !exists && *form == Form::Copies)
+        };
+        let mut forms: Vec<Form> = assigned.iter().map(|piece| piece.id.form()).chain([Form::Copies]).collect();
+        forms.dedup();
+        // Of equal forms, `max_by_key` returns the last.
+        let form = forms.into_iter().rev().max_by_key(rank).unwrap_or_default();
+        let (is_recoverable, ..) = rank(&form);
+
+        let (homes, rest): (Vec<Piece>, Vec<Piece>) = assigned.iter().partition(|piece| piece.id.form() == form);
+        let mut listed: HashSet<DiskId> =
+            homes.iter().filter(|piece| piece.state == Copy::Unreachable).map(|piece| piece.disk).collect();
+        let elsewhere = rest.iter().chain(other).filter(|piece| match piece.state {
+            Copy::Unreachable => !is_recoverable && listed.insert(piece.disk),
+            state => state.exists(),
+        });
+        let elsewhere = elsewhere.copied().collect();
+        Self { chunk, form, homes, elsewhere, bad_blocks }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Piece> + Clone {
+        self.homes.iter().chain(&self.elsewhere)
+    }
+
+    /// Whether a piece has this state. Pieces of other forms count only if the chunk cannot be recovered without them.
+    pub fn has(&self, state: Copy) -> bool {
+        self.all().any(|piece| piece.state == state && (piece.id.form() == self.form || !self.is_recoverable()))
+    }
+
+    /// Whether a piece was read and found bad.
+    pub fn is_damaged(&self) -> bool {
+        self.has(Copy::Corrupt) || self.has(Copy::Unreadable)
+    }
+
+    /// Whether there is an intact copy, or enough intact shards of one scheme.
+    pub fn is_readable(&self) -> bool {
+        self.spare_without(|_| false).is_some()
+    }
+
+    /// Whether the chunk is readable, or every block of it has a good copy.
+    pub fn is_recoverable(&self) -> bool {
+        self.is_readable() || can_rebuild(self.bad_blocks.iter().copied())
+    }
+
+    /// Returns how many more pieces could be lost after the disks for which `is_lost` holds; `None` if the chunk would
+    /// be unreadable.
+    pub fn spare_without(&self, is_lost: impl Fn(DiskId) -> bool) -> Option<usize> {
+        let left: Vec<&Piece> = self.all().filter(|piece| !is_lost(piece.disk)).collect();
+        let forms: HashSet<Form> = left.iter().map(|piece| piece.id.form()).collect();
+        forms.into_iter().filter_map(|form| spare(form, left.iter().copied())).max()
+    }
+
+    /// The disks that have an intact piece.
+    pub fn holders(&self) -> impl Iterator<Item = DiskId> {
+        self.all().filter(|piece| piece.state == Copy::Whole).map(|piece| piece.disk)
+    }
+}
+
+/// Returns how many intact pieces of `form` there are beyond those that a read needs; `None` if there are too few.
+fn spare<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>) -> Option<usize> {
+    let intact = pieces.filter(|piece| piece.state == Copy::Whole && piece.id.form() == form);
+    match form {
+        Form::Copies => intact.count().checked_sub(1),
+        Form::Shards(scheme) => intact.map(|piece| piece.id).collect::<HashSet<_>>().len().checked_sub(scheme.data()),
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use cairn_storage_base::types::GroupId;
+
+    use super::*;
+
+    const CHUNK: ChunkId = ChunkId { group: GroupId(1), hash: [0; 32] };
+
+    /// Builds pieces from text such as `2+1:wm? copies:wcu`, with one letter for the state on each disk.
+    fn pieces(text: &str) -> Vec<Piece> {
+        let row = |row: &str| {
+            let (form, states) = row.split_once(':').unwrap();
+            let piece = |(letter, at): (char, u8)| Piece {
+                disk: DiskId([at; 16]),
+                id: CHUNK.piece(form.parse().unwrap(), at.into()).unwrap(),
+                state: match letter {
+                    'w' => Copy::Whole,
+                    'm' => Copy::Missing,
+                    'c' => Copy::Corrupt,
+                    'u' => Copy::Unreadable,
+                    _ => Copy::Unreachable,
+                },
+            };
+            states.chars().zip(0..).map(piece).collect::<Vec<_>>()
+        };
+        text.split_whitespace().flat_map(row).collect()
+    }
+
+    pub fn found(assigned: &str) -> Copies {
+        Copies::new(CHUNK, &pieces(assigned), &[], Vec::new())
+    }
+
+    #[test]
+    fn the_best_form_is_a_complete_one_and_else_the_one_with_most_to_spare() {
+        for (assigned, form) in [
+            ("4+2:wwwwww copies:mmm", "4+2"),
+            ("4+2:mmmmmm copies:www", "copies"),
+            ("4+2:wwwwwm copies:www", "copies"),
+            ("4+2:wwwwww copies:www", "4+2"),
+            ("2+1:www copies:wwm", "2+1"),
+            ("4+2:wwwwmm copies:wwm", "copies"),
+            ("4+2:wwmmmm copies:mmm 2+2:wwww", "2+2"),
+            ("4+2:wwwmmm copies:mmm", "4+2"),
+            ("4+2:???mmm copies:???", "copies"),
+        ] {
+            assert_eq!(found(assigned).form.to_string(), form, "{assigned}");
+        }
+    }
+
+    #[test]
+    fn forms_and_duplicate_shards_do_not_add_up() {
+        assert!(!found("4+2:wwwmmm copies:mmm 2+2:mmmw").is_recoverable());
+        let moved = |other: &str| {
+            let other: Vec<_> = pieces(other).into_iter().map(|it| Piece { disk: DiskId([9; 16]), ..it }).collect();
+            Copies::new(CHUNK, &pieces("4+2:wwwmmm copies:mmm"), &other, Vec::new())
+        };
+        assert!(!moved("4+2:w").is_recoverable());
+        assert!(moved("4+2:mmmw").is_readable());
+    }
+
+    #[test]
+    fn a_damaged_leftover_of_another_form_is_no_damage() {
+        assert!(!found("4+2:wwwwww copies:cmm").is_damaged());
+        assert!(found("4+2:wwcwww copies:mmm").is_damaged());
+    }
+
+    #[test]
+    fn the_loss_of_disks_is_counted_in_the_form_that_survives_it_best() {
+        let without = |assigned, lost: u8| found(assigned).spare_without(|disk| disk.0[0] < lost);
+        assert_eq!([0, 1, 2, 3].map(|lost| without("4+2:wwwwww copies:mmm", lost)), [Some(2), Some(1), Some(0), None]);
+        assert_eq!(without("2+1:www copies:mmw", 2), Some(0));
+    }
+}

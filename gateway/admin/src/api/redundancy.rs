@@ -1,0 +1,227 @@
+//! The settings that decide how data is protected: `POST /_cairn/admin/v1/config/failures?value=1|2`,
+//! `.../placement?value=ranges` and `.../redundancy?value=copies|K%2BM`. With `&dry-run` nothing is changed.
+//!
+//! The response is that of `GET .../config`, with `"change": {"applied", "unchanged", "moves_data", "object_bytes",
+//! "moved_bytes", "disk_bytes_before", "disk_bytes_after", "needed_free_bytes", "free_bytes"}`. The sizes are estimates
+//! that take every object to consist of long, distinct chunks.
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_base::types::{ClusterMap, DiskEntry, Form, Level};
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::config;
+
+/// A setting with its new value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Setting {
+    Failures(u8),
+    Placement { uses_ranges: bool },
+    Redundancy(Form),
+}
+
+/// The estimated cost of a change, in bytes on all disks together.
+#[derive(Debug, PartialEq, Eq)]
+struct Estimate {
+    moves_data: bool,
+    moved: u64,
+    before: u64,
+    after: u64,
+    /// The most additional space in use at any time.
+    needed_free: u64,
+}
+
+/// Changes the setting `name`, or with `is_dry_run` only checks the change and estimates its cost.
+///
+/// # Errors
+/// `InvalidArgument` for a bad value, `OperationAborted` for one that this cluster cannot take, or the error of a Raft
+/// group that does not respond.
+pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, is_dry_run: bool) -> Result<Value, S3Error> {
+    let client = gateway.client(pass);
+    let refused = |message: String| S3Error::with(Code::OperationAborted, message);
+    let setting = parse(name, value).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
+    client.level().require(Level::V3, &format!("The setting {name}")).map_err(|error| refused(format!("{error}.")))?;
+    let pressure = config::pressure(gateway, pass).await?;
+    for _ in 0..config::ATTEMPTS {
+        let map = config::newest(gateway, pass).await?;
+        let new = changed(&map, setting).map_err(refused)?;
+        let (object_bytes, free_bytes) = (object_bytes(client, &map).await?, free_bytes(client, &map).await?);
+        let is_unchanged = new == map;
+        let starts_ranges = new.layout.uses_ranges() && !map.layout.uses_ranges();
+        let misplaced = if starts_ranges { cairn_storage_balance::moved_by_ranges(&map) } else { 0.0 };
+        let estimate = estimate(&map, &new, object_bytes, misplaced);
+        let current = if is_dry_run || is_unchanged {
+            map
+        } else {
+            match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map: new }).await? {
+                Ok(Outcome::Map(map)) => {
+                    tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
+                    ClusterMap::clone(&map)
+                }
+                Err(Rejection::MapChanged) => continue,
+                _ => return Err(unexpected("ReplaceMap")),
+            }
+        };
+        let mut response = config::render(&current, &pressure);
+        response["change"] = json!({
+            "applied": !is_dry_run && !is_unchanged,
+            "unchanged": is_unchanged,
+            "moves_data": estimate.moves_data,
+            "object_bytes": object_bytes,
+            "moved_bytes": estimate.moved,
+            "disk_bytes_before": estimate.before,
+            "disk_bytes_after": estimate.after,
+            "needed_free_bytes": estimate.needed_free,
+            "free_bytes": free_bytes,
+        });
+        return Ok(response);
+    }
+    Err(refused("The cluster map kept changing, so the setting was not changed. Try again.".to_owned()))
+}
+
+fn parse(name: &str, value: &str) -> Result<Setting, String> {
+    match (name, value) {
+        ("failures", "1") => Ok(Setting::Failures(1)),
+        ("failures", "2") => Ok(Setting::Failures(2)),
+        ("failures", _) => Err("The value of failures must be 1 or 2.".to_owned()),
+        ("placement", "ranges" | "rendezvous") => Ok(Setting::Placement { uses_ranges: value == "ranges" }),
+        ("placement", _) => Err("The value of placement must be ranges.".to_owned()),
+        _ => value.parse().map(Setting::Redundancy).map_err(|error| format!("The redundancy is not valid: {error}.")),
+    }
+}
+
+/// Returns the cluster map with the new setting, or a message that says why the cluster cannot take it.
+fn changed(map: &ClusterMap, setting: Setting) -> Result<ClusterMap, String> {
+    let layout = &map.layout;
+    match setting {
+        Setting::Failures(failures) => {
+            check_parity(
+                failures,
+                layout.redundancy,
+                "Choose another scheme with `cairn config set redundancy` first.",
+            )?;
+            let mut new = map.clone();
+            new.layout.failures = failures;
+            Ok(new)
+        }
+        Setting::Placement { uses_ranges } if uses_ranges == layout.uses_ranges() => Ok(map.clone()),
+        Setting::Placement { uses_ranges: true } => Ok(cairn_storage_balance::with_ranges(map)),
+        Setting::Placement { uses_ranges: false } => {
+            Err("This cluster places chunks by ranges, and there is no way back to rendezvous hashing.".to_owned())
+        }
+        Setting::Redundancy(form) if form == layout.redundancy => Ok(map.clone()),
+        Setting::Redundancy(form) => {
+            check_parity(layout.failures, form, "Choose another scheme, or run `cairn config set failures 1` first.")?;
+            cairn_storage_balance::with_redundancy(map, form).map_err(|refusal| refusal.0)
+        }
+    }
+}
+
+fn check_parity(failures: u8, form: Form, advice: &str) -> Result<(), String> {
+    match form {
+        Form::Shards(scheme) if scheme.parity() < usize::from(failures) => Err(format!(
+            "Surviving {failures} failures needs {failures} parity shards, but {scheme} has only {}. {advice}",
+            scheme.parity()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Estimates the cost of going from `map` to `new`. `misplaced` is the fraction of the copies that get another disk.
+fn estimate(map: &ClusterMap, new: &ClusterMap, object_bytes: u64, misplaced: f64) -> Estimate {
+    let on_disks = |map: &ClusterMap| {
+        let factor = map.layout.scheme().map_or(map.copies() as f64, |it| it.width() as f64 / it.data() as f64);
+        (object_bytes as f64 * factor) as u64
+    };
+    let (before, after) = (on_disks(map), on_disks(new));
+    if map.layout.scheme() != new.layout.scheme() {
+        // Each chunk's old form is released as soon as its new one is complete.
+        return Estimate { moves_data: true, moved: after, before, after, needed_free: after.saturating_sub(before) };
+    }
+    // A range's old disk keeps its copies until the new one has them all.
+    let moved = (before as f64 * misplaced) as u64;
+    Estimate {
+        moves_data: map.layout.uses_ranges() != new.layout.uses_ranges(),
+        moved,
+        before,
+        after,
+        needed_free: moved,
+    }
+}
+
+async fn object_bytes(client: &Client, map: &ClusterMap) -> Result<u64, S3Error> {
+    let sizes = map.metadata_groups().map(|group| async move {
+        match client.query(group, Query::Statistics).await? {
+            Answer::Statistics(statistics) => Ok(statistics.object_bytes),
+            _ => Err(unexpected("Statistics")),
+        }
+    });
+    Ok(try_join_all(sizes).await?.into_iter().fold(0, u64::saturating_add))
+}
+
+/// Returns the free space of the disks that take data. Disks that share a file system each count all of it.
+async fn free_bytes(client: &Client, map: &ClusterMap) -> Result<u64, S3Error> {
+    let overview = client.overview().await?;
+    let disks = overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks);
+    let open = disks.filter(|disk| disk.up && map.disk(disk.id).is_some_and(DiskEntry::accepts_chunks));
+    Ok(open.map(|disk| disk.free).fold(0, u64::saturating_add))
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_storage_base::types::DataLayout;
+
+    use super::*;
+    use crate::api::samples::coded_map;
+
+    fn attempt(map: &ClusterMap, name: &str, value: &str) -> Result<ClusterMap, String> {
+        changed(map, parse(name, value)?)
+    }
+
+    #[test]
+    fn invalid_values_are_refused_with_the_valid_ones() {
+        for (name, value, hint) in
+            [("failures", "3", "1 or 2"), ("placement", "", "ranges"), ("redundancy", "4", "such as `4+2`")]
+        {
+            assert!(parse(name, value).unwrap_err().contains(hint), "{name}");
+        }
+    }
+
+    #[test]
+    fn two_failures_need_two_parity_shards_whichever_is_set_first() {
+        let two = attempt(&coded_map(), "failures", "2").unwrap();
+        assert_eq!(two.layout.failures, 2);
+        assert!(attempt(&two, "redundancy", "4+1").unwrap_err().contains("4+1 has only 1"));
+        let mut weak = coded_map();
+        weak.layout.redundancy = "4+1".parse().unwrap();
+        assert!(attempt(&weak, "failures", "2").unwrap_err().contains("4+1 has only 1"));
+    }
+
+    #[test]
+    fn the_current_value_changes_nothing_and_ranges_are_for_good() {
+        let (coded, old) = (coded_map(), ClusterMap { layout: DataLayout::default(), ..coded_map() });
+        for (map, values) in [(&coded, ["ranges", "4+2"]), (&old, ["rendezvous", "copies"])] {
+            for (name, value) in ["placement", "redundancy"].into_iter().zip(values) {
+                assert_eq!(attempt(map, name, value).as_ref(), Ok(map));
+            }
+        }
+        assert!(attempt(&coded, "placement", "rendezvous").unwrap_err().contains("no way back"));
+    }
+
+    #[test]
+    fn the_estimate_needs_free_space_only_for_growth_or_for_moving_ranges() {
+        let (coded, mut copies) = (coded_map(), coded_map());
+        copies.layout.shards = None;
+        let old = ClusterMap { layout: DataLayout::default(), ..coded_map() };
+        let moving =
+            |moved, before, after, needed_free| Estimate { moves_data: true, moved, before, after, needed_free };
+        assert_eq!(estimate(&copies, &coded, 100, 0.0), moving(150, 300, 150, 0));
+        assert_eq!(estimate(&coded, &copies, 100, 0.0), moving(300, 150, 300, 150));
+        assert_eq!(estimate(&old, &copies, 100, 0.5), moving(150, 300, 300, 150));
+        assert!(!estimate(&coded, &coded, 100, 0.0).moves_data);
+    }
+}

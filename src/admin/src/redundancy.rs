@@ -1,0 +1,160 @@
+//! `cairn config set failures|placement|redundancy`, and the lines of `cairn status` about those settings.
+
+use std::io::{IsTerminal, Write};
+
+use anyhow::{Result, ensure};
+use bytesize::ByteSize;
+use cairn_cli_common::endpoint::{Endpoint, call, call_with};
+use cairn_cli_common::json::{array, text};
+use cairn_gateway_protocol::auth::sign::uri_encode;
+use clap::Args;
+use http::Method;
+use serde_json::Value;
+
+const CONFIG: &str = "/_cairn/admin/v1/config";
+
+/// The settings that decide how data is protected.
+pub(crate) const SETTINGS: [&str; 3] = ["failures", "placement", "redundancy"];
+
+/// Flags for a change of a setting that may move data.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Confirmation {
+    /// Check a change of `failures`, `placement` or `redundancy` and show how much would move, without making it.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation before data is moved.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
+pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<Value> {
+    let current = call(endpoint, Method::GET, CONFIG, Vec::new()).await?;
+    ensure!(
+        !current[name].is_null(),
+        "the server's release has no setting {name}: upgrade every node and gateway, then run `cairn upgrade finish`"
+    );
+    let (path, query) = (format!("{CONFIG}/{name}"), format!("value={}", uri_encode(value)));
+    let preview = call_with(endpoint, Method::POST, &path, &format!("dry-run=&{query}"), Vec::new()).await?;
+    let report = |line: &str| if endpoint.json { eprintln!("{line}") } else { println!("{line}") };
+    report(&describe(&preview, name, value));
+    if confirmation.dry_run {
+        report("This was a dry run; nothing was changed.");
+        return Ok(preview);
+    }
+    let moves_data = preview["change"]["moves_data"] == true;
+    if moves_data && !confirmation.yes && std::io::stdin().is_terminal() {
+        eprint!("Continue? Type yes: ");
+        std::io::stderr().flush()?;
+        let mut response = String::new();
+        std::io::stdin().read_line(&mut response)?;
+        ensure!(response.trim() == "yes", "canceled; nothing was changed");
+    }
+    let config = call_with(endpoint, Method::POST, &path, &query, Vec::new()).await?;
+    if config["change"]["applied"] == true {
+        report("Changed. Run `cairn status` to follow progress and see which failures the cluster survives.");
+    }
+    Ok(config)
+}
+
+/// Describes the change that a dry run has estimated.
+fn describe(preview: &Value, name: &str, value: &str) -> String {
+    let change = &preview["change"];
+    if change["unchanged"] == true {
+        return format!("The setting {name} is already {value}.");
+    }
+    if change["moves_data"] != true {
+        return "This change converts and moves no chunks.".to_owned();
+    }
+    let size = |field: &str| ByteSize(change[field].as_u64().unwrap_or(0));
+    let mut lines = vec![format!(
+        "The cluster stores {} of objects. Up to about {} will move between the disks, in the background.",
+        size("object_bytes"),
+        size("moved_bytes"),
+    )];
+    if name == "redundancy" {
+        lines.push(format!(
+            "As {value}, they take about {} on the disks instead of {}. Short chunks always stay copies.",
+            size("disk_bytes_after"),
+            size("disk_bytes_before"),
+        ));
+    }
+    let (needed, free) = (size("needed_free_bytes"), size("free_bytes"));
+    lines.push(match needed.as_u64() {
+        0 => format!("This needs free space only for the chunks in transit; the disks have {free} free."),
+        _ => format!("This needs up to {needed} of free space; the disks have {free} free."),
+    });
+    if needed > free {
+        lines.push("Warning: the disks may fill up before the change is complete. Add disks first.".to_owned());
+    }
+    if preview["placement"] == "rendezvous" {
+        lines.push("Chunks will be placed by ranges. There is no way back to rendezvous hashing.".to_owned());
+    }
+    lines.join("\n")
+}
+
+/// Describes how chunks are stored and which failures the cluster survives, as the end of the status's first line and
+/// the lines after it.
+pub(crate) fn protection(status: &Value) -> String {
+    let copies = &status["copies"];
+    let mut out = match status["redundancy_in_effect"].as_str().filter(|form| *form != "copies") {
+        Some(scheme) => format!("erasure coding {scheme}, and {copies} copies of each short chunk\n"),
+        None => format!("{copies} copies of each chunk\n"),
+    };
+    if let Some(tolerance) = status["tolerance"]["text"].as_str() {
+        out += &format!("Tolerance: {tolerance}\n");
+    }
+    out
+}
+
+/// Describes the conversion and rebalancing in progress, if any.
+pub(crate) fn progress(status: &Value) -> String {
+    let mut out = String::new();
+    let conversion = &status["conversion"];
+    if !conversion.is_null() {
+        let retiring: Vec<&str> = array(conversion, "retiring").filter_map(Value::as_str).collect();
+        let from = if retiring.is_empty() { "copies".to_owned() } else { retiring.join(" and ") };
+        let (to, left) = (text(conversion, "to"), &conversion["pieces_left"]);
+        out += &format!("\nConverting from {from} to {to}: at least {left} copies and shards left\n");
+    }
+    let [rows, filling, leaving] = ["rows", "rows_filling", "rows_leaving"].map(|it| status[it].as_u64().unwrap_or(0));
+    if filling + leaving > 0 {
+        out += &format!("\nRebalancing: of {rows} ranges, {filling} are being filled and {leaving} handed over\n");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_estimate_warns_of_too_little_space_and_of_leaving_rendezvous_hashing() {
+        let shown = |placement: &str, free: u64| {
+            let change =
+                json!({ "moves_data": true, "moved_bytes": 300, "needed_free_bytes": 150, "free_bytes": free });
+            describe(&json!({ "placement": placement, "change": change }), "redundancy", "copies")
+        };
+        let (tight, ample) = (shown("rendezvous", 149), shown("ranges", 150));
+        assert!(ample.contains("300 B will move") && ample.contains("up to 150 B of free space"), "{ample}");
+        for part in ["may fill up", "no way back"] {
+            assert!(tight.contains(part) && !ample.contains(part), "{part}");
+        }
+    }
+
+    #[test]
+    fn the_status_names_the_scheme_the_tolerance_and_the_work_left() {
+        let status = json!({
+            "copies": 3, "redundancy_in_effect": "4+2", "tolerance": { "text": "survives the loss of any 2 nodes" },
+            "conversion": { "to": "4+2", "retiring": ["2+2"], "pieces_left": 7 }, "rows": 512, "rows_filling": 3,
+        });
+        let shown = protection(&status) + &progress(&status);
+        for part in ["erasure coding 4+2", "any 2 nodes", "from 2+2 to 4+2: at least 7", "of 512 ranges, 3 are"] {
+            assert!(shown.contains(part), "{part} is not in\n{shown}");
+        }
+        let old = json!({ "copies": 3 });
+        assert_eq!(protection(&old) + &progress(&old), "3 copies of each chunk\n");
+    }
+}
