@@ -38,7 +38,7 @@ pub async fn damage(cluster: &mut Cluster, node: usize, deletes: bool, random: &
     if restarts {
         cluster.kill(node);
     }
-    let files = data_files(&cluster.nodes[node].directory.join("disk"));
+    let files = data_files(&cluster.nodes[node].any_disk(random));
     let count = if deletes { 1 } else { random.random_range(1..=4) };
     for path in files.choose_multiple(random, count) {
         println!("  {} is {}", path.display(), if deletes { "deleted" } else { "damaged" });

@@ -75,8 +75,9 @@ async fn a_wiped_disk_is_filled_again_as_a_new_one() {
 /// removes the accidental node with the command that the status suggests.
 pub(super) async fn mount_late(cluster: &mut Cluster, node: usize, long: Duration, time_limit: Duration) {
     let disk = cluster.nodes[node].directory.join("disk");
+    let disks = cluster.nodes[node].disks();
     cluster.kill(node);
-    unmount(&disk);
+    disks.iter().for_each(|disk| unmount(disk));
     cluster.restart(node);
     let has_problem = async |cluster: &Cluster, down: &str| {
         let status = cluster.status().await.unwrap_or_default();
@@ -91,7 +92,7 @@ pub(super) async fn mount_late(cluster: &mut Cluster, node: usize, long: Duratio
     tokio::time::sleep(long).await;
     let accidental = old_disk::node_id(&disk);
     cluster.kill(node);
-    mount(&disk);
+    disks.iter().for_each(|disk| mount(disk));
     cluster.restart(node);
     eventually("the status reports the accidental node", time_limit, || has_problem(cluster, &accidental)).await;
     eventually("it is removed", time_limit, async || {

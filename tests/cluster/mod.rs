@@ -22,6 +22,7 @@ mod repair_speed;
 mod rounds;
 mod segments;
 mod servers;
+mod shape;
 mod status;
 mod transports;
 mod versions;

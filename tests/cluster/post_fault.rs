@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
+use super::shape::{SCHEME, SHARDS, Shape};
 use super::workload::retry_until_ok;
-use super::{CHUNK, COPIES, Cluster};
+use super::{CHUNK, Cluster};
 use crate::harness::{S3, body, eventually, segments};
 
 const BUCKET: &str = "ledger";
-const LENGTH: usize = 150_000;
+/// The length of the last chunk of each object, which follows two full ones and is always stored as copies.
+const TAIL: usize = 18_928;
 /// Number of objects that the ledger keeps. Older ones are deleted.
 const KEPT: usize = 64;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -27,25 +29,26 @@ const EXPIRING: &str = "expiring";
 /// Tracks one acknowledged object per round. Each round also writes an object that the lifecycle rule must expire.
 pub struct Ledger {
     s3: S3,
+    length: usize,
     acknowledged: VecDeque<u64>,
 }
 
 impl Ledger {
-    pub async fn new(s3: S3) -> Self {
+    pub async fn new(s3: S3, shape: Shape) -> Self {
         s3.create_bucket(BUCKET).await;
         s3.configure(BUCKET, "lifecycle", LIFECYCLE).await;
-        Self { s3, acknowledged: VecDeque::new() }
+        Self { s3, length: 2 * shape.chunk_len() + TAIL, acknowledged: VecDeque::new() }
     }
 
     pub async fn write(&mut self, round: u64) {
         eventually("a write is acknowledged", WAIT_TIMEOUT, async || {
-            let put = self.s3.try_put(BUCKET, &key(round), body(round, LENGTH)).await;
+            let put = self.s3.try_put(BUCKET, &key(round), body(round, self.length)).await;
             put.is_ok_and(|status| status.is_success())
         })
         .await;
         eventually("the expiring object is acknowledged", WAIT_TIMEOUT, async || {
             let (path, tags) = (format!("/{BUCKET}/{EXPIRING}"), [("x-amz-tagging", "ends=soon")]);
-            let put = self.s3.send_with("PUT", &path, "", &tags, body(!round, LENGTH)).await;
+            let put = self.s3.send_with("PUT", &path, "", &tags, body(!round, self.length)).await;
             put.is_ok_and(|answer| answer.status().is_success())
         })
         .await;
@@ -68,15 +71,27 @@ impl Ledger {
         .await;
         for round in &self.acknowledged {
             let found = retry_until_ok(async || self.s3.try_get(BUCKET, &key(*round)).await).await;
-            assert!(found == Some(body(*round, LENGTH)), "the object of round {round}");
+            assert!(found == Some(body(*round, self.length)), "the object of round {round}");
         }
         let expected: Vec<_> = self.acknowledged.iter().map(|round| key(*round)).collect();
         assert_eq!(retry_until_ok(async || self.s3.try_list(BUCKET).await).await, expected);
     }
 
-    /// Returns the total number of chunks in the ledger's objects.
-    pub fn chunks(&self) -> usize {
-        self.acknowledged.len() * LENGTH.div_ceil(CHUNK)
+    /// Returns the sizes of the ledger's objects.
+    pub fn lengths(&self) -> Vec<usize> {
+        vec![self.length; self.acknowledged.len()]
+    }
+
+    /// Asserts that the full chunks of the newest object are stored as intact shards, and in no other form.
+    pub async fn assert_coded(&self, cluster: &Cluster) {
+        let object = format!("s3://{BUCKET}/{}", key(*self.acknowledged.back().expect("a round has run")));
+        let output = retry_until_ok(async || cluster.command(&["explain", &object, "--json"]).await).await;
+        let explained: serde_json::Value = serde_json::from_str(&output).expect("JSON");
+        for chunk in &explained["chunks"].as_array().expect("chunks")[..2] {
+            let pieces = chunk["copies"].as_array().expect("pieces");
+            let shards = pieces.iter().filter(|piece| piece["form"] == SCHEME && piece["state"] == "whole").count();
+            assert_eq!((shards, pieces.len()), (SHARDS, SHARDS), "{chunk}");
+        }
     }
 }
 
@@ -85,9 +100,12 @@ fn key(round: u64) -> String {
     format!("round{round:06}")
 }
 
-/// Waits until fsck is clean and the disks hold all copies of `chunks` chunks and nothing else. Allows for the grace
-/// period (a few seconds) and the checks themselves. Data created while a clock was ahead may stay until `late_until`.
-pub async fn check_disks(cluster: &Cluster, chunks: usize, late_until: Instant) {
+/// Waits until fsck is clean and the disks hold all copies and shards of objects of these `lengths`, and nothing else.
+/// Allows for the grace period (a few seconds) and the checks themselves. Data created while a clock was ahead may stay
+/// until `late_until`.
+pub async fn check_disks(cluster: &Cluster, shape: Shape, lengths: &[usize], late_until: Instant) {
+    let chunks: usize = lengths.iter().map(|length| length.div_ceil(shape.chunk_len())).sum();
+    let pieces: usize = lengths.iter().map(|length| shape.pieces(*length)).sum();
     let deadline = late_until.max(Instant::now()) + WAIT_TIMEOUT;
     loop {
         let (code, said) = cluster.run(&["fsck", "--verify", "--json"]).await;
@@ -96,15 +114,17 @@ pub async fn check_disks(cluster: &Cluster, chunks: usize, late_until: Instant) 
         let status = cluster.status().await.unwrap_or_default();
         let disks = status["disks"].as_array().map_or(&[][..], Vec::as_slice);
         let held: u64 = disks.iter().filter_map(|disk| disk["chunks"].as_u64()).sum();
-        let allocated: Vec<u64> = cluster.nodes.iter().map(|node| allocated(&node.directory.join("disk"))).collect();
+        let allocated: Vec<u64> =
+            cluster.nodes.iter().flat_map(|node| node.disks()).map(|disk| allocated(&disk)).collect();
+        // A disk has at most one piece of each chunk, and in either shape no piece is longer than `CHUNK`.
         let is_freed =
             allocated.iter().all(|allocated| *allocated <= chunks as u64 * (CHUNK as u64 + OVERHEAD) + AHEAD);
-        if is_clean && held == (chunks * COPIES) as u64 && is_freed {
+        if is_clean && held == pieces as u64 && is_freed {
             return;
         }
         assert!(
             Instant::now() < deadline,
-            "of {chunks} chunks there are {held} copies, in {allocated:?} bytes; fsck: {code} {said}\n{status:#}\n{}",
+            "of {chunks} chunks there are {held} pieces, not {pieces}, in {allocated:?} bytes; fsck: {code} {said}\n{status:#}\n{}",
             cluster.logs()
         );
         tokio::time::sleep(Duration::from_millis(500)).await;

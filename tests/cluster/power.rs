@@ -40,8 +40,9 @@ impl Power {
     pub fn take(self, cluster: &Cluster) {
         for (node, mounted) in cluster.nodes.iter().zip(self.0) {
             let volume = mounted.unmount();
-            let disk = node.directory.join("disk");
-            fs::remove_dir_all(&disk).expect("the old disk is removed");
+            for disk in node.disks() {
+                fs::remove_dir_all(&disk).expect("the old disk is removed");
+            }
             store(&volume, ROOT, &node.directory);
         }
     }

@@ -1,6 +1,7 @@
-//! Rounds of faults, drawn from a seed, each followed by the full check of [`aftermath`].
+//! Rounds of faults, drawn from a seed, each followed by the full check of [`post_fault`]. With
+//! `CAIRN_FAULT_REDUNDANCY=4+2`, they run on an erasure-coded cluster.
 //!
-//! [`aftermath`]: super::aftermath
+//! [`post_fault`]: super::post_fault
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +16,9 @@ use tempfile::TempDir;
 
 use super::post_fault::{Ledger, check_disks};
 use super::power::{self, Power};
+use super::shape::Shape;
 use super::versions::Versions;
-use super::workload::{KEYS, Workload};
+use super::workload::{KEYS, Workload, chunked_lengths};
 use super::{Cluster, clock, databases, old_disk, segments};
 use crate::full::take_space;
 use crate::harness::{LoopDisk, S3, body, eventually, flip_any_byte};
@@ -46,7 +48,7 @@ enum Fault {
     Isolation,
     SlowNetwork,
     Rot,
-    /// Flips bits in two copies of the same chunks.
+    /// Flips bits in two copies or shards of the same chunks.
     FlippedBits,
     DeletedSegment,
     /// Flips bits in the table and blob files of a node's metadata and chunk index.
@@ -96,6 +98,8 @@ const SHORT: [Fault; 8] = [
     Fault::Rot,
     Fault::LongPause,
 ];
+/// The faults of a short run on an erasure-coded cluster.
+const SHORT_CODED: [Fault; 3] = [Fault::Kill, Fault::FlippedBits, Fault::DeletedSegment];
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
@@ -104,6 +108,7 @@ fn setting(name: &str) -> Option<u64> {
 /// A cluster of three nodes, each on its own file system if mounting is permitted.
 struct Testbed {
     cluster: Cluster,
+    shape: Shape,
     power: Option<Power>,
     disks: Vec<LoopDisk>,
     random: StdRng,
@@ -115,13 +120,13 @@ struct Testbed {
 }
 
 impl Testbed {
-    async fn new(seed: u64, is_long: bool) -> Self {
+    async fn new(shape: Shape, seed: u64, is_long: bool) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let disks: Option<Vec<_>> =
             (0..3).map(|node| LoopDisk::mount(&directory, &format!("node{node}"), 768)).collect();
         let disks = disks.unwrap_or_default();
         let directories: Vec<PathBuf> = (0..3).map(|node| directory.path().join(format!("node{node}"))).collect();
-        let mut cluster = Cluster::start_in(directories, ARGUMENTS).await;
+        let mut cluster = shape.start(directories, ARGUMENTS).await;
         cluster.name_nodes();
         let has_clocks = clock::install(&mut cluster.nodes[0]);
         if has_clocks {
@@ -131,7 +136,7 @@ impl Testbed {
         }
         let random = StdRng::seed_from_u64(seed);
         let late_until = Instant::now();
-        Self { cluster, power: None, disks, random, has_clocks, is_long, late_until, _directory: directory }
+        Self { cluster, shape, power: None, disks, random, has_clocks, is_long, late_until, _directory: directory }
     }
 
     /// Returns the fault kinds that this machine supports, and reports the others as skipped.
@@ -230,15 +235,17 @@ impl Testbed {
             }
             Fault::Rot => {
                 for _ in 0..self.random.random_range(1..20) {
-                    flip_any_byte(&cluster.nodes[node].directory.join("disk"), &mut self.random);
+                    flip_any_byte(&cluster.nodes[node].any_disk(&mut self.random), &mut self.random);
                 }
-                // Repair before the next fault: three copies are not meant to survive two corrupted at once.
+                // Repair before the next fault: the damage of several nodes together may exceed the redundancy.
                 eventually("every copy is intact", WAIT_TIMEOUT, || async {
                     cluster.run(&["fsck", "--verify", "--repair"]).await.0 == 0
                 })
                 .await;
             }
-            Fault::FlippedBits => segments::flip_bits(cluster, FILLED, &mut self.random, WAIT_TIMEOUT).await,
+            Fault::FlippedBits => {
+                segments::flip_bits(cluster, self.shape, FILLED, &mut self.random, WAIT_TIMEOUT).await
+            }
             Fault::FlippedDatabaseBits => databases::damage(cluster, node, false, &mut self.random).await,
             Fault::DeletedDatabaseFile => databases::damage(cluster, node, true, &mut self.random).await,
             Fault::DeletedSegment => segments::delete_one(cluster, node, &mut self.random),
@@ -255,8 +262,9 @@ impl Testbed {
                 for node in 0..3 {
                     cluster.terminate(node).await;
                     let given = *SETTINGS.choose(&mut self.random).expect("one of them");
+                    let own = self.shape.arguments(&cluster.nodes[node].directory);
                     cluster.nodes[node].arguments =
-                        [ARGUMENTS, given].concat().into_iter().map(str::to_owned).collect();
+                        [ARGUMENTS, given].concat().into_iter().map(str::to_owned).chain(own).collect();
                     cluster.restart(node);
                     cluster.wait_until_all_up(WAIT_TIMEOUT).await;
                 }
@@ -283,7 +291,7 @@ impl Testbed {
             println!("  the clock is set by {seconds} s");
             clock::set(&self.cluster.nodes[0], seconds).await;
             if ahead > MAX_SKEW_SECONDS {
-                let up = if seconds == 0 { 3 } else { 2 };
+                let up = self.shape.disks_per_node() * if seconds == 0 { 3 } else { 2 };
                 eventually("the other nodes notice its clock", WAIT_TIMEOUT, async || {
                     self.cluster.disks_up().await == up
                 })
@@ -296,30 +304,34 @@ impl Testbed {
         }
     }
 
-    /// Restores a disk from an older copy and, once that has been rejected, replaces it with an empty disk.
+    /// Restores a node's disks from older copies and, once those have been rejected, replaces them with empty disks.
     async fn restore_stale_disk(&mut self, node: usize) {
         let cluster = &mut self.cluster;
-        let disk = cluster.nodes[node].directory.join("disk");
-        let image = cluster.nodes[node].directory.with_extension("image");
-        let old = old_disk::node_id(&disk);
+        let (disks, directory) = (cluster.nodes[node].disks(), cluster.nodes[node].directory.clone());
+        let image = |number: usize| directory.with_extension(format!("image{number}"));
+        let old = old_disk::node_id(&disks[0]);
         cluster.kill(node);
-        old_disk::copy(&disk, &image);
+        disks.iter().enumerate().for_each(|(number, disk)| old_disk::copy(disk, &image(number)));
         // The copy becomes stale only once the other nodes have seen a newer incarnation.
-        eventually("the disk is marked down", WAIT_TIMEOUT, async || cluster.disks_up().await == 2).await;
+        eventually("the disk is marked down", WAIT_TIMEOUT, async || cluster.disks_up().await == 2 * disks.len()).await;
         cluster.restart(node);
         cluster.wait_until_all_up(WAIT_TIMEOUT).await;
         // Heartbeats report a disk's progress to the other nodes every second.
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.kill(node);
-        fs::remove_dir_all(&disk).expect("the disk is wiped");
-        old_disk::copy(&image, &disk);
-        fs::remove_dir_all(&image).expect("the image is removed");
+        for (number, disk) in disks.iter().enumerate() {
+            fs::remove_dir_all(disk).expect("the disk is wiped");
+            old_disk::copy(&image(number), disk);
+            fs::remove_dir_all(image(number)).expect("the image is removed");
+        }
         cluster.restart(node);
         eventually("it is refused", WAIT_TIMEOUT, async || old_disk::refused(cluster).await.contains("older copy"))
             .await;
         cluster.kill(node);
-        fs::remove_dir_all(&disk).expect("the disk is wiped");
-        fs::create_dir(&disk).expect("an empty directory");
+        for disk in &disks {
+            fs::remove_dir_all(disk).expect("the disk is wiped");
+            fs::create_dir(disk).expect("an empty directory");
+        }
         cluster.restart(node);
         eventually("the node is removed", WAIT_TIMEOUT, async || {
             cluster.command(&["node", "remove", &old, "--force"]).await.is_ok()
@@ -392,18 +404,29 @@ async fn fill(s3: &S3) -> usize {
 async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
     let long_run = setting("CAIRN_FAULT_ROUNDS");
     let seed = setting("CAIRN_FAULT_SEED").unwrap_or(11);
-    println!("seed {seed}");
-    let mut testbed = Testbed::new(seed, long_run.is_some()).await;
-    let mut able = testbed.able(if long_run.is_some() { &ALL } else { &SHORT });
+    let mut kinds = if long_run.is_some() { ALL.to_vec() } else { SHORT.to_vec() };
     // `CAIRN_FAULT_KINDS` restricts the run to the named kinds.
-    if let Ok(kinds) = std::env::var("CAIRN_FAULT_KINDS") {
-        able.retain(|fault| kinds.split(',').any(|kind| kind == format!("{fault:?}")));
+    if let Ok(named) = std::env::var("CAIRN_FAULT_KINDS") {
+        kinds.retain(|fault| named.split(',').any(|kind| kind == format!("{fault:?}")));
     }
+    run(Shape::from_environment(), &kinds, seed, long_run).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards_survive_a_kill_flipped_bits_and_a_deleted_segment() {
+    run(Shape::Coded, &SHORT_CODED, 11, None).await;
+}
+
+/// Runs `long_run` rounds with faults of these `kinds`, or else one short round of each kind.
+async fn run(shape: Shape, kinds: &[Fault], seed: u64, long_run: Option<u64>) {
+    println!("seed {seed}, {shape:?}");
+    let mut testbed = Testbed::new(shape, seed, long_run.is_some()).await;
+    let able = testbed.able(kinds);
     let s3 = testbed.cluster.s3();
     s3.create_bucket(super::workload::BUCKET).await;
     s3.create_bucket(FILLED).await;
     Versions::create_bucket(&s3).await;
-    let mut ledger = Ledger::new(s3.clone()).await;
+    let mut ledger = Ledger::new(s3.clone(), shape).await;
     let (mut values, mut deck, mut done) = ([0; KEYS], Vec::new(), BTreeMap::<Fault, (u32, Duration)>::new());
     let (mut requests, began) = (0, Instant::now());
     for round in 0..long_run.unwrap_or(able.len() as u64) {
@@ -416,7 +439,7 @@ async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
         println!("round {round}, seed {seed}: {fault:?}");
         let began = Instant::now();
         testbed.prepare(fault).await;
-        let workload = Workload::resume(s3.clone(), seed ^ (round << 20), values);
+        let workload = Workload::resume_on(shape, s3.clone(), seed ^ (round << 20), values);
         let versions = Versions::start(s3.clone(), seed ^ (round << 20));
         ledger.write(round).await;
         testbed.apply(fault).await;
@@ -429,7 +452,11 @@ async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
         println!("  {answered} requests, the check after {:?}", began.elapsed());
         testbed.cluster.wait_until_healthy(WAIT_TIMEOUT).await;
         ledger.check(testbed.late_until).await;
-        check_disks(&testbed.cluster, ledger.chunks() + super::workload::chunks(&values), testbed.late_until).await;
+        let lengths = [ledger.lengths(), chunked_lengths(&values)].concat();
+        check_disks(&testbed.cluster, shape, &lengths, testbed.late_until).await;
+        if shape == Shape::Coded {
+            ledger.assert_coded(&testbed.cluster).await;
+        }
         testbed.clean_up().await;
         println!("  {:?} in all", began.elapsed());
         let (times, took) = done.entry(fault).or_default();

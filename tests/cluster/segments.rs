@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, index};
 use rand::{Rng, SeedableRng};
 
+use super::shape::{CODED_CHUNK, DATA_SHARDS, Shape};
 use super::workload::retry_until_ok;
-use super::{CHUNK, Cluster};
+use super::{CHUNK, Cluster, Node};
 use crate::disks::damage::flip_bit;
 use crate::harness::{body, eventually, segments};
 
@@ -19,18 +20,31 @@ fn disk(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.nodes[node].directory.join("disk")
 }
 
-/// Flips a bit in two copies of each chunk of a new object, so that every disk is damaged. Reads the object, has a
-/// scrub find the rest, and deletes the object once all its copies are whole.
-pub async fn flip_bits(cluster: &Cluster, bucket: &str, random: &mut StdRng, time_limit: Duration) {
-    let (s3, bytes) = (cluster.s3(), body(random.random(), 3 * CHUNK));
+/// Flips a bit in two copies or two data shards of each chunk of a new object. Reads the object, has a scrub find the
+/// rest, and deletes the object once all its pieces are whole.
+pub async fn flip_bits(cluster: &Cluster, shape: Shape, bucket: &str, random: &mut StdRng, time_limit: Duration) {
+    let (s3, bytes) = (cluster.s3(), body(random.random(), 3 * shape.chunk_len()));
     let object = format!("s3://{bucket}/{KEY}");
-    let whole_copies = async || cluster.run(&["explain", &object]).await.1.matches("whole ").count();
+    let is_complete = async || {
+        let (explained, pieces) = (cluster.run(&["explain", &object]).await.1, shape.pieces(bytes.len()));
+        let shards = if shape == Shape::Coded { pieces } else { 0 };
+        (explained.matches("whole ").count(), explained.matches(" shard ").count()) == (pieces, shards)
+    };
     eventually("the object is stored", time_limit, async || {
         s3.try_put(bucket, KEY, bytes.clone()).await.is_ok_and(|status| status.is_success())
     })
     .await;
-    eventually("it has all its copies", time_limit, async || whole_copies().await == 9).await;
+    eventually("it has all its pieces", time_limit, async || is_complete().await).await;
     for chunk in 0..3 {
+        if shape == Shape::Coded {
+            for shard in index::sample(random, DATA_SHARDS, 2) {
+                let at = chunk * CODED_CHUNK + shard * CHUNK + random.random_range(0..CHUNK - 32);
+                // The space of a released copy may still hold the same bytes, so every disk is tried.
+                let disks = cluster.nodes.iter().flat_map(Node::disks);
+                assert!(disks.filter(|disk| flip_bit(disk, &bytes, at)).count() > 0, "shard {shard} of chunk {chunk}");
+            }
+            continue;
+        }
         for node in (0..3).filter(|node| *node != chunk) {
             let at = chunk * CHUNK + random.random_range(0..CHUNK - 32);
             assert!(flip_bit(&disk(cluster, node), &bytes, at), "node {node} has chunk {chunk}");
@@ -52,7 +66,7 @@ pub fn delete_one(cluster: &mut Cluster, node: usize, random: &mut StdRng) {
     if is_down {
         cluster.kill(node);
     }
-    let mut files = segments(&disk(cluster, node));
+    let mut files: Vec<_> = cluster.nodes[node].disks().iter().flat_map(|disk| segments(disk)).collect();
     files.sort();
     let path = files.choose(random).expect("the node has a segment");
     println!("  {} is deleted, node down: {is_down}", path.display());
@@ -69,7 +83,7 @@ async fn flipped_bits_and_a_deleted_segment_are_repaired_across_nodes() {
     let (s3, time_limit, mut random) = (cluster.s3(), Duration::from_secs(60), StdRng::seed_from_u64(1));
     s3.create_bucket("segments").await;
     s3.put("segments", "kept", body(1, 3 * CHUNK)).await;
-    flip_bits(&cluster, "segments", &mut random, time_limit).await;
+    flip_bits(&cluster, Shape::Copies, "segments", &mut random, time_limit).await;
     delete_one(&mut cluster, 1, &mut random);
     let needle = body(1, 32);
     eventually("the node has a new copy", time_limit, async || {

@@ -12,7 +12,8 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 
 use super::history::{Action, Event, History, Outcome};
-use super::{CHUNK, linearizable};
+use super::linearizable;
+use super::shape::{CODED_CHUNK, Shape};
 use crate::harness::{S3, body};
 
 pub const BUCKET: &str = "busy";
@@ -41,6 +42,9 @@ impl std::fmt::Debug for Failure {
 /// Shared by all workloads, so that a late write from one is not mistaken for a value of the next.
 static NEXT_VALUE: AtomicU64 = AtomicU64::new(1);
 
+/// Set in the values whose objects, unless inline, have a chunk that is long enough to be erasure coded.
+const LONG: u64 = 1 << 40;
+
 pub struct Workload {
     shared: Arc<Shared>,
     clients: Vec<JoinHandle<()>>,
@@ -48,6 +52,7 @@ pub struct Workload {
 
 struct Shared {
     s3: S3,
+    shape: Shape,
     history: History,
     stop: AtomicBool,
     done: AtomicU64,
@@ -65,8 +70,14 @@ impl Workload {
 
     /// Starts a workload from the values that a previous one ended with.
     pub fn resume(s3: S3, seed: u64, values: [u64; KEYS]) -> Self {
+        Self::resume_on(Shape::Copies, s3, seed, values)
+    }
+
+    /// Like `resume`, with objects of the sizes that suit `shape`.
+    pub fn resume_on(shape: Shape, s3: S3, seed: u64, values: [u64; KEYS]) -> Self {
         let shared = Arc::new(Shared {
             s3,
+            shape,
             history: History::new(KEYS),
             stop: AtomicBool::new(false),
             done: AtomicU64::new(0),
@@ -148,8 +159,8 @@ async fn run(shared: Arc<Shared>, mut random: StdRng) {
             let done = match kind {
                 0..30 => shared.read(key).await.map(drop),
                 30..35 => shared.list().await,
-                35..60 => shared.change(key, Action::Write(new_value()), None).await,
-                60..70 => shared.change(key, Action::Create(new_value()), None).await,
+                35..60 => shared.change(key, Action::Write(shared.new_value()), None).await,
+                60..70 => shared.change(key, Action::Create(shared.new_value()), None).await,
                 70..90 => shared.replace(key).await,
                 _ => shared.change(key, Action::Delete, None).await,
             };
@@ -173,13 +184,17 @@ async fn run(shared: Arc<Shared>, mut random: StdRng) {
 
 /// Returns a value's object size. Odd values are stored inline in the metadata, even ones in chunks.
 fn length(value: u64) -> usize {
-    if value % 2 == 1 { 1000 } else { 100_000 }
+    match (value % 2 == 1, value & LONG != 0) {
+        (true, _) => 1000,
+        (false, false) => 100_000,
+        (false, true) => CODED_CHUNK + 30_000,
+    }
 }
 
-/// Returns the total number of chunks in the objects with these values.
-pub fn chunks(values: &[u64]) -> usize {
+/// Returns the sizes of the objects with these values that are stored in chunks.
+pub fn chunked_lengths(values: &[u64]) -> Vec<usize> {
     let in_chunks = values.iter().filter(|value| **value != 0 && **value % 2 == 0);
-    in_chunks.map(|value| length(*value).div_ceil(CHUNK)).sum()
+    in_chunks.map(|value| length(*value)).collect()
 }
 
 pub fn bytes(value: u64) -> Vec<u8> {
@@ -224,6 +239,10 @@ pub async fn attempt(
 }
 
 impl Shared {
+    fn new_value(&self) -> u64 {
+        if self.shape == Shape::Coded { new_value() | LONG } else { new_value() }
+    }
+
     fn note(&self, key: usize, called: Duration, action: Action, outcome: Outcome) {
         self.history.note(key, Event { action, outcome, called, returned: self.history.now() });
     }
@@ -245,7 +264,7 @@ impl Shared {
 
     async fn replace(&self, key: usize) -> Result<(), String> {
         match self.read(key).await? {
-            Some((value, etag)) => self.change(key, Action::Replace(value, new_value()), Some(etag)).await,
+            Some((value, etag)) => self.change(key, Action::Replace(value, self.new_value()), Some(etag)).await,
             None => Ok(()),
         }
     }

@@ -1,0 +1,105 @@
+//! The two clusters on which the fault rounds run: three nodes with one disk each and three copies, or with two disks
+//! each and erasure coding.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use super::{CHUNK, COPIES, Cluster, Node, log};
+use crate::harness::{cairn, eventually};
+
+/// The scheme of [`Shape::Coded`], and its numbers of data shards and of all shards.
+pub const SCHEME: &str = "4+2";
+pub const DATA_SHARDS: usize = 4;
+pub const SHARDS: usize = 6;
+/// The chunk size of [`Shape::Coded`]: the shortest that is coded. Each shard is as long as a chunk of other clusters.
+pub const CODED_CHUNK: usize = DATA_SHARDS * CHUNK;
+const SECOND_DISK: &str = "second";
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    Copies,
+    Coded,
+}
+
+impl Shape {
+    /// Returns the shape that `CAIRN_FAULT_REDUNDANCY` selects.
+    pub fn from_environment() -> Self {
+        match std::env::var("CAIRN_FAULT_REDUNDANCY").as_deref() {
+            Ok("copies") | Err(_) => Self::Copies,
+            Ok(SCHEME) => Self::Coded,
+            Ok(other) => panic!("CAIRN_FAULT_REDUNDANCY is {other}, but must be copies or {SCHEME}"),
+        }
+    }
+
+    pub fn disks_per_node(self) -> usize {
+        if self == Self::Coded { 2 } else { 1 }
+    }
+
+    pub fn chunk_len(self) -> usize {
+        if self == Self::Coded { CODED_CHUNK } else { CHUNK }
+    }
+
+    /// Returns how many copies and shards an object of `len` bytes has, if it is not inline.
+    pub fn pieces(self, len: usize) -> usize {
+        let (full, short) = (len / self.chunk_len(), usize::from(!len.is_multiple_of(self.chunk_len())));
+        full * if self == Self::Coded { SHARDS } else { COPIES } + short * COPIES
+    }
+
+    /// Returns the additional arguments of the node in `directory`.
+    pub fn arguments(self, directory: &Path) -> Vec<String> {
+        match self {
+            Self::Copies => Vec::new(),
+            Self::Coded => {
+                vec![directory.join(SECOND_DISK).display().to_string(), "--redundancy".to_owned(), SCHEME.to_owned()]
+            }
+        }
+    }
+
+    /// Starts a node in each directory and a gateway, and waits until the cluster is healthy and has this shape.
+    pub async fn start(self, directories: Vec<PathBuf>, arguments: &[&str]) -> Cluster {
+        if self == Self::Copies {
+            return Cluster::start_in(directories, arguments).await;
+        }
+        let mut cluster = Cluster::empty(arguments);
+        for directory in directories {
+            let own = self.arguments(&directory);
+            cluster.add_node_in(directory, &own.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        }
+        let gateway = cairn()
+            .args(["gateway", "--listen", &format!("127.0.0.1:{}", cluster.s3_port)])
+            .args(["--join", &cluster.addresses().join(","), "--chunk-size", &CODED_CHUNK.to_string()])
+            .stdout(Stdio::null())
+            .stderr(log(&cluster.directory.path().join("gateway.log")))
+            .spawn();
+        cluster.gateway = Some(gateway.expect("the gateway starts"));
+        cluster.wait_until_ready(START_TIMEOUT).await;
+        eventually("the scheme takes effect", START_TIMEOUT, async || {
+            cluster.status().await.is_some_and(|status| status["redundancy_in_effect"] == SCHEME)
+        })
+        .await;
+        cluster.wait_until_healthy(START_TIMEOUT).await;
+        cluster
+    }
+}
+
+impl Node {
+    /// Returns the node's data directories.
+    pub fn disks(&self) -> Vec<PathBuf> {
+        let second = self.directory.join(SECOND_DISK);
+        let has_second = self.arguments.iter().any(|argument| Path::new(argument) == second);
+        [self.directory.join("disk")].into_iter().chain(has_second.then_some(second)).collect()
+    }
+
+    /// Returns one of the node's data directories. Draws no random number if there is only one.
+    pub fn any_disk(&self, random: &mut StdRng) -> PathBuf {
+        match self.disks().as_slice() {
+            [only] => only.clone(),
+            disks => disks.choose(random).expect("a node has a disk").clone(),
+        }
+    }
+}
