@@ -2,5 +2,7 @@
 //!
 //! `cairn_storage_base::shard` defines the bytes of a shard. Gateways and repair both use this crate.
 
+mod codec;
 pub mod locate;
+mod parts;
 pub mod stripe;

@@ -1,10 +1,18 @@
-//! Encodes a whole chunk into its shards (a stripe), and decodes it from any k of them. Pure, and takes milliseconds of
-//! CPU time for a chunk of 8 MiB.
+//! Encodes a whole chunk into its shards (a stripe), and decodes it, or some of its blocks, from any k of them. Pure,
+//! and takes milliseconds of CPU time for a chunk of 8 MiB. Only parity and restored shards take new memory.
+
+use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_storage_base::layout::BLOCK;
+use cairn_storage_base::layout::{BLOCK, PAGE, blocks};
 use cairn_storage_base::shard::{Trailer, is_intact, payload_len, shard_len, trailer_offset};
-use cairn_storage_base::types::{ChunkId, Scheme};
+use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, Scheme};
+
+use crate::codec;
+use crate::parts::{self, Cursor};
+
+/// The padding of data shards. A chunk is padded by less than a page for each of them.
+static ZEROS: [u8; Scheme::MAX_WIDTH * PAGE as usize] = [0; Scheme::MAX_WIDTH * PAGE as usize];
 
 /// Why a chunk cannot be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -17,48 +25,124 @@ pub enum StripeError {
     Codec(String),
 }
 
-/// Returns all shards of the chunk whose bytes are the concatenation of `data`, in index order, each in parts.
+impl From<reed_solomon_simd::Error> for StripeError {
+    fn from(error: reed_solomon_simd::Error) -> Self {
+        Self::Codec(error.to_string())
+    }
+}
+
+/// The memory that receives the payload of one parity shard.
+pub trait ParityBuffer {
+    fn append(&mut self, bytes: &[u8]);
+
+    /// Returns the appended bytes, in parts.
+    fn finish(self) -> Vec<Bytes>;
+}
+
+impl ParityBuffer for Vec<u8> {
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn finish(self) -> Vec<Bytes> {
+        vec![self.into()]
+    }
+}
+
+/// Returns all shards of the chunk whose bytes are the concatenation of `data`, in index order, each in parts. The data
+/// shards are slices of `data`.
 pub fn encode(chunk: ChunkId, scheme: Scheme, data: &[Bytes]) -> Result<Vec<Vec<Bytes>>, StripeError> {
-    let mut padded = data.concat();
-    let chunk_len = padded.len() as u32;
-    let len = payload_len(scheme, chunk_len) as usize;
-    padded.resize(len * scheme.data(), 0);
-    let padded = Bytes::from(padded);
-    let mut payloads: Vec<Bytes> =
-        (0..scheme.data()).map(|index| padded.slice(index * len..(index + 1) * len)).collect();
-    let blocks = payloads.iter().flat_map(|payload| payload.chunks(BLOCK));
-    let checksums = blocks.map(|block| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, block) as u32).collect();
-    let trailer = Trailer { chunk_len, checksums };
-    let parity = reed_solomon_simd::encode(scheme.data(), scheme.parity(), &payloads);
-    payloads.extend(parity.map_err(|error| StripeError::Codec(error.to_string()))?.into_iter().map(Bytes::from));
-    let shards = scheme.shards().zip(payloads).map(|(shard, payload)| {
-        let trailer = trailer.encode(&chunk.with_shard(shard), std::slice::from_ref(&payload));
-        vec![payload, trailer]
-    });
-    Ok(shards.collect())
+    encode_into(chunk, scheme, data, Vec::<u8>::with_capacity)
+}
+
+/// Like [`encode`], but stores each parity payload in a buffer that `allocate` returns for the given length.
+pub fn encode_into<B: ParityBuffer>(
+    chunk: ChunkId,
+    scheme: Scheme,
+    data: &[Bytes],
+    mut allocate: impl FnMut(usize) -> B,
+) -> Result<Vec<Vec<Bytes>>, StripeError> {
+    let chunk_len = parts::len(data);
+    if !(1..=MAX_CHUNK_LEN).contains(&chunk_len) {
+        return Err(StripeError::Codec(format!("a chunk cannot have {chunk_len} bytes")));
+    }
+    let len = payload_len(scheme, chunk_len as u32) as usize;
+    let padded = [data, &[Bytes::from_static(&ZEROS)]].concat();
+    let mut shards: Vec<Vec<Bytes>> =
+        (0..scheme.data()).map(|index| parts::slice(&padded, index * len..(index + 1) * len)).collect();
+    let checksums = shards.iter().flat_map(|payload| block_checksums(payload, len)).collect();
+    let trailer = Trailer { chunk_len: chunk_len as u32, checksums };
+    let mut parity: Vec<B> = (0..scheme.parity()).map(|_| allocate(len)).collect();
+    codec::encode(scheme, &shards, len, |number, bytes| parity[number].append(bytes))?;
+    shards.extend(parity.into_iter().map(B::finish));
+    for (shard, payload) in scheme.shards().zip(&mut shards) {
+        if parts::len(payload) != len {
+            return Err(StripeError::Codec("a parity buffer is too small".to_owned()));
+        }
+        payload.push(trailer.encode(&chunk.with_shard(shard), payload));
+    }
+    Ok(shards)
+}
+
+/// Returns the CRC-32C of each block of the first `len` bytes of `payload`.
+fn block_checksums(payload: &[Bytes], len: usize) -> impl Iterator<Item = u32> {
+    let (mut cursor, mut scratch) = (Cursor::new(payload), Vec::new());
+    (0..len).step_by(BLOCK).map(move |start| {
+        let block = cursor.next((len - start).min(BLOCK), &mut scratch);
+        crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, block) as u32
+    })
+}
+
+/// Returns the first k of `shards`, if they all have `len` bytes.
+fn first_k(scheme: Scheme, shards: &[(usize, Vec<Bytes>)], len: usize) -> Result<&[(usize, Vec<Bytes>)], StripeError> {
+    let too_few = StripeError::TooFew { found: shards.len(), needed: scheme.data() };
+    let shards = shards.get(..scheme.data()).ok_or(too_few)?;
+    if shards.iter().all(|(_, shard)| parts::len(shard) == len) { Ok(shards) } else { Err(StripeError::Mismatch) }
 }
 
 /// Decodes a chunk from the first k of `shards`, which are whole shards with their distinct indexes, and checks its hash.
 pub fn decode(chunk: ChunkId, scheme: Scheme, shards: &[(usize, Vec<Bytes>)]) -> Result<Vec<Bytes>, StripeError> {
-    let too_few = StripeError::TooFew { found: shards.len(), needed: scheme.data() };
-    let shards = shards.get(..scheme.data()).ok_or(too_few)?;
-    let shards: Vec<(usize, Bytes)> = shards.iter().map(|(index, parts)| (*index, parts.concat().into())).collect();
-    let first = &shards[0].1;
-    let len = trailer_offset(first.len() as u32) as usize;
-    let chunk_len = Trailer::decode(scheme, &first[len..]).ok_or(StripeError::Mismatch)?.chunk_len;
-    if shards.iter().any(|(_, shard)| shard.len() != shard_len(scheme, chunk_len) as usize) {
+    let whole = shards.first().map_or(0, |(_, shard)| parts::len(shard));
+    let shards = first_k(scheme, shards, whole)?;
+    let len = trailer_offset(u32::try_from(whole).map_err(|_| StripeError::Mismatch)?) as usize;
+    let trailer = Trailer::decode(scheme, &parts::slice(&shards[0].1, len..whole).concat());
+    let chunk_len = trailer.ok_or(StripeError::Mismatch)?.chunk_len;
+    if whole != shard_len(scheme, chunk_len) as usize {
         return Err(StripeError::Mismatch);
     }
-    let payloads = shards.iter().map(|(index, shard)| (*index, shard.slice(..len)));
-    let (mut data, parity): (Vec<_>, Vec<_>) = payloads.partition(|(index, _)| *index < scheme.data());
-    if !parity.is_empty() {
-        let parity = parity.into_iter().map(|(index, payload)| (index - scheme.data(), payload));
-        let restored = reed_solomon_simd::decode(scheme.data(), scheme.parity(), data.clone(), parity);
-        let restored = restored.map_err(|error| StripeError::Codec(error.to_string()))?;
-        data.extend(restored.into_iter().map(|(index, payload)| (index, payload.into())));
+    let mut data = Vec::new();
+    for index in 0..scheme.data() {
+        let used = (chunk_len as usize).saturating_sub(index * len).min(len);
+        match shards.iter().find(|(other, _)| *other == index) {
+            Some((_, shard)) => data.extend(parts::slice(shard, 0..used)),
+            None => data.push(Bytes::from(codec::restore(scheme, shards, index, len)?).slice(..used)),
+        }
     }
-    data.sort_unstable_by_key(|(index, _)| *index);
-    let used = |index: usize| (chunk_len as usize).saturating_sub(index * len).min(len);
-    let data: Vec<Bytes> = data.into_iter().map(|(index, payload)| payload.slice(..used(index))).collect();
     if is_intact(&chunk, &data) { Ok(data) } else { Err(StripeError::Mismatch) }
 }
+
+/// Restores a range of the payload of data shard `wanted` from the same range of the first k `sources`, which are other
+/// shards with their distinct indexes, and verifies each block against `trailer`. The range must consist of whole
+/// blocks, of which the payload's last may be short.
+pub fn restore_blocks(
+    scheme: Scheme,
+    trailer: &Trailer,
+    sources: &[(usize, Vec<Bytes>)],
+    wanted: usize,
+    range: Range<u32>,
+) -> Result<Bytes, StripeError> {
+    let payload = payload_len(scheme, trailer.chunk_len);
+    let is_boundary = |at: u32| at == payload || (at < payload && (at as usize).is_multiple_of(BLOCK));
+    if range.is_empty() || !is_boundary(range.start) || !is_boundary(range.end) {
+        return Err(StripeError::Mismatch);
+    }
+    let restored = Bytes::from(codec::restore(scheme, first_k(scheme, sources, range.len())?, wanted, range.len())?);
+    let first = wanted * blocks(payload);
+    let expected = trailer.checksums.get(first + blocks(range.start)..first + blocks(range.end));
+    let found: Vec<u32> = block_checksums(std::slice::from_ref(&restored), range.len()).collect();
+    if expected == Some(found.as_slice()) { Ok(restored) } else { Err(StripeError::Mismatch) }
+}
+
+#[cfg(test)]
+#[path = "stripe_test.rs"]
+mod tests;

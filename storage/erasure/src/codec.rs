@@ -1,0 +1,123 @@
+//! Reed-Solomon arithmetic on the payloads of shards, in slices that fit the CPU cache.
+//!
+//! The code works on each 64-byte column of the shards separately, so any aligned range can be coded alone. It is also
+//! linear: a lost shard is a weighted sum of any k others. The library's decoder is built for thousands of shards, and
+//! is slow for a few, so it is used only to find the weights.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use cairn_storage_base::types::Scheme;
+use parking_lot::Mutex;
+use reed_solomon_simd::engine::{DefaultEngine, Engine, tables};
+use reed_solomon_simd::{Error, ReedSolomonDecoder, ReedSolomonEncoder};
+
+use crate::parts::Cursor;
+
+/// The library's unit of coding, in bytes: the low bytes of 32 field elements, then their high bytes.
+pub(crate) const COLUMN: usize = 64;
+
+/// How many bytes of each shard are encoded at a time.
+const ENCODE_SLICE: usize = 32 << 10;
+/// How many bytes of each shard are decoded at a time.
+const DECODE_SLICE: usize = 8 << 10;
+
+/// Maximum number of loss patterns whose weights are cached.
+const MAX_CACHED_PATTERNS: usize = 4_096;
+
+/// A scheme, the indexes of the shards that are read, and the index of the data shard to restore.
+type Pattern = (Scheme, Vec<usize>, usize);
+/// The logarithm of each source's weight; `None` for a weight of zero.
+type Weights = Vec<Option<u16>>;
+
+static WEIGHTS: LazyLock<Mutex<HashMap<Pattern, Weights>>> = LazyLock::new(Mutex::default);
+
+/// Computes the parity of the k `payloads`, which have `len` bytes each, a multiple of [`COLUMN`]. Calls `emit` with
+/// the number of a parity shard and its next bytes.
+pub(crate) fn encode(
+    scheme: Scheme,
+    payloads: &[Vec<Bytes>],
+    len: usize,
+    mut emit: impl FnMut(usize, &[u8]),
+) -> Result<(), Error> {
+    let mut encoder = ReedSolomonEncoder::new(scheme.data(), scheme.parity(), len.min(ENCODE_SLICE))?;
+    let mut cursors: Vec<Cursor<'_>> = payloads.iter().map(|payload| Cursor::new(payload)).collect();
+    let mut scratch = Vec::new();
+    for start in (0..len).step_by(ENCODE_SLICE) {
+        let step = (len - start).min(ENCODE_SLICE);
+        if step < ENCODE_SLICE {
+            encoder.reset(scheme.data(), scheme.parity(), step)?;
+        }
+        for cursor in &mut cursors {
+            encoder.add_original_shard(cursor.next(step, &mut scratch))?;
+        }
+        encoder.encode()?.recovery_iter().enumerate().for_each(|(number, parity)| emit(number, parity));
+    }
+    Ok(())
+}
+
+/// Restores `len` bytes, a multiple of [`COLUMN`], of data shard `wanted` from the same bytes of k other shards.
+pub(crate) fn restore(
+    scheme: Scheme,
+    sources: &[(usize, Vec<Bytes>)],
+    wanted: usize,
+    len: usize,
+) -> Result<Vec<u8>, Error> {
+    let weights = weights((scheme, sources.iter().map(|(index, _)| *index).collect(), wanted))?;
+    let terms = sources.iter().zip(weights).filter_map(|((_, parts), weight)| Some((Cursor::new(parts), weight?)));
+    let mut terms: Vec<_> = terms.collect();
+    let engine = DefaultEngine::new();
+    let mut product = vec![[0; COLUMN]; DECODE_SLICE / COLUMN];
+    let mut restored = Vec::with_capacity(len);
+    for start in (0..len).step_by(DECODE_SLICE) {
+        let product = &mut product[..(len - start).min(DECODE_SLICE) / COLUMN];
+        for (cursor, weight) in &mut terms {
+            cursor.copy_to(product.as_flattened_mut());
+            engine.mul(product, *weight);
+            if restored.len() == start {
+                restored.extend_from_slice(product.as_flattened());
+            } else {
+                add(&mut restored[start..], product.as_flattened());
+            }
+        }
+        restored.resize(start + product.len() * COLUMN, 0);
+    }
+    Ok(restored)
+}
+
+/// Adds field elements, which is an exclusive or.
+fn add(sum: &mut [u8], term: &[u8]) {
+    for (sum, term) in sum.as_chunks_mut::<16>().0.iter_mut().zip(term.as_chunks::<16>().0) {
+        *sum = (u128::from_ne_bytes(*sum) ^ u128::from_ne_bytes(*term)).to_ne_bytes();
+    }
+}
+
+/// Finds the weights by decoding one column, in which source `n` has a one in element `n` and zeros elsewhere.
+fn weights(pattern: Pattern) -> Result<Weights, Error> {
+    if let Some(weights) = WEIGHTS.lock().get(&pattern) {
+        return Ok(weights.clone());
+    }
+    let (scheme, sources, wanted) = (pattern.0, &pattern.1, pattern.2);
+    let mut decoder = ReedSolomonDecoder::new(scheme.data(), scheme.parity(), COLUMN)?;
+    for (element, index) in sources.iter().enumerate() {
+        let column: [u8; COLUMN] = std::array::from_fn(|at| u8::from(at == element));
+        match index.checked_sub(scheme.data()) {
+            Some(number) => decoder.add_recovery_shard(number, column)?,
+            None => decoder.add_original_shard(*index, column)?,
+        }
+    }
+    let decoded = decoder.decode()?;
+    let invalid = Error::InvalidOriginalShardIndex { original_count: scheme.data(), index: wanted };
+    let (low, high) = decoded.restored_original(wanted).ok_or(invalid)?.split_at(COLUMN / 2);
+    let elements = low.iter().zip(high).map(|(low, high)| usize::from(u16::from_le_bytes([*low, *high])));
+    let logarithms = &tables::get_exp_log().log;
+    let weights: Weights =
+        elements.take(sources.len()).map(|weight| (weight != 0).then(|| logarithms[weight])).collect();
+    let mut cache = WEIGHTS.lock();
+    if cache.len() >= MAX_CACHED_PATTERNS {
+        cache.clear();
+    }
+    cache.insert(pattern, weights.clone());
+    Ok(weights)
+}
