@@ -8,7 +8,7 @@ pub enum ReadError {
     /// No disk returned the chunk, but a retry may succeed.
     #[error("no copy of a chunk is currently available")]
     Unavailable,
-    /// Every disk was tried, and none has an intact copy.
+    /// Every disk was tried, and none has an intact copy. Too few intact shards remain, if it had any.
     #[error("a chunk is lost: no disk has an intact copy")]
     Lost,
     /// The chunk exists, but does not decrypt with the object's data key.

@@ -1,10 +1,12 @@
-//! The object data path. Writes: decode, verify, split into chunks, hash, place, send and count acknowledgements.
-//! Reads: choose a copy, read ahead and verify.
+//! The object data path. Writes: decode, verify, split into chunks, hash, erasure-code, place, send and count
+//! acknowledgements. Reads: choose a copy or shard, read ahead, reconstruct and verify.
 //!
 //! This crate makes nothing visible. It produces durable chunks and a [`NewBody`] that lists them, which the operation
 //! publishes with a metadata command. It knows nothing about buckets, object keys or XML.
 
 mod cipher;
+#[cfg(test)]
+mod coded_test;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -21,6 +23,7 @@ mod response_budget;
 mod settings;
 mod shared;
 mod since;
+mod slow_disks;
 mod store;
 mod stored;
 mod write;

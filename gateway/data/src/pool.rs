@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use cairn_storage_api::client::place_in_page;
 use cairn_storage_base::queue::{Permits, Size};
+use cairn_storage_base::shard::{payload_len, shard_len};
+use cairn_storage_base::types::Form;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -61,6 +63,29 @@ impl Pool {
         Some(Reservation { pool: self.clone(), permit, place: place_in_page(bytes) })
     }
 
+    /// Reserves a chunk of `bytes` that will be stored in `form`, together with its parity if it has any: an upload
+    /// that held the one and waited for the other could deadlock. The parity is left out if the pool is too small for
+    /// both. Returns `None` as [`Self::reserve`] does.
+    pub(super) async fn reserve_chunk(
+        self: &Arc<Self>,
+        bytes: usize,
+        form: Form,
+        max_wait: Duration,
+    ) -> Option<(Reservation, Option<Reservation>)> {
+        let len = u32::try_from(bytes).ok()?;
+        if let Form::Shards(scheme) = form
+            && let parity = scheme.parity() * payload_len(scheme, len) as usize
+            && bytes + parity <= self.capacity
+        {
+            let mut chunk = self.reserve(bytes + parity, max_wait).await?;
+            // Shards begin at multiples of a page, so one offset suits them all.
+            chunk.place = place_in_page(shard_len(scheme, len) as usize);
+            let parity = chunk.split(parity);
+            return Some((chunk, parity));
+        }
+        Some((self.reserve(bytes, max_wait).await?, None))
+    }
+
     /// Returns whether any upload is waiting for the pool.
     pub(super) fn is_contended(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
@@ -100,6 +125,11 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
+    /// Moves `bytes` of the capacity into a new reservation. Returns `None` if fewer are left.
+    pub(super) fn split(&mut self, bytes: usize) -> Option<Self> {
+        Some(Self { pool: self.pool.clone(), permit: self.permit.split(bytes)?, place: self.place })
+    }
+
     /// Returns the next empty block: [`BLOCK`] bytes, or the rest of the reservation. With `is_to_be_sealed`, the block
     /// accepts less data, so that the data still fits after encryption.
     pub(super) fn block(&mut self, is_to_be_sealed: bool) -> Option<Block> {
@@ -130,9 +160,15 @@ pub(crate) struct Block {
 impl Block {
     /// Moves as many bytes as fit, and at most `limit`, from the front of `from`. Returns the number of bytes moved.
     pub(super) fn fill(&mut self, from: &mut Bytes, limit: usize) -> usize {
-        let count = (self.limit - self.as_ref().len()).min(from.len()).min(limit);
-        self.bytes.extend_from_slice(&from[..count]);
+        let count = self.append(&from[..from.len().min(limit)]);
         from.advance(count);
+        count
+    }
+
+    /// Copies as many bytes as fit from the front of `from`, and returns their number.
+    pub(super) fn append(&mut self, from: &[u8]) -> usize {
+        let count = (self.limit - self.as_ref().len()).min(from.len());
+        self.bytes.extend_from_slice(&from[..count]);
         count
     }
 

@@ -1,52 +1,67 @@
-//! The write quorum: which acknowledgements make a chunk durable. No I/O.
+//! The write quorum: which acknowledgements make a chunk durable, as copies or as shards. No I/O.
 
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, NodeId};
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, NodeId};
 
 /// Whether the disks that have acknowledged a chunk are enough to make it durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Durability {
     Insufficient,
-    /// Two disks on the same node, in a cluster of two nodes. That is enough only if the other node cannot take the
-    /// chunk.
+    /// Enough only if no further disk can take the chunk: two copies where the cluster should survive two failures, or
+    /// copies on one node in a cluster of two. Shards have no such margin.
     Fallback,
     Sufficient,
 }
 
-/// The rule for how many disks must acknowledge a chunk, under one cluster map.
+/// The rule for how many disks must acknowledge a chunk in one form, under one cluster map.
 ///
-/// A chunk needs two disks, or one where the cluster keeps one copy. If several nodes take chunks, the disks must be on
-/// two nodes. A cluster of only two nodes does not claim to survive the loss of one, and may fall back to a single node
-/// rather than refuse writes that its metadata groups accept.
+/// The acknowledged pieces must survive the failures that the cluster promises to survive, and at least the loss of one
+/// disk unless it has only one. If several nodes take chunks, copies must also be on two nodes. Rather than refuse
+/// writes that the metadata groups accept, copies may fall back to surviving one failure, and to a single node in a
+/// cluster of only two.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Quorum<'a> {
     map: &'a ClusterMap,
-    disks: usize,
-    /// The durability of a chunk that is on enough disks, if all of them belong to one node.
-    on_one_node: Durability,
+    /// How many pieces a read needs.
+    needed: usize,
+    sufficient: Tolerance,
+    fallback: Tolerance,
 }
 
 impl<'a> Quorum<'a> {
-    pub(super) fn of(map: &'a ClusterMap) -> Self {
+    pub(super) fn of(map: &'a ClusterMap, form: Form) -> Self {
+        let promised_or = |least: Tolerance| {
+            let promised = Tolerance::promised(map);
+            Tolerance { disks: promised.disks.max(least.disks), nodes: promised.nodes.max(least.nodes), ..promised }
+        };
+        if let Form::Shards(scheme) = form {
+            let sufficient = promised_or(Tolerance { disks: 1, ..Tolerance::default() });
+            return Self { map, needed: scheme.data(), sufficient, fallback: sufficient };
+        }
         let nodes = |states: &[DiskState]| {
             let disks = map.disks.iter().filter(|disk| disk.weight > 0 && states.contains(&disk.state));
             count_up_to_three(disks.map(|disk| disk.node))
         };
+        let (disks, has_second_node) = (usize::from(map.copies() > 1), nodes(&[DiskState::Active]) > 1);
+        let one_failure = Tolerance { disks, nodes: has_second_node.into(), racks: 0 };
         // A node that is temporarily out is still a member, so the durability guarantee does not weaken.
-        let on_one_node = match (nodes(&[DiskState::Active]), nodes(&[DiskState::Active, DiskState::Out])) {
-            (..=1, _) => Durability::Sufficient,
-            (_, 2) => Durability::Fallback,
-            _ => Durability::Insufficient,
-        };
-        Self { map, disks: map.copies().clamp(1, 2), on_one_node }
+        let is_pair = nodes(&[DiskState::Active, DiskState::Out]) == 2;
+        let fallback = if is_pair { Tolerance { nodes: 0, ..one_failure } } else { one_failure };
+        let sufficient = if map.layout.failures > 1 { promised_or(one_failure) } else { one_failure };
+        Self { map, needed: 1, sufficient, fallback }
     }
 
-    /// Returns how durable a chunk is once these disks have acknowledged it. `disks` must be distinct.
+    /// Returns how durable a chunk is once these disks have acknowledged it. `disks` must be distinct, and have distinct
+    /// shards.
     pub(super) fn durability(&self, disks: &[DiskId]) -> Durability {
-        if disks.len() < self.disks {
+        if disks.len() < self.needed + self.fallback.disks {
             return Durability::Insufficient;
         }
-        let nodes = disks.iter().filter_map(|disk| Some(self.map.disk(*disk)?.node));
-        if count_up_to_three(nodes) > 1 { Durability::Sufficient } else { self.on_one_node }
+        match Tolerance::of(self.map, disks, self.needed) {
+            Some(reached) if reached.covers(self.sufficient) => Durability::Sufficient,
+            Some(reached) if reached.covers(self.fallback) => Durability::Fallback,
+            _ => Durability::Insufficient,
+        }
     }
 }
 
@@ -65,10 +80,25 @@ mod tests {
     use super::Durability::{Fallback, Insufficient, Sufficient};
     use super::*;
 
+    /// The node of each disk, the nodes that are out, the disks that acknowledged.
+    type Case = (&'static [u64], &'static [u64], &'static [u8], Durability);
+
+    fn check(failures: u8, form: &str, cases: &[Case]) {
+        for (nodes, out, acknowledged, expected) in cases {
+            let entry = |(node, number): (&u64, u8)| {
+                let state = if out.contains(node) { DiskState::Out } else { DiskState::Active };
+                DiskEntry { id: DiskId([number; 16]), node: NodeId(*node), weight: 1, state }
+            };
+            let mut map = ClusterMap { disks: nodes.iter().zip(0..).map(entry).collect(), ..ClusterMap::default() };
+            map.layout.failures = failures;
+            let disks: Vec<DiskId> = acknowledged.iter().map(|number| DiskId([*number; 16])).collect();
+            let found = Quorum::of(&map, form.parse().unwrap()).durability(&disks);
+            assert_eq!(found, *expected, "{nodes:?}, {out:?} out, {acknowledged:?}");
+        }
+    }
+
     #[test]
     fn two_nodes_are_required_wherever_the_cluster_has_three() {
-        // The node of each disk, the nodes that are out, the disks that acknowledged.
-        type Case = (&'static [u64], &'static [u64], &'static [u8], Durability);
         let cases: [Case; 11] = [
             (&[], &[], &[], Insufficient),
             (&[1], &[], &[0], Sufficient),
@@ -82,14 +112,39 @@ mod tests {
             (&[1, 1, 2, 3], &[3], &[0, 1], Insufficient),
             (&[1, 1, 2, 3], &[3], &[0, 2], Sufficient),
         ];
-        for (nodes, out, acknowledged, expected) in cases {
-            let entry = |(node, number): (&u64, u8)| {
-                let state = if out.contains(node) { DiskState::Out } else { DiskState::Active };
-                DiskEntry { id: DiskId([number; 16]), node: NodeId(*node), weight: 1, state }
-            };
-            let map = ClusterMap { disks: nodes.iter().zip(0..).map(entry).collect(), ..ClusterMap::default() };
-            let disks: Vec<DiskId> = acknowledged.iter().map(|number| DiskId([*number; 16])).collect();
-            assert_eq!(Quorum::of(&map).durability(&disks), expected, "{nodes:?}, {out:?} out, {acknowledged:?}");
-        }
+        check(1, "copies", &cases);
+    }
+
+    #[test]
+    fn two_failures_need_three_copies_and_fall_back_to_two() {
+        let cases: [Case; 9] = [
+            (&[1], &[], &[0], Sufficient),
+            (&[1, 1, 1, 1], &[], &[0, 1], Fallback),
+            (&[1, 1, 1, 1], &[], &[0, 1, 2], Sufficient),
+            (&[1, 1, 2, 3], &[], &[0, 1, 2], Sufficient),
+            (&[1, 1, 2, 3, 4, 5], &[], &[0, 1], Insufficient),
+            (&[1, 1, 2, 3, 4, 5], &[], &[0, 2], Fallback),
+            (&[1, 1, 2, 3, 4, 5], &[], &[0, 1, 2], Fallback),
+            (&[1, 1, 2, 3, 4, 5], &[4, 5], &[0, 1, 2], Fallback),
+            (&[1, 1, 2, 3, 4, 5], &[], &[0, 2, 3], Sufficient),
+        ];
+        check(2, "copies", &cases);
+    }
+
+    #[test]
+    fn k_shards_must_remain_after_the_promised_failures() {
+        let cases: [Case; 5] = [
+            (&[1; 6], &[], &[0, 1, 2, 3], Insufficient),
+            (&[1; 6], &[], &[0, 1, 2, 3, 5], Sufficient),
+            (&[1, 1, 2, 2, 3, 3], &[], &[0, 1, 2, 3, 4], Insufficient),
+            (&[1, 1, 2, 2, 3, 3], &[], &[0, 1, 2, 3, 4, 5], Sufficient),
+            (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4], Sufficient),
+        ];
+        check(1, "4+2", &cases);
+        let cases: [Case; 2] = [
+            (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4], Insufficient),
+            (&[1, 2, 3, 4, 5, 6], &[], &[0, 1, 2, 3, 4, 5], Sufficient),
+        ];
+        check(2, "4+2", &cases);
     }
 }

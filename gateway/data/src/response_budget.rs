@@ -1,15 +1,17 @@
 //! Memory budget for response data that clients have not consumed yet. Bytes count against it until their last
 //! reference is dropped, including in the socket's queue.
 //!
-//! Half of the budget serves clients that keep up, with long ranges and read-ahead. When that is used up, 64 KiB ranges
-//! come from the other half. A stalled client holds two or three of those, so hundreds of stalled clients do not block
-//! the others. Uploads have a separate pool, and there is no deadlock: a response's memory is released as its client
-//! reads, and a server-side copy, which waits for the upload pool, reserves its read memory up front.
+//! One part of the budget serves clients that keep up, with long ranges and read-ahead. When that is used up, 64 KiB
+//! ranges come from a second part. A stalled client holds two or three of those, so hundreds of stalled clients do not
+//! block the others. Uploads have a separate pool, and there is no deadlock: a response's memory is released as its
+//! client reads, and a server-side copy, which waits for the upload pool, reserves its read memory up front. Degraded
+//! reads have a part of their own for the shards that they decode, which they hold only while they wait for disks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_storage_base::layout::BLOCK;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -35,21 +37,27 @@ pub(crate) struct ResponseBudget {
     fallback_bytes: u32,
     /// One permit per running server-side copy, each of which may hold one `UNIT`.
     copies: Arc<Semaphore>,
+    /// Budget for the shards from which degraded reads restore a range.
+    degraded: Arc<Semaphore>,
+    degraded_bytes: usize,
     buffered_waiters: Semaphore,
 }
 
 impl ResponseBudget {
-    /// Creates a budget of `capacity` bytes: an eighth for server-side copies, half for short ranges, and the rest for
-    /// long ones.
+    /// Creates a budget of `capacity` bytes: an eighth each for server-side copies and degraded reads, and three eighths
+    /// each for short and long ranges.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
         let copies = (capacity / 8 / UNIT as usize).max(1);
-        let fallback_bytes = u32::try_from(capacity / 2).unwrap_or(u32::MAX);
+        let degraded_bytes = capacity / 8;
+        let fallback_bytes = u32::try_from(capacity / 2 - degraded_bytes).unwrap_or(u32::MAX);
         let primary_bytes = (capacity / 2).saturating_sub(copies * UNIT as usize);
         Arc::new(Self {
             primary: Arc::new(Semaphore::new(primary_bytes)),
             primary_bytes,
-            fallback: Arc::new(Semaphore::new(capacity / 2)),
+            fallback: Arc::new(Semaphore::new(fallback_bytes as usize)),
+            degraded: Arc::new(Semaphore::new(degraded_bytes)),
+            degraded_bytes,
             fallback_bytes,
             copies: Arc::new(Semaphore::new(copies)),
             buffered_waiters: Semaphore::new(MAX_BUFFERED_WAITERS),
@@ -84,6 +92,18 @@ impl ResponseBudget {
     /// Reserves one `UNIT` for a server-side copy to reuse for as long as it holds the permit.
     pub(super) async fn standing(&self, max_wait: Duration) -> Option<Permit> {
         timeout(max_wait, self.copies.clone().acquire_owned()).await.ok()?.ok()
+    }
+
+    /// Returns how many bytes of each of `shards` shards a degraded read may hold at once: whole blocks, and few enough
+    /// that several such reads run concurrently.
+    pub(super) fn degraded_window(&self, shards: usize) -> usize {
+        (self.degraded_bytes / 4 / shards / BLOCK).max(1) * BLOCK
+    }
+
+    /// Reserves `bytes` for the shards of a degraded read. Returns `None` on timeout.
+    pub(super) async fn degraded(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
+        let bytes = u32::try_from(bytes.min(self.degraded_bytes)).ok()?;
+        timeout(max_wait, self.degraded.clone().acquire_many_owned(bytes)).await.ok()?.ok()
     }
 
     /// Reserves `len` bytes for a response that is already in memory. At most `MAX_BUFFERED_WAITERS` callers may wait.
@@ -153,7 +173,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ranges_shrink_as_the_budget_runs_low() {
-        // 6 MiB for long ranges, 8 MiB for short ranges, 2 MiB for copies.
+        // 6 MiB for long ranges, 6 MiB for short ranges, 2 MiB each for copies and degraded reads.
         let room = ResponseBudget::new(16 << 20);
         let mut held = Vec::new();
         let mut steps = Vec::new();
@@ -163,7 +183,7 @@ mod tests {
             steps.push(step);
         }
         assert_eq!(steps[..6], [UNIT; 6]);
-        assert_eq!(steps[6..], [SHORT_UNIT; 128]);
+        assert_eq!(steps[6..], [SHORT_UNIT; 96]);
         assert!(room.try_ahead(1).is_none());
         drop(held.drain(..4));
         assert_eq!(room.next(u64::MAX, LONG).await.unwrap().0, UNIT);

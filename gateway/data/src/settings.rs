@@ -16,8 +16,8 @@ pub struct DataSettings {
     pub chunk_size: usize,
     /// The longest body that goes into the metadata command itself: at most 16 KiB.
     pub inline_max: usize,
-    /// Limit on all upload buffers together (the upload pool), including those of chunks whose third copy is still
-    /// being written.
+    /// Limit on all upload buffers together (the upload pool), including parity, and chunks whose third copy or last
+    /// shards are still being written.
     pub pool_bytes: usize,
     /// How much of the upload pool may be held by chunks that are already durable and wait only for their third copy.
     pub background_bytes: usize,
@@ -38,7 +38,8 @@ pub struct DataSettings {
     pub pool_wait: Duration,
     /// How long one call to a disk may take.
     pub disk_timeout: Duration,
-    /// If a read gets no response for this long, another copy of the chunk is read as well.
+    /// If a read gets no response for this long, another copy of the chunk, or other shards, are read as well. In a
+    /// cluster that survives two failures, a copy that is this late is also written to another disk.
     pub hedge_after: Duration,
     /// How long a fully received body waits for third copies of its chunks that are still being written. Each copy that
     /// is still missing when the body is committed puts its chunk in the repair queue.

@@ -117,6 +117,8 @@ fn chunk_len((preferred, longest): (usize, usize), remaining: u64, chunks: usize
 /// The chunk that is being filled.
 struct OpenChunk {
     room: Reservation,
+    /// The memory for the chunk's parity, if it is to be erasure-coded.
+    parity: Option<Reservation>,
     block: Option<Block>,
     filled: usize,
     /// The chunk is complete at this length, in bytes.
@@ -253,13 +255,15 @@ impl Chunker {
         let lengths = (self.target_len, self.longest);
         let goal = chunk_len(lengths, self.length - self.taken, self.chunks).ok_or(Code::EntityTooLarge)?;
         let room = if self.is_sealed { sealed_len(goal) } else { goal };
-        let room = self.shared.pool.reserve(room, self.shared.settings.pool_wait).await.ok_or(Code::SlowDown)?;
-        Ok(OpenChunk { room, block: None, filled: 0, goal, since: Instant::now() })
+        let form = self.shared.client.map().layout.form_for(u32::try_from(room).map_err(|_| Code::InternalError)?);
+        let reserved = self.shared.pool.reserve_chunk(room, form, self.shared.settings.pool_wait).await;
+        let (room, parity) = reserved.ok_or(Code::SlowDown)?;
+        Ok(OpenChunk { room, parity, block: None, filled: 0, goal, since: Instant::now() })
     }
 
     /// Ends the open chunk and starts writing it.
     async fn end_chunk(&mut self) -> Result<(), S3Error> {
-        let Some(OpenChunk { block, room, filled, .. }) = self.open.take() else { return Ok(()) };
+        let Some(OpenChunk { block, room, parity, filled, .. }) = self.open.take() else { return Ok(()) };
         drop(room);
         self.unhashed.extend(block);
         self.chunks += 1;
@@ -272,7 +276,7 @@ impl Chunker {
             }
         }
         let hashed = self.lane.end_chunk(std::mem::take(&mut self.unhashed)).await?;
-        self.writes.start(hashed, filled).await
+        self.writes.start(hashed, filled, parity).await
     }
 }
 
@@ -307,7 +311,12 @@ impl Writes {
 
     /// Starts writing the next chunk, which holds `length` body bytes, once the limit on concurrent chunk writes
     /// allows.
-    async fn start(&mut self, hashed: oneshot::Receiver<Hashed>, length: usize) -> Result<(), S3Error> {
+    async fn start(
+        &mut self,
+        hashed: oneshot::Receiver<Hashed>,
+        length: usize,
+        parity: Option<Reservation>,
+    ) -> Result<(), S3Error> {
         let length = u32::try_from(length).map_err(|_| Code::InternalError)?;
         while self.tasks.len() >= self.shared.settings.chunks_in_flight {
             self.wait_for_one().await?;
@@ -318,7 +327,7 @@ impl Writes {
             let Hashed { hash, pieces } = hashed.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
             shared.reader.recent.keep(id, &pieces);
-            Ok((place, shared.writer.write(id, pieces, length).await?))
+            Ok((place, shared.writer.write(id, pieces, length, parity).await?))
         });
         Ok(())
     }

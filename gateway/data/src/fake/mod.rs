@@ -1,5 +1,7 @@
 //! In-memory disks and groups with fault injection, for data path tests.
 
+mod lookup;
+
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
 use cairn_storage_api::status::Overview;
+use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupId, ManifestId, NodeId,
 };
@@ -31,6 +34,8 @@ pub(crate) struct Fake {
     local: Mutex<HashSet<DiskId>>,
     pub commands: Mutex<Vec<(GroupId, Command)>>,
     manifests: Mutex<HashMap<ManifestId, Vec<ChunkSpan>>>,
+    /// The map that the next refresh fetches.
+    pub newer_map: Mutex<Option<Arc<ClusterMap>>>,
     pub queries: AtomicUsize,
     pub traffic: Arc<Traffic>,
 }
@@ -49,6 +54,7 @@ pub(super) struct FakeDisk {
     pub chunks: Mutex<HashMap<ChunkId, Vec<u8>>>,
     pub faults: Mutex<Faults>,
     pub puts: AtomicUsize,
+    pub touched: Mutex<Vec<ChunkId>>,
     pub gets: Mutex<Vec<(ChunkId, Range<u32>)>>,
     traffic: Arc<Traffic>,
 }
@@ -79,6 +85,7 @@ impl Fake {
                     chunks: Mutex::default(),
                     faults: Mutex::default(),
                     puts: AtomicUsize::new(0),
+                    touched: Mutex::default(),
                     gets: Mutex::default(),
                     traffic: traffic.clone(),
                 })
@@ -94,6 +101,7 @@ impl Fake {
             local: Mutex::default(),
             commands: Mutex::default(),
             manifests: Mutex::default(),
+            newer_map: Mutex::default(),
             queries: AtomicUsize::new(0),
             traffic,
         })
@@ -116,9 +124,13 @@ impl Fake {
     }
 
     pub(super) fn set_state(&self, disk: usize, state: DiskState) {
+        self.change_map(|map| map.disks[disk].state = state);
+    }
+
+    pub(super) fn change_map(&self, change: impl FnOnce(&mut ClusterMap)) {
         let mut map = self.map.lock();
         let map = Arc::make_mut(&mut map);
-        map.disks[disk].state = state;
+        change(map);
         map.epoch.0 += 1;
     }
 
@@ -179,8 +191,16 @@ impl Disks for Fake {
         Some(disk.clone())
     }
 
-    fn repair_disk(&self, _: DiskId) -> Option<Arc<dyn RepairService>> {
-        None
+    fn refresh_map(&self) -> BoxFuture<'_, ()> {
+        if let Some(newer) = self.newer_map.lock().take() {
+            *self.map.lock() = newer;
+        }
+        std::future::ready(()).boxed()
+    }
+
+    fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>> {
+        let disk = self.disks.iter().find(|disk| disk.id == id)?;
+        Some(disk.clone())
     }
 
     fn is_up(&self, id: DiskId) -> bool {
@@ -240,7 +260,7 @@ impl DiskService for FakeDisk {
                 return Err(error);
             }
             let bytes = data.concat();
-            assert_eq!(ChunkId::of(id.group, &bytes), id, "the bytes do not match the chunk id");
+            assert!(is_intact(&id, &data), "the bytes do not match the id");
             self.chunks.lock().insert(id, bytes);
             Ok(())
         }
@@ -275,6 +295,7 @@ impl DiskService for FakeDisk {
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         let chunks = self.chunks.lock();
+        self.touched.lock().extend(&ids);
         let there = ids.iter().map(|id| chunks.contains_key(id)).collect();
         async { Ok(there) }.boxed()
     }

@@ -2,12 +2,17 @@ use std::sync::atomic::Ordering;
 
 use cairn_gateway_protocol::error::Code;
 use cairn_storage_api::meta::Command;
+use cairn_storage_base::types::{DiskState, ManifestId};
+use futures::StreamExt;
 use http_body_util::BodyExt;
 use proptest::prelude::*;
+use tokio::time::Instant;
 
 use super::super::DataPath;
 use super::super::fake::{FOREVER, Fake, GROUP};
 use super::*;
+use crate::ReadPlan;
+use crate::slow_disks::SLOW_DISK_PENALTY;
 
 fn numbered(length: usize, seed: u8) -> Vec<u8> {
     (0..length).map(|at| (at as u8).wrapping_mul(31).wrapping_add((at >> 8) as u8) ^ seed).collect()
@@ -235,7 +240,7 @@ async fn no_more_is_read_ahead_than_allowed() {
     let plan = whole(&chunk, &fake);
     let asked = || fake.disks[0].gets.lock().len();
 
-    // Of 16 MiB, 2 are for copies and 8 for short ranges, which leaves 3 for read-ahead.
+    // Of 16 MiB, 2 are for copies, 2 for degraded reads and 6 for short ranges, which leaves 3 for read-ahead.
     let mut one = std::pin::pin!(path.read(GROUP, plan.clone()));
     one.next().await.unwrap().unwrap();
     sleep(Duration::from_secs(5)).await;

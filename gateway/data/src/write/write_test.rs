@@ -1,12 +1,14 @@
 use std::sync::atomic::Ordering;
 
 use cairn_gateway_protocol::checksum::RequestedChecksum;
-use cairn_storage_base::types::ClusterMap;
+use cairn_storage_api::client::DiskError;
+use cairn_storage_base::types::DiskState;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
 use super::super::fake::{FOREVER, Fake, GROUP};
 use super::super::{DataPath, DataSettings, Stored};
+use super::naming::MAX_NAMED_DISKS;
 use super::*;
 
 const LEN: usize = 20_000;

@@ -1,0 +1,137 @@
+//! Tests of the data path under placement by ranges, with erasure coding or two failures.
+
+mod read_test;
+mod write_test;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_gateway_protocol::checksum::RequestedChecksum;
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, ManifestId, Row, Scheme, ShardTable, Slot, Table};
+use cairn_storage_erasure::stripe;
+use futures::StreamExt;
+
+use crate::fake::{Fake, GROUP};
+use crate::{DataKey, DataPath, DataSettings, ReadError, ReadPlan};
+
+/// The length of most chunks here. At 4+2, each shard has two full blocks and a short one.
+const LEN: usize = 600_001;
+/// The length of a shard's payload for such a chunk.
+const PAYLOAD: usize = 151_552;
+
+fn scheme(text: &str) -> Scheme {
+    let Ok(Form::Shards(scheme)) = text.parse() else { panic!("not a scheme: {text}") };
+    scheme
+}
+
+fn disk(number: usize) -> DiskId {
+    DiskId([number as u8; 16])
+}
+
+/// Returns a table of one row, on the first `width` disks.
+fn table(width: usize) -> Arc<Table> {
+    let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
+    Arc::new(Table::new(vec![Row { slots, ..Row::default() }]).unwrap())
+}
+
+/// Sets the redundancy, and retires the previous scheme.
+fn set_redundancy(map: &mut ClusterMap, form: &str) {
+    let layout = &mut map.layout;
+    (layout.redundancy, layout.copies) = (form.parse().unwrap(), Some(table(3)));
+    layout.retiring.extend(layout.shards.take());
+    if let Form::Shards(scheme) = layout.redundancy {
+        layout.shards = Some(ShardTable { scheme, table: table(scheme.width()) });
+    }
+}
+
+fn shard_row(map: &mut ClusterMap) -> &mut Row {
+    &mut Arc::make_mut(&mut map.layout.shards.as_mut().unwrap().table).rows_mut()[0]
+}
+
+fn bytes(len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes
+}
+
+struct Rig {
+    fake: Arc<Fake>,
+    path: DataPath,
+}
+
+impl Rig {
+    /// Eight disks on one node.
+    fn new(form: &str) -> Self {
+        Self::with(&[1; 8], form, DataSettings::default())
+    }
+
+    fn with(nodes: &[u64], form: &str, settings: DataSettings) -> Self {
+        let fake = Fake::on_nodes(nodes);
+        fake.change_map(|map| set_redundancy(map, form));
+        Self { path: DataPath::new(fake.client(), settings), fake }
+    }
+
+    async fn store(&self, data: &[u8], key: Option<DataKey>) -> Result<NewBody, S3Error> {
+        let (stream, len) = (futures::stream::iter([Ok(Bytes::copy_from_slice(data))]), data.len() as u64);
+        Ok(self.path.store_stream(GROUP, stream, len, RequestedChecksum::default(), false, key).await?.body)
+    }
+
+    async fn read_with(&self, body: &NewBody, range: Range<usize>, key: Option<DataKey>) -> Result<Vec<u8>, ReadError> {
+        let (first, last) = (range.start as u64, range.end as u64 - 1);
+        let plan = ReadPlan { manifest: ManifestId::random(), spans: Fake::spans(body), first, last, key };
+        let (mut pieces, mut read) = (std::pin::pin!(self.path.read(GROUP, plan)), Vec::new());
+        while let Some(piece) = pieces.next().await {
+            read.extend_from_slice(&piece?);
+        }
+        Ok(read)
+    }
+
+    async fn assert_reads(&self, body: &NewBody, data: &[u8]) {
+        assert!(self.read_with(body, 0..data.len(), None).await.unwrap() == data);
+    }
+
+    /// Replaces all pieces by those of the chunk `data` in `form`, as conversion does.
+    fn convert(&self, data: &[u8], form: &str) {
+        let id = ChunkId::of(GROUP, data);
+        let form: Form = form.parse().unwrap();
+        let pieces = match form {
+            Form::Copies => vec![vec![Bytes::copy_from_slice(data)]; 3],
+            Form::Shards(scheme) => stripe::encode(id, scheme, &[Bytes::copy_from_slice(data)]).unwrap(),
+        };
+        self.fake.disks.iter().for_each(|disk| disk.chunks.lock().retain(|piece, _| piece.chunk() != id));
+        for (position, piece) in pieces.iter().enumerate() {
+            self.fake.disks[position].chunks.lock().insert(id.piece(form, position).unwrap(), piece.concat());
+        }
+    }
+
+    fn take_pieces(&self, disk: usize) -> Vec<(ChunkId, Vec<u8>)> {
+        self.fake.disks[disk].chunks.lock().drain().collect()
+    }
+
+    fn move_pieces(&self, from: usize, to: usize) {
+        let pieces = self.take_pieces(from);
+        self.fake.disks[to].chunks.lock().extend(pieces);
+    }
+
+    /// Returns the disks that have a piece of this form.
+    fn holders(&self, form: &str) -> Vec<usize> {
+        let has = |disk: &usize| self.fake.disks[*disk].chunks.lock().keys().any(|id| id.form().to_string() == form);
+        (0..self.fake.disks.len()).filter(has).collect()
+    }
+
+    /// Returns the ranges that were read from each disk since the last call.
+    fn take_gets(&self) -> Vec<Vec<Range<u32>>> {
+        self.fake.disks.iter().map(|disk| disk.gets.lock().drain(..).map(|(_, range)| range).collect()).collect()
+    }
+
+    /// Waits for pending reports, and returns whether a read has queued a repair.
+    async fn has_reported(&self) -> bool {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        self.fake.commands.lock().iter().any(|(_, command)| matches!(command, Command::QueueRepair { .. }))
+    }
+}

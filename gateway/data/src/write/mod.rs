@@ -1,0 +1,227 @@
+//! Writes chunks to disks, as shards where the cluster's scheme applies and its disks allow, or else as copies. A chunk
+//! is durable once a quorum of disks has fsynced its pieces. The remaining ones are written in the background, within a
+//! memory budget.
+
+mod copies;
+mod naming;
+mod puts;
+mod shards;
+mod touch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::record::ChunkEntry;
+use cairn_storage_base::shard::payload_len;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use self::copies::FanOut;
+use self::naming::{Piece, Placed, name_disks};
+use self::puts::Puts;
+use self::touch::Sought;
+use crate::pool::{BLOCK, Reservation};
+use crate::quorum::Durability;
+use crate::settings::{DataSettings, PlacementFn};
+use crate::since::Since;
+use crate::slow_disks::SlowDisks;
+
+/// Sends chunks to disks.
+#[derive(Clone)]
+pub(crate) struct Writer {
+    client: Client,
+    place: PlacementFn,
+    timeout: Duration,
+    /// How long after the last response the pending copies of a chunk count as late.
+    late_after: Duration,
+    /// The disks for whose shards a write recently stopped waiting.
+    slow: Arc<SlowDisks>,
+    /// The memory budget for pieces that are written in the background, as one permit per byte.
+    background: Arc<Semaphore>,
+    /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
+    max_wait: Duration,
+}
+
+/// A chunk that a quorum of disks has fsynced.
+pub(crate) struct Written {
+    id: ChunkId,
+    entry: ChunkEntry,
+    /// The chunk's length after encryption.
+    stored_len: u32,
+    form: Form,
+    /// The form that the cluster map of `epoch` asked for.
+    intended: Form,
+    /// The disks assigned to `form`, according to the cluster map of `epoch`.
+    homes: Vec<DiskId>,
+    epoch: Epoch,
+    /// The pieces that disks have acknowledged. Grows while more are in flight.
+    stored: Arc<Mutex<Vec<Piece>>>,
+    began: Since,
+    rest: Option<JoinHandle<()>>,
+}
+
+impl Written {
+    fn sought(&self) -> Sought {
+        Sought { id: self.id, len: self.stored_len, recorded: self.stored.lock().clone() }
+    }
+
+    /// Returns the chunk's disks under `map`, or `None` if its acknowledgements no longer show that it is durable.
+    fn placed(&self, map: &ClusterMap, place: PlacementFn) -> Option<Placed> {
+        let stored = self.stored.lock().clone();
+        if self.epoch == map.epoch {
+            return Some((stored.into_iter().map(|(disk, _)| disk).collect(), self.homes.clone()));
+        }
+        let target = map.layout.form_for(self.stored_len);
+        let is_retiring = self.form != Form::Copies && self.form != target;
+        let has_lost_disks = stored.iter().any(|(disk, _)| !naming::exists(map, *disk));
+        if is_retiring || has_lost_disks && naming::durability(map, self.form, &stored) == Durability::Insufficient {
+            return None;
+        }
+        // After a change of scheme, no disk has a piece of the new form, which queues a repair.
+        let form = if target == self.intended { self.form } else { target };
+        Some((naming::holding(map, form, &stored), naming::assigned(map, place, &self.id, form)))
+    }
+}
+
+/// The pieces of a durable chunk that are still to be written.
+enum Rest {
+    Copies(FanOut),
+    Shards(Puts),
+}
+
+impl Rest {
+    /// Writes the pieces. Cancel-safe.
+    async fn finish(&mut self) {
+        match self {
+            Self::Copies(fan) => fan.finish().await,
+            Self::Shards(puts) => while puts.next_response().await {},
+        }
+    }
+}
+
+impl Writer {
+    pub(super) fn new(client: Client, place: PlacementFn, settings: &DataSettings) -> Self {
+        Self {
+            client,
+            place,
+            timeout: settings.disk_timeout,
+            late_after: settings.hedge_after,
+            slow: Arc::default(),
+            background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
+            max_wait: settings.third_copy_patience,
+        }
+    }
+
+    /// Stores the chunk made of `data`, which holds `len` bytes of the body. Without memory for its `parity`, it is
+    /// stored as copies. Fails with `StorageFull` if disks are full, `SlowDown` if they are busy, and
+    /// `ServiceUnavailable` if too few are available.
+    pub(super) async fn write(
+        &self,
+        id: ChunkId,
+        data: Vec<Bytes>,
+        len: u32,
+        parity: Option<Reservation>,
+    ) -> Result<Written, S3Error> {
+        let (began, mut map) = (Since::now(), self.client.map());
+        let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
+        let mut coded = None;
+        if let (Form::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
+            let puts = Box::pin(self.write_shards(&map, (id, &data, stored_len), scheme, parity)).await;
+            coded = puts.map(|puts| (scheme, puts));
+            if coded.is_none() {
+                metrics::counter!("cairn_shard_writes_given_up_total").increment(1);
+                map = self.client.map();
+            }
+        }
+        let (form, homes, stored, held, rest) = if let Some((scheme, puts)) = coded {
+            drop(data);
+            let (form, payload) = (Form::Shards(scheme), payload_len(scheme, stored_len));
+            // A shard keeps alive the blocks at both of its ends.
+            let held = puts.pending.len() as u32 * (payload + 2 * BLOCK as u32);
+            let held = held.min(scheme.width() as u32 * payload);
+            (form, naming::assigned(&map, self.place, &id, form), puts.stored.clone(), held, Rest::Shards(puts))
+        } else {
+            if map.copies() == 0 {
+                return Err(Code::ServiceUnavailable.into());
+            }
+            let order = (self.place)(&id, &map);
+            let homes = order.iter().take(map.copies()).copied().collect();
+            let mut fan = FanOut::new(self.clone(), map.clone(), order, id, data);
+            fan.reach_quorum().await?;
+            (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(fan))
+        };
+        metrics::counter!("cairn_chunks_written_total").increment(1);
+        let rest = self.complete(rest, held).await;
+        let (entry, intended) = (ChunkEntry { hash: id.hash, len }, map.layout.form_for(stored_len));
+        Ok(Written { id, entry, stored_len, form, intended, homes, epoch: map.epoch, stored, began, rest })
+    }
+
+    /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as the
+    /// memory budget allows. If they neither finish nor fit the budget in time, they are left to the repair process,
+    /// because one slow disk must not stall all uploads.
+    async fn complete(&self, mut rest: Rest, bytes: u32) -> Option<JoinHandle<()>> {
+        let budget = tokio::select! {
+            biased;
+            () = rest.finish() => return None,
+            budget = self.background.clone().acquire_many_owned(bytes) => budget.ok()?,
+            () = sleep(self.max_wait) => {
+                metrics::counter!("cairn_third_copies_given_up_total").increment(1);
+                return None;
+            }
+        };
+        Some(tokio::spawn(async move {
+            rest.finish().await;
+            drop(budget);
+        }))
+    }
+
+    /// Builds the body description for the metadata command from these chunks, after waiting briefly for in-flight
+    /// pieces. Assigned disks come from the latest cluster map, so that repair adds any pieces that became necessary
+    /// during a long upload. Fails with `ServiceUnavailable` if disk removals or a change of scheme have left a chunk
+    /// without a quorum.
+    pub(super) async fn body(&self, mut chunks: Vec<Written>, max_wait: Duration) -> Result<(NewBody, Since), S3Error> {
+        let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
+        if !rest.is_empty() {
+            let _ = timeout(max_wait, futures::future::join_all(rest)).await;
+        }
+        let map = self.client.map();
+        let (mut placed, mut doubtful) = (Vec::with_capacity(chunks.len()), Vec::new());
+        for chunk in &chunks {
+            match chunk.placed(&map, self.place) {
+                Some(disks) => placed.push(disks),
+                None => {
+                    doubtful.push(placed.len());
+                    placed.push(Placed::default());
+                }
+            }
+        }
+        if !doubtful.is_empty() {
+            let sought: Vec<Sought> = doubtful.iter().map(|at| chunks[*at].sought()).collect();
+            let found = Box::pin(self.find_and_touch(map, &sought)).await?;
+            doubtful.into_iter().zip(found).for_each(|(at, disks)| placed[at] = disks);
+        }
+        let (disks, acknowledged, homes) = name_disks(&placed);
+        let since = Since::now();
+        let chunks_age_ms = chunks.iter().map(|chunk| chunk.began.age_ms()).max().unwrap_or(0);
+        let body = NewBody::Chunks {
+            id: ManifestId::random(),
+            chunks: chunks.into_iter().map(|chunk| chunk.entry).collect(),
+            disks,
+            acknowledged,
+            homes,
+            oldest_touch_age_ms: chunks_age_ms,
+        };
+        Ok((body, since))
+    }
+}
+
+#[cfg(test)]
+#[path = "write_test.rs"]
+mod tests;

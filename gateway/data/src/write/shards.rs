@@ -1,0 +1,98 @@
+//! Erasure-codes one chunk and writes its shards. Shards go only to their slots, so this gives up early where copies
+//! would use a stand-in, and the caller then writes copies.
+
+use bytes::Bytes;
+use cairn_storage_base::shard::payload_len;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, Scheme};
+use cairn_storage_erasure::locate::off_thread;
+use cairn_storage_erasure::stripe::{ParityBuffer, encode_into};
+use tokio::time::{Instant, timeout};
+
+use super::Writer;
+use super::puts::{POLL, Puts};
+use crate::pool::{Block, Reservation};
+use crate::quorum::{Durability, Quorum};
+
+/// Shards are given up once the missing ones are this many times as late as a copy that gets a stand-in. Copies cost
+/// more than a stand-in does, and must be converted afterwards.
+const LATE_FACTOR: u32 = 4;
+
+/// A parity shard's payload in blocks of the upload pool.
+struct PooledParity {
+    memory: Option<Reservation>,
+    blocks: Vec<Block>,
+}
+
+impl ParityBuffer for PooledParity {
+    fn append(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            if let Some(block) = self.blocks.last_mut().filter(|block| !block.is_full()) {
+                bytes = &bytes[block.append(bytes)..];
+            } else if let Some(block) = self.memory.as_mut().and_then(|memory| memory.block(false)) {
+                self.blocks.push(block);
+            } else {
+                // The encoder reports the short payload.
+                return;
+            }
+        }
+    }
+
+    fn finish(self) -> Vec<Bytes> {
+        self.blocks.into_iter().map(Block::freeze).collect()
+    }
+}
+
+impl Writer {
+    /// Writes the chunk of `len` stored bytes until a quorum of slots has its shards, and returns the puts, of which
+    /// some may still be in flight. Returns `None` if the slots cannot form a quorum, or not in time.
+    pub(super) async fn write_shards(
+        &self,
+        map: &ClusterMap,
+        (id, data, len): (ChunkId, &[Bytes], u32),
+        scheme: Scheme,
+        mut parity: Reservation,
+    ) -> Option<Puts> {
+        let quorum = Quorum::of(map, Form::Shards(scheme));
+        let slots = &map.layout.table(Form::Shards(scheme))?.row_of(&id).slots;
+        let is_usable = |disk| map.disk(disk).is_some_and(DiskEntry::accepts_chunks) && self.client.is_up(disk);
+        let disks: Vec<Option<DiskId>> =
+            slots.iter().take(scheme.width()).map(|slot| is_usable(slot.disk).then_some(slot.disk)).collect();
+        let prompt: Vec<DiskId> = disks.iter().flatten().copied().filter(|disk| !self.slow.contains(*disk)).collect();
+        if quorum.durability(&prompt) != Durability::Sufficient {
+            return None;
+        }
+        // The reservation is too small only if the scheme has changed since.
+        let mut memory = parity.split(scheme.parity() * payload_len(scheme, len) as usize)?;
+        drop(parity);
+        let data = data.to_vec();
+        let allocate = move |len| PooledParity { memory: memory.split(len), blocks: Vec::new() };
+        let encoded = off_thread(move || encode_into(id, scheme, &data, allocate)).await.ok()?;
+        let shards =
+            encoded.inspect_err(|error| tracing::error!(chunk = %id, %error, "failed to encode a chunk")).ok()?;
+
+        let mut puts = Puts::new(self.client.clone());
+        for ((shard, bytes), disk) in scheme.shards().zip(shards).zip(disks) {
+            if let Some(disk) = disk {
+                puts.start(disk, id.with_shard(shard), bytes, self.timeout);
+            }
+        }
+        let mut last_response = Instant::now();
+        loop {
+            let acknowledged = puts.acknowledged();
+            if quorum.durability(&acknowledged) == Durability::Sufficient {
+                return Some(puts);
+            }
+            if quorum.durability(&puts.expected(|disk| self.client.is_up(disk))) != Durability::Sufficient {
+                return None;
+            }
+            // If all disks are slow, copies would be slower still.
+            if !acknowledged.is_empty() && last_response.elapsed() >= self.late_after * LATE_FACTOR {
+                self.slow.mark(&puts.pending);
+                return None;
+            }
+            if timeout(POLL, puts.next_response()).await.is_ok() {
+                last_response = Instant::now();
+            }
+        }
+    }
+}
