@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use cairn_storage_base::layout::header_len;
 use cairn_storage_base::types::ChunkId;
 
 use crate::error::ChunkError;
@@ -20,6 +21,8 @@ pub struct Batch<'a> {
     released: Vec<(ChunkId, Location)>,
     /// The worklist items that this batch adds.
     listed: HashSet<(Worklist, ChunkId)>,
+    /// For each segment, where the last chunk that this batch stores in it ends.
+    ends: HashMap<u64, u64>,
     changes: Changes,
     /// Whether the changes must be fsynced before they are acknowledged.
     pub sync: bool,
@@ -30,8 +33,8 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     pub fn new(index: &'a Index, segments: &'a Segments) -> Self {
         let (seen, live, released) = (HashMap::new(), HashMap::new(), Vec::new());
-        let (listed, changes) = (HashSet::new(), Changes::default());
-        Self { index, segments, seen, live, released, listed, changes, sync: false, frees: false }
+        let (listed, ends, changes) = (HashSet::new(), HashMap::new(), Changes::default());
+        Self { index, segments, seen, live, released, listed, ends, changes, sync: false, frees: false }
     }
 
     /// The chunk's entry, with the changes made so far.
@@ -51,6 +54,10 @@ impl<'a> Batch<'a> {
         let live = self.live(entry.location.segment);
         live.chunks += 1;
         live.bytes += u64::from(entry.len);
+        if self.index.has_worklists() {
+            let end = self.ends.entry(entry.location.segment).or_default();
+            *end = (*end).max(entry.location.offset + header_len(entry.len) as u64 + u64::from(entry.len));
+        }
         self.update(id, entry);
         self.add_work(Worklist::New, id);
     }
@@ -116,7 +123,17 @@ impl<'a> Batch<'a> {
         for (segment, live) in &self.live {
             self.changes.set_live(*segment, *live);
         }
+        for (segment, end) in self.ends {
+            if self.index.length(segment)? < Some(end) {
+                self.changes.set_length(segment, end);
+            }
+        }
         self.index.write(self.changes, self.sync)?;
+        for list in Worklist::ALL {
+            if self.listed.iter().any(|(changed, _)| *changed == list) {
+                self.index.count_addition(list);
+            }
+        }
         for (segment, live) in self.live {
             self.segments.set_live(segment, live);
         }

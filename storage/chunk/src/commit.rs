@@ -195,6 +195,8 @@ fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op)
             for (list, id) in added {
                 if batch.lookup(&id)?.is_some() {
                     batch.add_work(list, id);
+                    // A garbage hint is not repeated. Other additions replace items, which a crash restores with them.
+                    batch.sync |= list == Worklist::Garbage && finished.is_empty();
                 }
             }
             Ok(PendingReply::Flag(answer, true))

@@ -3,7 +3,8 @@
 //! A damaged copy keeps its index entry and its bytes until a put replaces it or garbage collection drops it. Its good
 //! blocks are still served, but it does not count as a copy. The list of damage is kept only in memory. After a
 //! restart, the file lengths reveal the lost segments again, and the corrupt copies are verified again because they are
-//! in the repair queue.
+//! in the repair queue. With worklists, the index saves each segment's length, so that a truncated file is found without
+//! a scan.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -189,6 +189,10 @@ pub fn recover(index: &Index, segments: &Segments, options: &Options) -> Result<
         }
         index.write(changes, false)?;
     }
+    // The first check of each segment then finds a file that was truncated while the store was closed.
+    for (number, len) in index.lengths()? {
+        segments.grow(number, len);
+    }
     let after_checkpoint = if from.offset == 0 { from.segment } else { from.segment + 1 };
     let next = last.saturating_add(1).max(after_checkpoint);
     index.set_checkpoint(Location { segment: next, offset: 0 })?;

@@ -109,11 +109,16 @@ impl Segments {
         }
     }
 
-    /// Records that the active segment was written up to `len`.
+    /// Records that a segment was written up to `len`.
     pub fn grow(&self, number: u64, len: u64) {
         if let Some(known) = self.state.lock().known.get_mut(&number).filter(|known| !known.is_retired) {
             known.len = Some(len);
         }
+    }
+
+    /// Returns each segment whose length is known, with that length in bytes.
+    pub fn lengths(&self) -> Vec<(u64, u64)> {
+        self.state.lock().known.iter().filter_map(|(number, known)| Some((*number, known.len?))).collect()
     }
 
     /// Stops further records from going to this segment.

@@ -1,9 +1,10 @@
 //! Persistent lists of the pieces that background tasks must look at, so that those tasks need not scan all pieces.
 //!
 //! The lists are keys of the index, and are kept only after [`ChunkStore::start_worklists`], which needs cluster level
-//! 3. Changes are not fsynced, but a crash loses only the latest ones, and recovery lists again every piece that it
-//! indexes. A rebuilt index has no lists and no notes.
+//! 3. Changes other than garbage hints are not fsynced, but a crash loses only the latest ones, and recovery lists again
+//! every piece that it indexes. A rebuilt index has no lists and no notes.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use cairn_storage_api::client::DiskError;
@@ -11,7 +12,7 @@ use cairn_storage_base::types::{ChunkId, UnixMillis};
 
 use crate::commit::Op;
 use crate::damage::Damage;
-use crate::index::Entry;
+use crate::index::{Changes, Entry};
 use crate::store::{ChunkInfo, ChunkStore};
 
 /// A list of pieces. Deleting a piece removes it from all lists. The numbers are part of the index format.
@@ -42,9 +43,43 @@ pub struct WorkItem {
 pub type StoredPiece = (ChunkId, ChunkInfo, Option<Damage>);
 
 impl ChunkStore {
-    /// Starts adding stored pieces to [`Worklist::New`], now and after every restart. Blocking.
+    /// Starts adding stored pieces to [`Worklist::New`] and saving the lengths of segments, now and after every
+    /// restart. Blocking.
     pub fn start_worklists(&self) -> Result<(), DiskError> {
-        Ok(self.shared.index.start_worklists()?)
+        let committed = *self.shared.committed.lock();
+        // Bytes beyond the committed position may not survive a crash.
+        let lengths = self.shared.segments.lengths().into_iter().filter(|(number, _)| *number <= committed.segment);
+        let durable = |(number, len): (u64, u64)| match number == committed.segment {
+            true => (number, len.min(committed.offset)),
+            false => (number, len),
+        };
+        Ok(self.shared.index.start_worklists(lengths.map(durable))?)
+    }
+
+    /// Returns a number that rises after pieces were added to `list`, so that an idle task need not read the list.
+    pub fn work_additions(&self, list: Worklist) -> u64 {
+        self.shared.index.additions(list)
+    }
+
+    /// Calls [`LostSegments::scanned`](crate::LostSegments::scanned), and saves the new lengths of the truncated
+    /// segments that it forgets, so that a restart does not report them again. Blocking.
+    pub fn losses_scanned(&self, noticed: u64, needed: &BTreeSet<u64>) -> Result<(), DiskError> {
+        let lost = &self.shared.segments.lost;
+        let mut forgotten: BTreeSet<u64> = lost.list(usize::MAX).into_iter().collect();
+        // Read first: a segment that is truncated again from here on must keep its saved length.
+        let lengths = if forgotten.is_empty() { Vec::new() } else { self.shared.segments.lengths() };
+        lost.scanned(noticed, needed);
+        for number in lost.list(usize::MAX) {
+            forgotten.remove(&number);
+        }
+        if forgotten.is_empty() || !self.shared.index.has_worklists() {
+            return Ok(());
+        }
+        let mut changes = Changes::default();
+        for (number, len) in lengths.into_iter().filter(|(number, _)| forgotten.contains(number)) {
+            changes.set_length(number, len);
+        }
+        Ok(self.shared.index.write(changes, false)?)
     }
 
     /// Returns up to `limit` items of a list in id order, starting after the id `after`. Blocking.
@@ -83,3 +118,7 @@ impl ChunkStore {
         Ok(self.shared.index.set_note(name, value)?)
     }
 }
+
+#[cfg(test)]
+#[path = "worklist_test.rs"]
+mod tests;

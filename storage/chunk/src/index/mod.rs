@@ -11,6 +11,7 @@
 //! | `p` | the checkpoint: all records before this position are indexed or abandoned |
 //! | `u` segment | an exception to the checkpoint: recovery failed to read records from this offset on |
 //! | `w` list, chunk id | an item of a worklist: its stamp (cluster level 3) |
+//! | `l` segment | the least length of the segment's file, to detect a truncation after a restart (cluster level 3) |
 //! | `n` name | a note of a background task (cluster level 3) |
 //!
 //! Keys are big-endian, values little-endian. Values are format version 1.
@@ -19,7 +20,7 @@ mod work;
 
 use std::path::Path;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
@@ -31,6 +32,7 @@ use crate::format::{decode_checksums, record_len, u32_at, u64_at};
 const CHUNK: u8 = b'c';
 const FREED: u8 = b'f';
 const LIVE: u8 = b's';
+const LENGTH: u8 = b'l';
 const CHECKPOINT: &[u8] = b"p";
 const UNREAD: u8 = b'u';
 const ENTRY_VERSION: u8 = 1;
@@ -85,6 +87,8 @@ pub struct Index {
     /// The error of the first lookup that hit a corrupt RocksDB block or a missing table file.
     damage: OnceLock<String>,
     has_worklists: AtomicBool,
+    /// For each worklist, how many writes have added to it since the index was opened.
+    additions: [AtomicU64; 3],
     #[cfg(test)]
     synced: crate::sim::SyncedLog,
 }
@@ -130,6 +134,7 @@ impl Index {
         let has_worklists = db.get(work::note_key(work::ENABLED))?.is_some().into();
         Ok(Self {
             has_worklists,
+            additions: Default::default(),
             db,
             damage: OnceLock::new(),
             #[cfg(test)]
@@ -297,9 +302,10 @@ impl Changes {
         self.0.delete(segment_key(UNREAD, segment));
     }
 
-    /// Removes the statistics and the unread offset of a segment that was deleted.
+    /// Removes the statistics, the length and the unread offset of a segment that was deleted.
     pub fn forget_segment(&mut self, segment: u64) {
         self.0.delete(segment_key(LIVE, segment));
+        self.0.delete(segment_key(LENGTH, segment));
         self.forget_unread(segment);
     }
 

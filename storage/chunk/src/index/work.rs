@@ -1,4 +1,4 @@
-//! The index keys of worklists and notes, which need cluster level 3.
+//! The index keys of worklists, notes and segment lengths, which need cluster level 3.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use cairn_storage_base::types::ChunkId;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 
-use super::{Changes, Entry, Index, chunk_key, malformed};
+use super::{Changes, Entry, Index, LENGTH, chunk_key, malformed, segment_key};
 use crate::error::ChunkError;
 use crate::format::u64_at;
 use crate::worklist::{WorkItem, Worklist};
@@ -29,12 +29,37 @@ impl Index {
         self.has_worklists.load(Ordering::Acquire)
     }
 
-    pub fn start_worklists(&self) -> Result<(), ChunkError> {
+    /// Enables the worklists, and saves the lengths of the segments that were written without them.
+    pub fn start_worklists(&self, lengths: impl IntoIterator<Item = (u64, u64)>) -> Result<(), ChunkError> {
         if !self.has_worklists() {
-            self.set_note(ENABLED, &[])?;
+            let mut changes = Changes::default();
+            lengths.into_iter().for_each(|(segment, len)| changes.set_length(segment, len));
+            changes.0.put(note_key(ENABLED), b"");
+            self.write(changes, true)?;
             self.has_worklists.store(true, Ordering::Release);
         }
         Ok(())
+    }
+
+    pub fn additions(&self, list: Worklist) -> u64 {
+        self.additions[list as usize].load(Ordering::Acquire)
+    }
+
+    /// Counts a write that has added items to `list`.
+    pub fn count_addition(&self, list: Worklist) {
+        self.additions[list as usize].fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns the saved length of a segment's file, in bytes.
+    pub fn length(&self, segment: u64) -> Result<Option<u64>, ChunkError> {
+        Ok(self.db.get_pinned(segment_key(LENGTH, segment))?.and_then(|value| u64_at(&value, 0)))
+    }
+
+    /// Returns each segment whose length is saved, with that length.
+    pub fn lengths(&self) -> Result<Vec<(u64, u64)>, ChunkError> {
+        self.between(&[LENGTH], vec![LENGTH + 1], usize::MAX, |key, value| {
+            Some((u64::from_be_bytes(key.get(1..)?.try_into().ok()?), u64_at(value, 0)?))
+        })
     }
 
     pub fn note(&self, name: &str) -> Result<Option<Vec<u8>>, ChunkError> {
@@ -92,6 +117,11 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
 }
 
 impl Changes {
+    /// Records that a segment's file has at least `len` durable bytes.
+    pub fn set_length(&mut self, segment: u64, len: u64) {
+        self.0.put(segment_key(LENGTH, segment), len.to_le_bytes());
+    }
+
     /// Puts a piece on a list with this stamp, or removes it with `None`.
     pub fn set_work(&mut self, list: Worklist, id: &ChunkId, stamp: Option<u64>) {
         match stamp {
