@@ -6,6 +6,7 @@
 mod apply;
 #[cfg(test)]
 mod check;
+mod due;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]

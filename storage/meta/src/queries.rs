@@ -287,6 +287,7 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
             None => Answer::Invalid,
         }),
         Query::Needed { hashes } => crate::needed::needed(view, hashes),
+        Query::DueGarbage { now_ms, grace_ms, limit } => crate::due::due(view, *now_ms, *grace_ms, bounded(*limit)),
         Query::References { after, limit } => references(view, after.as_ref(), bounded(*limit)),
         Query::Referrers { hashes, limit } => referrers(view, hashes, bounded(*limit)),
         Query::Repairs { limit } => repairs(view, bounded(*limit)),

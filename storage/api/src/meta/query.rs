@@ -240,6 +240,13 @@ pub enum Query {
     Needed {
         hashes: Vec<[u8; 32]>,
     },
+    /// `Answer::DueGarbage`: the chunks whose references a `Command::CollectGarbage` with this `grace_ms` and `limit`
+    /// would remove at `now_ms`. Needs cluster level 3.
+    DueGarbage {
+        now_ms: UnixMillis,
+        grace_ms: u64,
+        limit: u32,
+    },
 }
 
 /// The fields of `Query::Object`.
@@ -406,6 +413,12 @@ pub enum Answer {
     },
     /// The highest cluster level that the group has committed.
     Level(Level),
+    DueGarbage {
+        /// May repeat a chunk, and may include chunks that keep a reference.
+        hashes: Vec<[u8; 32]>,
+        /// A command with this limit removes no reference to any other chunk. At most the query's limit.
+        limit: u32,
+    },
 }
 
 /// A version that marks its key as deleted.
