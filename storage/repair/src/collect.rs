@@ -1,15 +1,20 @@
 //! Removes metadata that is no longer needed, such as the manifests of deleted objects, from each Raft group and
 //! exports the group's statistics. Runs on the group's leader; a duplicate run is harmless.
+//!
+//! Under placement by ranges, disks learn of the removed references from hints. These are sent before the removal, so
+//! that a crash of the leader does not lose them: a disk keeps a hinted piece listed while only deleted objects
+//! reference it. They are sent again afterwards, for pieces that were stored or checked in between.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query};
-use cairn_storage_base::types::{Grace, GroupId};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_base::types::{Grace, GroupId, now_ms};
 
 use crate::World;
+use crate::hints::Hints;
 use crate::pressure::grace;
 
 /// How many chunk references or other database records one garbage collection command removes.
@@ -18,8 +23,17 @@ const STEP: u32 = 1000;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of commands before moving on to the next Raft group or deleted bucket.
 const MAX_STEPS: usize = 300;
+/// Hints also cover the manifests that become due within this many milliseconds, while the command is on its way.
+const HINT_AHEAD_MS: u64 = 5_000;
+
+type Response = Result<Result<Outcome, Rejection>, ServiceError>;
 
 pub async fn run(world: Arc<dyn World>) {
+    let hints = Hints::default();
+    tokio::join!(collect_groups(world.clone(), &hints), hints.retry(&*world));
+}
+
+async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
     // The last seen count of lost events, per group and target.
     let mut lost = HashMap::new();
     let mut is_behind = false;
@@ -35,7 +49,7 @@ pub async fn run(world: Arc<dyn World>) {
             if !world.leads(group) {
                 continue;
             }
-            match collect(&*world, group, grace(&*world)).await {
+            match collect(&*world, hints, group, grace(&*world)).await {
                 Ok(more) => is_behind |= more,
                 Err(error) => tracing::debug!(%group, %error, "garbage collection failed; will retry"),
             }
@@ -47,7 +61,7 @@ pub async fn run(world: Arc<dyn World>) {
 }
 
 /// Runs one round of garbage collection in a Raft group. Returns whether more garbage can be collected right away.
-async fn collect(world: &dyn World, group: GroupId, grace: Grace) -> Result<bool, ServiceError> {
+async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace) -> Result<bool, ServiceError> {
     let grace_ms = grace.chunks_ms();
     // The node that changed the grace time may have failed to update this group.
     if let Answer::Clock { grace_ms: known, .. } = world.client().query(group, Query::Clock).await?
@@ -56,11 +70,13 @@ async fn collect(world: &dyn World, group: GroupId, grace: Grace) -> Result<bool
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
         drop(world.client().command(group, Command::SetGrace { grace_ms }).await?);
     }
-    let step = || Command::CollectGarbage { limit: STEP, grace_ms: grace.manifests_ms() };
-    let mut more = repeat_until_done(world, group, step).await?;
+    let mut more = repeat_until_done(group, || collect_step(world, hints, group, grace.manifests_ms())).await?;
     if let Answer::SealedBuckets(buckets) = world.client().query(group, Query::SealedBuckets).await? {
         for bucket in buckets {
-            more |= repeat_until_done(world, group, || Command::PurgeBucket { bucket, limit: STEP }).await?;
+            more |= repeat_until_done(group, || {
+                world.client().command(group, Command::PurgeBucket { bucket, limit: STEP })
+            })
+            .await?;
         }
     }
     if let Answer::Statistics(statistics) = world.client().query(group, Query::Statistics).await? {
@@ -77,6 +93,28 @@ async fn collect(world: &dyn World, group: GroupId, grace: Grace) -> Result<bool
         }
     }
     Ok(more)
+}
+
+/// Sends one garbage collection command, and the hints for the chunks whose references it removes.
+pub(crate) async fn collect_step(world: &dyn World, hints: &Hints, group: GroupId, grace_ms: u64) -> Response {
+    let client = world.client();
+    if !client.map().layout.uses_ranges() {
+        return client.command(group, Command::CollectGarbage { limit: STEP, grace_ms }).await;
+    }
+    let begun = Instant::now();
+    let query =
+        Query::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit: STEP };
+    let Answer::DueGarbage { hashes, limit } = client.query(group, query).await? else {
+        return Err(ServiceError::Refused(format!("group {group} did not report its due garbage")));
+    };
+    hints.send(world, group, &hashes).await;
+    // Leave the manifests that became due after the query to the next command.
+    let grace_ms = grace_ms.saturating_add(begun.elapsed().as_millis() as u64);
+    let response = client.command(group, Command::CollectGarbage { limit, grace_ms }).await;
+    if !matches!(response, Ok(Ok(Outcome::Progress { taken: 0, .. }))) {
+        hints.send(world, group, &hashes).await;
+    }
+    response
 }
 
 /// Exports the event queue metrics, and logs an error if a queue has dropped more undelivered events.
@@ -100,13 +138,12 @@ async fn count_events(
 }
 
 /// Repeats a command until it reports no more work, at most [`MAX_STEPS`] times. Returns whether work remains.
-async fn repeat_until_done(
-    world: &dyn World,
+async fn repeat_until_done<F: Future<Output = Response>>(
     group: GroupId,
-    command: impl Fn() -> Command,
+    command: impl Fn() -> F,
 ) -> Result<bool, ServiceError> {
     for _ in 0..MAX_STEPS {
-        match world.client().command(group, command()).await? {
+        match command().await? {
             Ok(Outcome::Progress { taken, more }) => {
                 metrics::counter!("cairn_garbage_collected_total", "group" => group.to_string())
                     .increment(u64::from(taken));

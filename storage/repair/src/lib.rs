@@ -10,6 +10,7 @@ mod expire;
 #[cfg(test)]
 mod fake;
 mod heal;
+mod hints;
 mod options;
 mod pace;
 mod plan;
@@ -22,6 +23,7 @@ mod scrub;
 #[allow(dead_code, reason = "these tests use only part of the simulated disk")]
 #[path = "../../chunk/src/sim.rs"]
 mod sim;
+mod sweep;
 mod walk;
 mod world;
 

@@ -1,7 +1,7 @@
 //! Progress of a disk's chunk scan, and requests to start one now. A disk never runs two scans concurrently.
 
 use cairn_storage_api::status::{Requested, WalkStatus};
-use cairn_storage_base::types::now_ms;
+use cairn_storage_base::types::{UnixMillis, now_ms};
 use parking_lot::Mutex;
 
 /// The progress of a disk's chunk scan, shared by the disk and its scan task. Not persisted.
@@ -39,6 +39,28 @@ impl WalkProgress {
         let mut status = self.status.lock();
         status.checked += checked as u64;
         status.freed_bytes += freed_bytes;
+    }
+
+    /// Makes the request that the current scan serves, if any, wait for the next scan.
+    pub(crate) fn requeue(&self) {
+        let mut status = self.status.lock();
+        if status.requested == Requested::Running {
+            status.requested = Requested::Waiting;
+        }
+    }
+
+    /// When the last complete scan ended.
+    pub(crate) fn finished_ms(&self) -> Option<UnixMillis> {
+        self.status.lock().finished_ms
+    }
+
+    /// Records the end of a complete pass over the pieces that may be garbage, which include all marked ones. `before`
+    /// is [`Self::finished_ms`] at the start of the pass: the result of a scan that ended meanwhile is kept.
+    pub(crate) fn end_garbage_pass(&self, before: Option<UnixMillis>, condemned_bytes: u64) {
+        let mut status = self.status.lock();
+        if status.finished_ms == before {
+            (status.condemned_bytes, status.finished_ms) = (condemned_bytes, Some(now_ms()));
+        }
     }
 
     /// Records the end of a scan. `condemned_bytes` is the total size of the chunks marked as garbage, or `None` if the

@@ -1,6 +1,8 @@
 //! Scrub: reads and verifies every copy on a disk once every four weeks, or immediately on request. A corrupt or
 //! unreadable copy is queued for repair, and kept until a good one replaces it. Progress is saved on the disk and
 //! survives restarts.
+//!
+//! A shard is verified by its own hash. One stripe in sixteen is also decoded through its parity.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,8 +12,9 @@ use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::status::ScrubStatus;
 use cairn_storage_base::durable;
-use cairn_storage_base::types::{ChunkId, DiskId, UnixMillis, now_ms};
+use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme, UnixMillis, now_ms};
 use cairn_storage_chunk::ChunkStore;
+use cairn_storage_erasure::locate::{Search, locate, read_stripe};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -38,6 +41,8 @@ const PAUSE: Duration = Duration::from_secs(10);
 const MAX_STREAK: u32 = 8;
 /// Attempts to queue a bad copy for repair in its Raft group before leaving it to the disk's next scrub.
 const REPORT_ATTEMPTS: u32 = 6;
+/// A round decodes one in this many stripes.
+const STRIPE_SAMPLE: u64 = 16;
 
 /// The saved progress of a scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,11 +179,43 @@ async fn report(world: &dyn World, id: ChunkId) {
             tokio::time::sleep(PAUSE).await;
         }
         let command = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-        if matches!(world.client().command(id.group, command).await, Ok(Ok(_))) {
+        if matches!(world.client().command(id.chunk().group, command).await, Ok(Ok(_))) {
             return;
         }
     }
     tracing::warn!(chunk = %id, "a chunk's bad copy could not be queued for repair");
+}
+
+/// Returns the scheme of the piece `id` if the round that began at `round` decodes its stripe. Only the disk with the
+/// first parity shard does so, and the sample differs between rounds.
+fn sampled_scheme(id: ChunkId, round: UnixMillis) -> Option<Scheme> {
+    let shard = id.shard().filter(|shard| shard.index() == shard.scheme().data())?;
+    (u64::from(id.hash[31]) % STRIPE_SAMPLE == round % STRIPE_SAMPLE).then_some(shard.scheme())
+}
+
+/// Decodes a chunk from its parity shards and as few data shards as possible. Returns whether that showed a mismatch,
+/// which is then reported. A stripe of which too few shards can be reached is skipped.
+pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: ChunkId, scheme: Scheme) -> bool {
+    let client = world.client();
+    let located = locate(client, &client.map(), &[chunk], Search::Rows).await.pop().unwrap_or_default();
+    let mut shards: Vec<_> = located.of(Form::Shards(scheme)).copied().collect();
+    shards.reverse();
+    match read_stripe(client, chunk, scheme, shards).await {
+        Ok(_) => {
+            metrics::counter!("cairn_scrub_stripes_total", "disk" => disk.to_string()).increment(1);
+            false
+        }
+        Err(DiskError::Corrupt) => {
+            tracing::error!(%disk, %chunk, %scheme, "scrub found shards that do not decode to their chunk; run `cairn fsck --verify`");
+            metrics::counter!("cairn_scrub_stripe_mismatches_total", "disk" => disk.to_string()).increment(1);
+            report(world, chunk).await;
+            true
+        }
+        Err(error) => {
+            tracing::debug!(%disk, %chunk, %error, "scrub is skipping a stripe that it cannot read");
+            false
+        }
+    }
 }
 
 /// Verifies the next chunks of the scrub that began at `round`. Returns whether more remain. `streak` counts unreadable
@@ -196,6 +233,7 @@ async fn step(
     let chunks = tokio::task::spawn_blocking(move || listing.list(after, STEP))
         .await
         .map_err(|error| DiskError::Unavailable(error.to_string()))??;
+    metrics::counter!("cairn_index_entries_read_total").increment(chunks.len() as u64);
     for (id, info) in &chunks {
         let begun = Instant::now();
         let damage = match store.verify(*id).await {
@@ -212,6 +250,11 @@ async fn step(
             metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
             report(world, *id).await;
         }
+        let (mut is_corrupt, mut bytes_read) = (damage.is_some(), f64::from(info.len));
+        if let Some(scheme) = sampled_scheme(*id, round).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
+            is_corrupt = has_stripe_mismatch(world, disk, id.chunk(), scheme).await;
+            bytes_read += f64::from(info.len) * scheme.data() as f64;
+        }
         metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
         let rate = {
             let mut progress = scrub.progress.lock();
@@ -220,12 +263,12 @@ async fn step(
                 return Ok(true);
             }
             progress.checked += 1;
-            progress.corrupt += u64::from(damage.is_some());
+            progress.corrupt += u64::from(is_corrupt);
             progress.after = Some(id.to_string());
             let slow = (store.usage().bytes as f64 / PERIOD.as_secs_f64()).max(MIN_RATE);
             if progress.asked { REQUESTED_RATE } else { slow }
         };
-        let rest = Duration::from_secs_f64(f64::from(info.len) / rate).saturating_sub(begun.elapsed());
+        let rest = Duration::from_secs_f64(bytes_read / rate).saturating_sub(begun.elapsed());
         let rest = if *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
         let _ = tokio::time::timeout(rest, scrub.asked.notified()).await;
     }
@@ -298,6 +341,15 @@ mod tests {
         let (damaged, rested) = scrub_after(|disk| disk.set_faults(faults)).await;
         assert_eq!(damaged.len(), usize::from(CHUNKS));
         assert!(rested >= PAUSE * (u32::from(CHUNKS) - MAX_STREAK));
+    }
+
+    #[test]
+    fn each_stripe_is_decoded_by_one_shard_in_one_of_sixteen_rounds() {
+        let (scheme, chunk) = (Scheme::new(4, 2).unwrap(), ChunkId::of(GroupId(1), b"x"));
+        let pieces: Vec<_> = scheme.shards().map(|shard| chunk.with_shard(shard)).chain([chunk]).collect();
+        let rounds =
+            (0..STRIPE_SAMPLE).flat_map(|round| pieces.iter().filter_map(move |id| sampled_scheme(*id, round)));
+        assert_eq!(rounds.collect::<Vec<_>>(), [scheme]);
     }
 
     #[test]

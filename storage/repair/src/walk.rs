@@ -1,20 +1,21 @@
-//! Periodic scan of one disk's chunks. The scan marks chunks that no manifest references, and deletes them once they
-//! have been marked for their Raft group's grace time. After a cluster change it also checks placement: it queues for
-//! repair the chunks that their other assigned disks ("homes") lack. It likewise queues the chunks of a deleted or
-//! truncated segment file.
+//! Periodic scan of one disk's chunks under rendezvous hashing.
+//!
+//! The scan marks chunks that no manifest references, and deletes them once they have been marked for their Raft
+//! group's grace time. After a cluster change it also checks placement: it queues for repair the chunks that their other
+//! assigned disks ("homes") lack. It likewise queues the chunks of a deleted or truncated segment file.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now_ms};
 use cairn_storage_base::{placement, timer};
-use cairn_storage_chunk::{ChunkInfo, ChunkStore, Damage};
+use cairn_storage_chunk::{ChunkStore, StoredPiece};
 
-use crate::plan::{Verdict, gc_verdict};
 use crate::pressure::grace;
+use crate::sweep::{MAP_PROPAGATION, StepError, mark_and_sweep, note_lost_segments};
 use crate::{WalkProgress, World};
 
 /// Number of chunks that a scan processes in one step.
@@ -34,27 +35,12 @@ const UNSETTLED_PAUSE: Duration = Duration::from_secs(4);
 /// cluster map, because their copies may be in flight, and their commit reports which copies exist. A later scan checks
 /// them, so this must be less than the first of [`PLACEMENT_RECHECK_DELAYS`].
 const FRESH_MS: u64 = 10_000;
-/// Time until all gateways use a new cluster map. They poll for it once a second.
-const MAP_PROPAGATION: Duration = Duration::from_secs(2);
 /// How often a paused scan checks for cluster changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many times a scan retries a failed step or an unresponsive Raft group.
 const RETRIES: usize = 8;
 /// The delay before each retry of a scan's step.
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
-/// Maximum number of concurrent chunk deletions. They share an fsync.
-const MAX_CONCURRENT_DELETES: usize = 64;
-
-/// Why a step of a scan failed. The step is retried.
-#[derive(Debug, thiserror::Error)]
-enum StepError {
-    #[error(transparent)]
-    Disk(#[from] DiskError),
-    #[error(transparent)]
-    Group(#[from] cairn_storage_api::client::ServiceError),
-    #[error("unexpected response from a metadata group")]
-    Answer,
-}
 
 /// Scans the disk repeatedly until cancelled.
 pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>, progress: Arc<WalkProgress>) {
@@ -75,6 +61,7 @@ pub async fn walk_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStor
     loop {
         let every = grace(&*walk.world).walk_every();
         let is_requested = progress.begin();
+        metrics::counter!("cairn_full_scans_total").increment(1);
         let begun = Instant::now();
         let generation = walk.world.generation();
         if seen.0 != generation {
@@ -167,9 +154,6 @@ struct DiskScan {
     lost_segments: BTreeSet<u64>,
 }
 
-/// A chunk's copy on this disk, with its known damage.
-type Listed = (ChunkId, ChunkInfo, Option<Damage>);
-
 /// Sleeps for `pause` and returns `true`. Returns `false` early if `due` reports more urgent work.
 async fn rest(pause: Duration, due: &impl Fn() -> bool) -> bool {
     let begun = tokio::time::Instant::now();
@@ -255,6 +239,7 @@ impl DiskScan {
         let chunks = tokio::task::spawn_blocking(move || store.list_with_damage(after, STEP))
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))??;
+        metrics::counter!("cairn_index_entries_read_total").increment(chunks.len() as u64);
         let last = chunks.last().map(|(id, ..)| *id).filter(|_| chunks.len() == STEP);
         let map = self.world.client().map();
         let mut done = after;
@@ -278,94 +263,25 @@ impl DiskScan {
         Ok(last)
     }
 
-    /// Queries a Raft group for which of `chunks` a manifest references, and for how many milliseconds a chunk must
-    /// stay marked as garbage before it is deleted.
-    async fn query_references(&self, group: GroupId, chunks: &[Listed]) -> Result<(Vec<bool>, u64), StepError> {
-        let hashes = chunks.iter().map(|(id, ..)| id.hash).collect();
-        match self.world.client().query(group, Query::Collectable { hashes }).await? {
-            Answer::Collectable { referenced, grace_ms } if referenced.len() == chunks.len() => {
-                Ok((referenced, grace_ms))
-            }
-            _ => Err(StepError::Answer),
-        }
-    }
-
-    async fn settle(&mut self, group: GroupId, chunks: &[Listed], check_homes: bool) -> Result<(), StepError> {
-        // Read the time before the query, so that a mark that has expired by `now` had also expired at the response.
+    async fn settle(&mut self, group: GroupId, chunks: &[StoredPiece], check_homes: bool) -> Result<(), StepError> {
         let now = now_ms();
-        let (mut referenced, mut grace_ms) = self.query_references(group, chunks).await?;
-        if chunks
-            .iter()
-            .zip(&referenced)
-            .any(|((_, info, _), live)| gc_verdict(info, *live, now, grace_ms) == Verdict::Drop)
-        {
-            // The barrier that `gc_verdict` needs. A rejected command is in the log as well.
-            drop(self.world.client().command(group, Command::Nothing).await?);
-            (referenced, grace_ms) = self.query_references(group, chunks).await?;
-        }
-        let (mut touch, mut condemn, mut drop, mut live) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut lost = Vec::new();
-        for ((id, info, damage), referenced) in chunks.iter().zip(referenced) {
-            let len = u64::from(info.len);
-            match gc_verdict(info, referenced, now, grace_ms) {
-                Verdict::Keep if info.condemned_ms.is_some() => self.condemned_bytes += len,
-                Verdict::Keep => {}
-                Verdict::Touch => touch.push(*id),
-                Verdict::Condemn => {
-                    self.condemned_bytes += len;
-                    condemn.push(*id);
-                }
-                Verdict::Drop => drop.push((*id, len)),
-            }
-            if referenced {
-                // A timestamp from a clock that was ahead must not keep the chunk fresh until then.
-                let is_young = now.checked_sub(info.stored_ms).is_some_and(|age| age < FRESH_MS);
-                let fresh = info.stored_ms > self.new_map_ms && is_young;
-                // A damaged copy is no evidence that the next assigned disk should have one.
-                live.push((*id, fresh || damage.is_some()));
-                lost.extend(damage.map(|damage| (id.hash, damage.lost_segment)));
-            }
-        }
-        if !touch.is_empty() {
-            self.store.touch(touch).await?;
-        }
-        if !condemn.is_empty() {
-            metrics::counter!("cairn_chunks_condemned_total").increment(condemn.len() as u64);
-            self.store.condemn(condemn).await?;
-        }
-        for drops in drop.chunks(MAX_CONCURRENT_DELETES) {
-            let dropped =
-                futures::future::try_join_all(drops.iter().map(|(id, _)| self.store.drop_condemned(*id, grace_ms)));
-            for ((_, len), _) in drops.iter().zip(dropped.await?).filter(|(_, dropped)| *dropped) {
-                metrics::counter!("cairn_chunks_dropped_total").increment(1);
-                // If the file system cannot punch holes, space is freed only with the whole segment, which the chunk
-                // store counts itself.
-                self.progress.note(0, if self.store.can_punch() { *len } else { 0 });
-            }
-        }
+        let swept = mark_and_sweep(&*self.world, &self.store, &self.progress, group, chunks).await?;
+        self.condemned_bytes += swept.condemned_bytes;
         self.progress.note(chunks.len(), 0);
-        self.queue_lost(group, lost).await?;
-        if check_homes { self.check_placement(group, live).await } else { Ok(()) }
-    }
-
-    /// Queues for repair those chunks in `lost` that an object or upload still needs. `lost` has the hash of each chunk
-    /// whose copy on this disk is damaged, and its segment if that file was deleted or truncated. The disk itself
-    /// forgets corrupt copies at a restart.
-    async fn queue_lost(&mut self, group: GroupId, lost: Vec<([u8; 32], Option<u64>)>) -> Result<(), StepError> {
-        let needed = self.world.client().needed(group, lost.iter().map(|(hash, _)| *hash).collect()).await?;
-        let (hashes, segments): (Vec<[u8; 32]>, Vec<Option<u64>>) =
-            lost.into_iter().zip(needed).filter(|(_, needed)| *needed).map(|(lost, _)| lost).unzip();
-        if hashes.is_empty() {
+        note_lost_segments(self.disk, &mut self.lost_segments, swept.lost_segments);
+        if !check_homes {
             return Ok(());
         }
-        for segment in segments.into_iter().flatten() {
-            // A file that was truncated while the node was stopped is first noticed here.
-            if self.lost_segments.insert(segment) {
-                tracing::warn!(disk = %self.disk, segment, "queueing the chunks of a deleted or truncated segment for repair");
-            }
-        }
-        let command = Command::QueueRepair { hashes, known: Vec::new() };
-        self.world.client().command(group, command).await?.map(drop).map_err(|_| StepError::Answer)
+        let referenced = chunks.iter().zip(swept.referenced).filter(|(_, referenced)| *referenced);
+        let live = referenced.map(|((id, info, damage), _)| {
+            // A timestamp from a clock that was ahead must not keep the chunk fresh until then.
+            let is_young = now.checked_sub(info.stored_ms).is_some_and(|age| age < FRESH_MS);
+            let fresh = info.stored_ms > self.new_map_ms && is_young;
+            // A damaged copy is no evidence that the next assigned disk should have one.
+            (*id, fresh || damage.is_some())
+        });
+        let live = live.collect();
+        self.check_placement(group, live).await
     }
 
     /// Checks that the assigned disk after this one has a copy of each chunk. Every assigned disk checks its successor,

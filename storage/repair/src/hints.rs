@@ -1,0 +1,143 @@
+//! Garbage hints: a group's leader tells disks which of their pieces lose a reference, so that no disk has to scan for
+//! garbage. Hints for a disk that is down wait in bounded memory. A lost hint only delays space until the next full
+//! scan.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use cairn_storage_api::client::{DiskError, MAX_PIECES};
+use cairn_storage_base::timer;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::World;
+
+/// The most undelivered hints that a node keeps, in about 16 MiB.
+const MAX_PENDING: usize = 262_144;
+/// How long one call may take before its hints count as undelivered.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How many disks are called concurrently.
+const CONCURRENT_DISKS: usize = 16;
+
+/// Sends a node's hints, and keeps the undelivered ones.
+#[derive(Default)]
+pub struct Hints {
+    pending: Mutex<Pending>,
+    has_pending: Notify,
+}
+
+/// The undelivered hints of each disk. No set is empty.
+#[derive(Default)]
+struct Pending(HashMap<DiskId, BTreeSet<ChunkId>>);
+
+impl Pending {
+    /// Keeps as many of `ids` as fit within `limit` hints in all, and returns how many did not fit.
+    fn keep(&mut self, disk: DiskId, ids: &[ChunkId], limit: usize) -> usize {
+        let room = limit.saturating_sub(self.0.values().map(BTreeSet::len).sum());
+        for id in ids.iter().take(room) {
+            self.0.entry(disk).or_default().insert(*id);
+        }
+        ids.len().saturating_sub(room)
+    }
+
+    /// Returns the next hints of a disk, which stay pending.
+    fn next(&self, disk: DiskId) -> Vec<ChunkId> {
+        self.0.get(&disk).into_iter().flatten().take(MAX_PIECES).copied().collect()
+    }
+
+    fn remove(&mut self, disk: DiskId, ids: &[ChunkId]) {
+        let Some(kept) = self.0.get_mut(&disk) else { return };
+        for id in ids {
+            kept.remove(id);
+        }
+        if kept.is_empty() {
+            self.0.remove(&disk);
+        }
+    }
+}
+
+impl Hints {
+    /// Hints every piece that the chunks may have, on the disks that their rows name.
+    pub async fn send(&self, world: &dyn World, group: GroupId, hashes: &[[u8; 32]]) {
+        let by_disk = pieces_by_disk(&world.client().map(), group, hashes);
+        let send = |(disk, ids): (DiskId, Vec<ChunkId>)| async move {
+            // A disk that has failed to take hints is left to `retry`, so that it does not slow down collection.
+            let is_behind = self.pending.lock().0.contains_key(&disk);
+            if is_behind || deliver(world, disk, &ids).await.is_err() {
+                let dropped = self.pending.lock().keep(disk, &ids, MAX_PENDING);
+                metrics::counter!("cairn_garbage_hints_dropped_total").increment(dropped as u64);
+                self.has_pending.notify_one();
+            }
+        };
+        futures::stream::iter(by_disk).for_each_concurrent(CONCURRENT_DISKS, send).await;
+    }
+
+    /// Delivers pending hints once their disks respond. Runs until cancelled.
+    pub async fn retry(&self, world: &dyn World) {
+        loop {
+            if self.pending.lock().0.is_empty() {
+                self.has_pending.notified().await;
+            }
+            tokio::time::sleep(timer::until_next(RETRY_INTERVAL)).await;
+            let map = world.client().map();
+            self.pending.lock().0.retain(|disk, _| is_member(&map, *disk));
+            let disks: Vec<DiskId> = self.pending.lock().0.keys().copied().collect();
+            let flush = |disk: DiskId| async move {
+                loop {
+                    let ids = self.pending.lock().next(disk);
+                    if ids.is_empty() || deliver(world, disk, &ids).await.is_err() {
+                        break;
+                    }
+                    self.pending.lock().remove(disk, &ids);
+                }
+            };
+            futures::stream::iter(disks).for_each_concurrent(CONCURRENT_DISKS, flush).await;
+        }
+    }
+}
+
+fn is_member(map: &ClusterMap, disk: DiskId) -> bool {
+    map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed)
+}
+
+/// Returns the pieces that each disk may have of the chunks, in all current and retiring forms.
+fn pieces_by_disk(map: &ClusterMap, group: GroupId, hashes: &[[u8; 32]]) -> HashMap<DiskId, Vec<ChunkId>> {
+    let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
+    for chunk in hashes.iter().map(|hash| ChunkId { group, hash: *hash }) {
+        for (form, table) in map.layout.tables() {
+            for (disk, position) in table.row_of(&chunk).holders() {
+                by_disk.entry(disk).or_default().extend(chunk.piece(form, position));
+            }
+        }
+    }
+    by_disk.retain(|disk, _| is_member(map, *disk));
+    by_disk
+}
+
+async fn deliver(world: &dyn World, disk: DiskId, ids: &[ChunkId]) -> Result<(), DiskError> {
+    let service = world.repair_disk(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
+    for batch in ids.chunks(MAX_PIECES) {
+        let sent = tokio::time::timeout(TIMEOUT, service.ranges()?.hint_garbage(batch.to_vec())).await;
+        sent.unwrap_or_else(|_| Err(DiskError::Unavailable("the call timed out".to_owned())))
+            .inspect_err(|error| tracing::debug!(%disk, %error, "failed to send garbage hints; will retry"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pending_hints_are_bounded_over_all_disks() {
+        let ids: Vec<_> = (0..4).map(|number| ChunkId::of(GroupId(1), &[number])).collect();
+        let (mut pending, disks) = (Pending::default(), [1, 2, 3].map(|number| DiskId([number; 16])));
+        assert_eq!(disks.map(|disk| pending.keep(disk, &ids, 6)), [0, 2, 4]);
+        assert_eq!(disks.map(|disk| pending.next(disk).len()), [4, 2, 0]);
+        pending.remove(disks[0], &ids);
+        assert_eq!(pending.0.keys().collect::<Vec<_>>(), [&disks[1]]);
+    }
+}
