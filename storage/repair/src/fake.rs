@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use cairn_storage_api::client::blocks::BLOCK_LEN;
 use cairn_storage_api::client::{
     Client, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
-use cairn_storage_api::status::{Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::status::{
+    DamagedCopy, Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus,
+};
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Leaver, NodeEntry, NodeId, Pressure,
     Row, Scheme, ShardTable, Slot, Table,
@@ -35,6 +38,8 @@ pub struct Disk {
     pub unreadable: Mutex<HashSet<ChunkId>>,
     /// The pieces that garbage collection has marked.
     pub marked: Mutex<HashSet<ChunkId>>,
+    /// The masks of the bad blocks of damaged pieces, until they are stored again.
+    pub bad_blocks: Mutex<HashMap<ChunkId, u128>>,
     pub reads: AtomicUsize,
     pub verifications: AtomicUsize,
     /// The number of calls of `list_spans`, and of the pieces that they returned.
@@ -231,6 +236,7 @@ impl DiskService for Disk {
             return ready(Err(DiskError::Full)).boxed();
         }
         self.unreadable.lock().remove(&id);
+        self.bad_blocks.lock().remove(&id);
         self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into())))
     }
 
@@ -238,6 +244,10 @@ impl DiskService for Disk {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if self.unreadable.lock().contains(&id) {
             return ready(Err(DiskError::Unreadable("a bad sector".to_owned()))).boxed();
+        }
+        let bad = self.bad_blocks.lock().get(&id).copied().unwrap_or(0);
+        if (range.start / BLOCK_LEN..range.end.div_ceil(BLOCK_LEN)).any(|block| bad >> block & 1 == 1) {
+            return ready(Err(DiskError::Corrupt)).boxed();
         }
         let found = self.chunks.lock().get(&id).map(|data| data.slice(range.start as usize..range.end as usize));
         ready(found.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed()
@@ -265,7 +275,9 @@ impl RangeService for Disk {
     }
 
     fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
-        self.respond(|disk| ids.iter().map(|id| Some(disk.info(*id, disk.chunks.lock().get(id)?))).collect())
+        let is_intact = |id: &ChunkId| !self.bad_blocks.lock().contains_key(id);
+        let info = |id: &ChunkId| Some(self.info(*id, self.chunks.lock().get(id).filter(|_| is_intact(id))?));
+        self.respond(|_| ids.iter().map(info).collect())
     }
 
     fn fetch(&self, pieces: Vec<(ChunkId, u32)>) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, DiskError>> {
@@ -303,6 +315,14 @@ impl RepairService for Disk {
     fn stat(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<Stat>>, DiskError>> {
         let stat = |data: &Bytes| Stat { len: data.len() as u32, stored_ms: u64::MAX };
         self.respond(|disk| ids.iter().map(|id| disk.chunks.lock().get(id).map(stat)).collect())
+    }
+
+    fn damaged(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<DamagedCopy>>, DiskError>> {
+        let damaged = |id: &ChunkId| {
+            let bad_blocks = *self.bad_blocks.lock().get(id)?;
+            Some(DamagedCopy { len: self.chunks.lock().get(id)?.len() as u32, bad_blocks })
+        };
+        self.respond(|_| ids.iter().map(damaged).collect())
     }
 
     fn scrub(&self, _: bool) -> BoxFuture<'_, Result<ScrubStatus, DiskError>> {

@@ -14,6 +14,7 @@ use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, Form, Sh
 use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk};
 use cairn_storage_erasure::stripe;
 
+use super::rebuild_stripe::rebuild_stripe;
 use super::{End, Heal};
 use crate::plan::{CopyState, RepairWork, need};
 use crate::rebuild::rebuild;
@@ -124,11 +125,20 @@ impl Heal<'_> {
             }
         }
         let Err(mut failure) = result else { return result };
-        let disks = self.map.disks.iter().filter_map(|disk| self.world.repair_disk(disk.id)).collect();
-        match rebuild(disks, chunk).await {
-            Ok(data) => return Ok(data),
-            Err(error) if matches!(failure, DiskError::NotFound) => failure = error,
-            Err(_) => {}
+        for (form, table) in self.map.layout.tables() {
+            let rebuilt = if let Form::Shards(scheme) = form {
+                let holder = |(disk, index)| Some((self.world.repair_disk(disk)?, index));
+                let holders = table.row_of(&chunk).holders().filter_map(holder).collect();
+                rebuild_stripe(holders, chunk, scheme).await
+            } else {
+                let disks = self.map.disks.iter().filter_map(|disk| self.world.repair_disk(disk.id)).collect();
+                rebuild(disks, chunk).await
+            };
+            match rebuilt {
+                Ok(data) => return Ok(data),
+                Err(error) if matches!(failure, DiskError::NotFound) => failure = error,
+                Err(_) => {}
+            }
         }
         if matches!(failure, DiskError::NotFound | DiskError::Corrupt) {
             metrics::counter!("cairn_repairs_without_source_total").increment(1);

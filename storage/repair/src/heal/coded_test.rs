@@ -115,3 +115,20 @@ async fn an_unreadable_shard_is_rewritten_and_a_chunk_without_a_source_stays_que
     test.world.cluster.referenced.lock().clear();
     assert!(test.round(chunk).await);
 }
+
+#[tokio::test]
+async fn a_chunk_whose_shards_are_all_damaged_is_rebuilt_if_each_block_has_enough_good_ones() {
+    for (masks, can_rebuild) in [([0b011, 0b101, 0b010, 0b100], true), ([0b001, 0b101, 0b011, 0b100], false)] {
+        let test = Test::new();
+        let chunk = test.queue(test.scheme, &[1, 2, 3, 4], &[]);
+        let disks = [1, 2, 3, 4].map(|disk| test.world.disk(disk_id(disk)));
+        let before = disks.map(|disk| disk.chunks.lock().clone());
+        for ((disk, shard), mask) in disks.iter().zip(test.scheme.shards()).zip(masks) {
+            disk.bad_blocks.lock().insert(chunk.with_shard(shard), mask);
+        }
+        assert_eq!(test.round(chunk).await, can_rebuild);
+        assert_eq!(disks.map(|disk| disk.bad_blocks.lock().is_empty()), [can_rebuild; 4]);
+        assert!(disks.map(|disk| disk.chunks.lock().clone()) == before);
+        assert_eq!(test.reads() > 0, can_rebuild);
+    }
+}
