@@ -7,10 +7,13 @@
 //! | `relocate` | Converts and hands over the pieces that do not belong on the disk, then deletes them |
 
 mod check;
+mod fence;
 mod fill;
 mod relocate;
 
+use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_storage_api::status::RangeReport;
 use cairn_storage_base::types::{ClusterMap, DiskId};
@@ -26,7 +29,34 @@ pub struct RangeProgress {
     fill: fill::Progress,
     relocate: relocate::Progress,
     /// Notified after pieces were added to `Worklist::Placement`.
-    placement_work: Notify,
+    placement_work: Signal,
+    pub fence: fence::Fence,
+}
+
+/// A [`Notify`] that counts its notifications, so that a disk is unsettled before the notified task wakes.
+#[derive(Default)]
+struct Signal {
+    notify: Notify,
+    count: AtomicU64,
+}
+
+impl Signal {
+    fn notify_one(&self) {
+        self.count.fetch_add(1, Ordering::AcqRel);
+        self.notify.notify_one();
+    }
+
+    fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+}
+
+impl Deref for Signal {
+    type Target = Notify;
+
+    fn deref(&self) -> &Notify {
+        &self.notify
+    }
 }
 
 impl RangeProgress {
@@ -41,7 +71,10 @@ impl RangeProgress {
 
     /// Whether the disk has no work on placement left under `map`, and has checked that.
     pub fn is_settled(&self, map: &ClusterMap, disk: DiskId) -> bool {
-        self.check.is_settled(map) && self.fill.is_settled(map, disk) && self.relocate.is_settled(map, disk)
+        // `check` goes first: it signals the work that it finds before it counts as settled.
+        self.check.is_settled(map)
+            && self.fill.is_settled(map, disk)
+            && self.relocate.is_settled(map, disk, self.placement_work.count())
     }
 }
 

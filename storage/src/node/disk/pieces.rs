@@ -15,22 +15,24 @@ use super::LocalDisk;
 /// How many pieces one call reads concurrently.
 const CONCURRENT_READS: usize = 8;
 
-fn piece_info(id: ChunkId, info: ChunkInfo) -> PieceInfo {
-    let ChunkInfo { len, stored_ms, touched_ms, condemned_ms } = info;
-    PieceInfo { id, len, stored_ms, touched_ms, is_marked: condemned_ms.is_some() }
-}
-
 impl LocalDisk {
     /// Stores a shard of the current scheme. The scheme is checked again afterwards, so every acknowledged shard was in
     /// the index before this node learned that its scheme is retiring, and conversion finds it.
     pub(super) async fn put_shard(&self, id: ChunkId, data: Vec<Bytes>) -> Result<(), DiskError> {
-        let check = || match self.map.read().layout.scheme() == id.shard().map(|shard| shard.scheme()) {
-            true => Ok(()),
-            false => Err(DiskError::Refused(format!("{} is not the redundancy in this node's cluster map", id.form()))),
-        };
-        check()?;
+        self.check_scheme(id).await?;
         self.serving()?.put(id, data).await?;
-        check()
+        self.check_scheme(id).await
+    }
+
+    async fn check_scheme(&self, id: ChunkId) -> Result<(), DiskError> {
+        let map = self.map.read().clone();
+        if map.layout.scheme() != id.shard().map(|shard| shard.scheme()) {
+            return Err(DiskError::Refused(format!("{} is not the redundancy in this node's cluster map", id.form())));
+        }
+        if !self.ranges.fence.admits(&self.store, map.epoch).await? {
+            return Err(DiskError::Refused("this node has not fetched the current cluster map yet".to_owned()));
+        }
+        Ok(())
     }
 }
 
@@ -42,7 +44,7 @@ impl RangeService for LocalDisk {
     ) -> BoxFuture<'_, Result<Vec<PieceInfo>, DiskError>> {
         async move {
             self.serving()?;
-            let (store, limit) = (self.store.clone(), limit as usize);
+            let (store, ranges, limit) = (self.store.clone(), self.ranges.clone(), limit as usize);
             let list = move || {
                 let mut found = Vec::new();
                 for span in spans {
@@ -55,7 +57,7 @@ impl RangeService for LocalDisk {
                         metrics::counter!("cairn_index_entries_read_total").increment(page.len() as u64);
                         let next = page.last().map(|(id, ..)| *id).filter(|_| page.len() == wanted);
                         let intact = page.into_iter().filter(|(id, _, damage)| damage.is_none() && Some(*id) != seen);
-                        found.extend(intact.map(|(id, info, _)| piece_info(id, info)));
+                        found.extend(intact.map(|(id, info, _)| ranges.fence.describe(id, info)));
                         let Some(next) = next else { break };
                         (start, seen) = (next, Some(next));
                     }
@@ -71,7 +73,7 @@ impl RangeService for LocalDisk {
     fn lookup(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<Option<PieceInfo>>, DiskError>> {
         async move {
             let infos = self.describe(ids.clone(), |info, damage| damage.is_none().then_some(info)).await?;
-            Ok(ids.into_iter().zip(infos).map(|(id, info)| Some(piece_info(id, info?))).collect())
+            Ok(ids.into_iter().zip(infos).map(|(id, info)| Some(self.ranges.fence.describe(id, info?))).collect())
         }
         .boxed()
     }
@@ -98,9 +100,11 @@ impl RangeService for LocalDisk {
             // Wait for `release` calls that started under an earlier cluster map.
             drop(self.release_lock.write().await);
             let store = self.serving()?;
-            let touched = store.touch(pieces.iter().map(|(id, _)| *id).collect()).await?;
-            let checks = futures::stream::iter(pieces.into_iter().zip(touched)).map(|((id, epoch), exists)| {
-                let is_wanted = exists && is_current(&id, epoch);
+            // A caller with another map must not touch pieces: that would make the rightful releases fail.
+            let current = pieces.iter().filter(|(id, epoch)| is_current(id, *epoch)).map(|(id, _)| *id).collect();
+            let mut touched = store.touch(current).await?.into_iter();
+            let checks = futures::stream::iter(pieces).map(|(id, epoch)| {
+                let is_wanted = is_current(&id, epoch) && touched.next() == Some(true);
                 async move { is_wanted && store.verify(id).await.is_ok() }
             });
             Ok(checks.buffered(CONCURRENT_READS).collect().await)
@@ -110,19 +114,21 @@ impl RangeService for LocalDisk {
 
     fn release(&self, pieces: Vec<Release>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         async move {
-            let lens = self.describe(pieces.iter().map(|piece| piece.id).collect(), |info, _| Some(info.len)).await?;
+            let infos = self.describe(pieces.iter().map(|piece| piece.id).collect(), |info, _| Some(info)).await?;
             let _release_guard = self.release_lock.read().await;
             let map = self.map.read().clone();
-            let may_go = |(piece, len): (&Release, Option<u32>)| {
-                map.layout.uses_ranges()
+            let deletion = |(piece, info): (&Release, Option<ChunkInfo>)| {
+                let info = info?;
+                let may_go = map.layout.uses_ranges()
                     && map.layout.assignment_epoch(&piece.id) == piece.epoch
-                    && len.is_some_and(|len| !map.layout.belongs_on(&piece.id, len, self.id()))
+                    && !map.layout.belongs_on(&piece.id, info.len, self.id())
+                    && self.ranges.fence.describe(piece.id, info).touched_ms == piece.touched_ms;
+                may_go.then_some((piece.id, info.touched_ms))
             };
-            let allowed: Vec<bool> = pieces.iter().zip(lens).map(may_go).collect();
-            let going = pieces.iter().zip(&allowed).filter(|(_, allowed)| **allowed);
-            let going = going.map(|(piece, _)| (piece.id, piece.touched_ms)).collect();
+            let allowed: Vec<_> = pieces.iter().zip(infos).map(deletion).collect();
+            let going = allowed.iter().flatten().copied().collect();
             let mut deleted = self.serving()?.delete_untouched(going).await?.into_iter();
-            Ok(allowed.into_iter().map(|allowed| allowed && deleted.next() == Some(true)).collect())
+            Ok(allowed.into_iter().map(|allowed| allowed.is_some() && deleted.next() == Some(true)).collect())
         }
         .boxed()
     }
