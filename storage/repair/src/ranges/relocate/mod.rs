@@ -23,33 +23,229 @@
 //!
 //! [`gc_verdict`]: crate::plan::gc_verdict
 
+mod batch;
+mod decide;
+#[cfg(test)]
+mod fixture_test;
 #[cfg(test)]
 mod model_test;
+mod pass;
+#[cfg(test)]
+mod relocate_test;
+mod transfer;
 
+use std::collections::{BTreeSet, HashSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use cairn_storage_api::client::DiskError;
 use cairn_storage_api::status::RowVersion;
-use cairn_storage_base::types::{ClusterMap, DiskId, Epoch, Scheme};
+use cairn_storage_base::timer;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, Row, Scheme};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
+use self::batch::Rules;
+use self::decide::{is_replaced, leaving_rows, rows_naming};
+use self::pass::{Schedule, Source, Tally, Worker};
 use super::RangeDisk;
 
+/// How often an idle source checks for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How many rows share batches, and are reported together.
+const ROWS_PER_PASS: usize = 32;
+
 #[derive(Default)]
-pub struct Progress;
+pub struct Progress(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    released: BTreeSet<RowVersion>,
+    retired: Vec<(Scheme, Epoch)>,
+    /// The count of `placement_work` signals before the last pass over the worklist, if that pass left nothing.
+    emptied_at: Option<u64>,
+    /// The pieces left in each source. That of the rows is an estimate until they are listed.
+    in_rows: u64,
+    in_worklist: u64,
+    in_retiring: u64,
+}
 
 impl Progress {
     pub fn released(&self) -> Vec<RowVersion> {
-        Vec::new()
+        self.0.lock().released.iter().copied().collect()
     }
 
     pub fn retired(&self) -> Vec<(Scheme, Epoch)> {
-        Vec::new()
+        self.0.lock().retired.clone()
     }
 
     pub fn remaining(&self) -> u64 {
-        0
+        let state = self.0.lock();
+        state.in_rows + state.in_worklist + state.in_retiring
     }
 
-    pub fn is_settled(&self, _map: &ClusterMap, _disk: DiskId, _signals: u64) -> bool {
-        true
+    /// `signals` is the current count of `placement_work` signals.
+    pub fn is_settled(&self, map: &ClusterMap, disk: DiskId, signals: u64) -> bool {
+        let is_draining = map.disk(disk).is_some_and(|entry| !entry.accepts_chunks());
+        let state = self.0.lock();
+        state.emptied_at == Some(signals)
+            && state.unretired(map).is_empty()
+            && leaving_rows(&map.layout, disk).all(|(version, _)| state.released.contains(&version))
+            && !(is_draining && rows_naming(&map.layout, disk) > 0)
     }
 }
 
-pub async fn run(_disk: &RangeDisk) {}
+impl State {
+    /// Returns the retiring schemes that the disk has yet to report under `map`.
+    fn unretired(&self, map: &ClusterMap) -> Vec<Scheme> {
+        let schemes = map.layout.retiring.iter().map(|shards| shards.scheme);
+        schemes.filter(|scheme| !self.retired.contains(&(*scheme, map.layout.epoch))).collect()
+    }
+}
+
+/// Works on the three sources of pieces until cancelled.
+pub async fn run(disk: &RangeDisk) {
+    let worker = Worker::new(disk);
+    tokio::join!(Box::pin(leave_rows(&worker)), Box::pin(empty_worklist(&worker)), Box::pin(retire_schemes(&worker)));
+}
+
+async fn tick() {
+    tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
+}
+
+/// Counts a pass that this disk failed as blocked, so that it is repeated.
+fn or_blocked(disk: &RangeDisk, result: Result<Tally, DiskError>) -> Tally {
+    result.unwrap_or_else(|error| {
+        tracing::debug!(disk = %disk.id, %error, "a pass over misplaced pieces failed; will retry");
+        Tally { blocked: 1, ..Tally::default() }
+    })
+}
+
+/// Hands over the pieces of the rows that the disk is leaving.
+async fn leave_rows(worker: &Worker<'_>) {
+    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let (mut schedule, mut finished_under) = (Schedule::default(), None);
+    loop {
+        let (map, started) = (disk.world.client().map(), Instant::now());
+        let generation = disk.world.generation();
+        if finished_under != Some(map.epoch) && schedule.is_due(generation, false, started) {
+            let mut rows: Vec<(RowVersion, &Row)> = leaving_rows(&map.layout, disk.id).collect();
+            let current: BTreeSet<RowVersion> = rows.iter().map(|(version, _)| *version).collect();
+            let released = &state.lock().released & &current;
+            rows.retain(|(version, row)| !released.contains(version) && is_replaced(version.form, row, disk.id));
+            state.lock().released = released;
+            let tally = release_rows(worker, &map, &rows).await;
+            schedule.record(generation, tally, started, Instant::now());
+            finished_under = (tally.left() == 0).then_some(map.epoch);
+        }
+        tick().await;
+    }
+}
+
+async fn release_rows(worker: &Worker<'_>, map: &ClusterMap, rows: &[(RowVersion, &Row)]) -> Tally {
+    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let per_row = disk.store.usage().chunks.div_ceil(rows_naming(&map.layout, disk.id).max(1) as u64);
+    let (mut tally, mut unlisted) = (Tally::default(), rows.len() as u64);
+    for rows in rows.chunks(ROWS_PER_PASS) {
+        state.lock().in_rows = tally.left() + unlisted * per_row;
+        let mut unfinished = HashSet::new();
+        let mut on_left = |id: ChunkId| {
+            unfinished.extend(map.layout.table(id.form()).map(|table| (id.form(), table.number_of(&id) as u32)));
+        };
+        let source = Source::Spans(spans_of(map, disk.id, rows).into());
+        let result = worker.pass(&source, Rules { is_retiring: false, may_defer: false }, None, &mut on_left).await;
+        if result.is_ok() {
+            let versions = rows.iter().map(|(version, _)| *version);
+            state.lock().released.extend(versions.filter(|row| !unfinished.contains(&(row.form, row.number))));
+        }
+        tally.add(or_blocked(disk, result));
+        unlisted -= rows.len() as u64;
+    }
+    state.lock().in_rows = tally.left();
+    tally
+}
+
+/// Returns the sorted spans of the pieces that `disk` stored in the slots that it lost.
+fn spans_of(map: &ClusterMap, disk: DiskId, rows: &[(RowVersion, &Row)]) -> Vec<RangeInclusive<ChunkId>> {
+    let mut spans = Vec::new();
+    for (version, row) in rows {
+        let Some(table) = map.layout.table(version.form) else { continue };
+        for leaver in row.leaving.iter().filter(|leaver| leaver.disk == disk) {
+            let like = |group| ChunkId { group, hash: [0; 32] }.piece(version.form, leaver.position.into());
+            spans.extend(map.metadata_groups().filter_map(like).map(|id| table.id_span(version.number as usize, id)));
+        }
+    }
+    spans.sort_unstable_by_key(|span| *span.start());
+    spans.dedup();
+    spans
+}
+
+/// Works through `Worklist::Placement`.
+async fn empty_worklist(worker: &Worker<'_>) {
+    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let (mut schedule, mut last) = (Schedule::default(), None);
+    loop {
+        let (generation, started) = (disk.world.generation(), Instant::now());
+        let signals = disk.progress.placement_work.count();
+        // `retire_schemes` converts these shards. Any that remain afterwards are handled here.
+        let except: Vec<Form> =
+            state.lock().unretired(&disk.world.client().map()).into_iter().map(Form::Shards).collect();
+        let inputs = Some((signals, except.clone()));
+        let is_new = inputs != last;
+        let is_empty = state.lock().emptied_at.is_some();
+        if (is_new || !is_empty) && schedule.is_due(generation, is_new, started) {
+            let rules = Rules { is_retiring: false, may_defer: schedule.may_defer(started) };
+            let on_count = |count: u64| state.lock().in_worklist = count;
+            let source = Source::Worklist { except };
+            let tally = or_blocked(disk, worker.pass(&source, rules, Some(&on_count), &mut |_| {}).await);
+            schedule.record(generation, tally, started, Instant::now());
+            last = inputs;
+            on_count(tally.left());
+            state.lock().emptied_at = (tally.left() == 0).then_some(signals);
+        }
+        tokio::select! {
+            () = tick() => {}
+            () = disk.progress.placement_work.notified() => {}
+        }
+    }
+}
+
+/// Converts the shards of retiring schemes.
+async fn retire_schemes(worker: &Worker<'_>) {
+    let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
+    let mut schedule = Schedule::default();
+    loop {
+        let (generation, started) = (disk.world.generation(), Instant::now());
+        let map = disk.world.client().map();
+        let is_current = |(scheme, epoch): &(Scheme, Epoch)| {
+            *epoch == map.layout.epoch && map.layout.retiring.iter().any(|shards| shards.scheme == *scheme)
+        };
+        state.lock().retired.retain(is_current);
+        let mut schemes = state.lock().unretired(&map);
+        let on_count = |count: u64| state.lock().in_retiring = count;
+        if schemes.is_empty() {
+            on_count(0);
+            schedule = Schedule::default();
+        } else if schedule.is_due(generation, false, started) {
+            schemes.sort_unstable();
+            let source = Source::Spans(schemes.iter().map(|scheme| scheme.id_span()).collect());
+            let rules = Rules { is_retiring: true, may_defer: schedule.may_defer(started) };
+            let mut unfinished = HashSet::new();
+            let mut on_left = |id: ChunkId| {
+                unfinished.insert(id.form());
+            };
+            let result = match disk.progress.fence.raise(&disk.store, map.layout.epoch).await {
+                Ok(()) => worker.pass(&source, rules, Some(&on_count), &mut on_left).await,
+                Err(error) => Err(error),
+            };
+            if result.is_ok() && disk.world.client().map().layout.epoch == map.layout.epoch {
+                schemes.retain(|scheme| !unfinished.contains(&Form::Shards(*scheme)));
+                state.lock().retired.extend(schemes.into_iter().map(|scheme| (scheme, map.layout.epoch)));
+            }
+            let tally = or_blocked(disk, result);
+            schedule.record(generation, tally, started, Instant::now());
+            on_count(tally.left());
+        }
+        tick().await;
+    }
+}

@@ -1,0 +1,322 @@
+//! Tests of the `relocate` task on real chunk stores.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_storage_base::shard::{Trailer, trailer_offset};
+use cairn_storage_base::types::{
+    ChunkId, DiskState, Epoch, Form, GroupId, Leaver, Row, Scheme, ShardTable, Slot, Table,
+};
+use cairn_storage_chunk::Worklist;
+use cairn_storage_erasure::stripe;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::fixture_test::{Disk, Fixture, disk_id};
+use super::pass::{Schedule, Tally};
+use crate::{RangeDisk, RangeProgress, World};
+
+const LONG: usize = 200_000;
+
+fn table(disks: &[usize], epoch: Epoch) -> Arc<Table> {
+    let slots = disks.iter().map(|disk| Slot { disk: disk_id(*disk), filling: false }).collect();
+    Arc::new(Table::new(vec![Row { epoch, slots, leaving: Vec::new() }; 2]).unwrap())
+}
+
+fn scheme(data: u8, parity: u8) -> Scheme {
+    Scheme::new(data, parity).unwrap()
+}
+
+fn chunk(seed: u32, len: usize) -> (ChunkId, Bytes) {
+    let mut data = vec![0; len];
+    blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof().fill(&mut data);
+    (ChunkId::of(GroupId(1 + seed % 2), &data), data.into())
+}
+
+async fn until(what: &str, is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "{what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Five disks, with all copies assigned to the first three.
+fn fixture() -> Arc<Fixture> {
+    let fixture = Fixture::new(5);
+    fixture.change(|map| map.layout.copies = Some(table(&[0, 1, 2], map.epoch)));
+    fixture
+}
+
+impl Fixture {
+    fn disk(&self, at: usize) -> &Disk {
+        &self.cluster.disks[at]
+    }
+
+    fn start(self: &Arc<Self>, disks: impl IntoIterator<Item = usize>) -> JoinSet<()> {
+        let run = |at| {
+            let Disk { id, store, progress, .. } = self.disk(at);
+            let (store, progress) = (store.clone(), progress.clone());
+            let disk = RangeDisk { world: self.clone(), id: *id, store, walk: Arc::default(), progress };
+            async move { super::run(&disk).await }
+        };
+        disks.into_iter().map(run).collect()
+    }
+
+    /// Shard `i` goes to disk `i`.
+    fn set_scheme(&self, scheme: Option<Scheme>) {
+        self.change(|map| {
+            let shards = scheme
+                .map(|scheme| ShardTable { scheme, table: table(&(0..scheme.width()).collect::<Vec<_>>(), map.epoch) });
+            map.layout.retiring = std::mem::replace(&mut map.layout.shards, shards).into_iter().collect();
+            map.layout.epoch = map.epoch;
+        });
+    }
+
+    async fn put_copies(&self, seed: u32, len: usize, disks: &[usize]) -> ChunkId {
+        let (id, data) = chunk(seed, len);
+        for at in disks {
+            self.disk(*at).store.put(id, vec![data.clone()]).await.unwrap();
+        }
+        self.cluster.referenced.lock().insert(id.hash);
+        id
+    }
+
+    /// Stores the first `count` shards of an unreferenced chunk.
+    async fn put_shards(&self, seed: u32, scheme: Scheme, count: usize) -> ChunkId {
+        let (id, data) = chunk(seed, LONG);
+        for (shard, parts) in scheme.shards().zip(stripe::encode(id, scheme, &[data]).unwrap()).take(count) {
+            self.disk(shard.index()).store.put(id.with_shard(shard), parts).await.unwrap();
+        }
+        id
+    }
+
+    /// Puts all pieces of `disks` on the worklist, as `check` would with the misplaced ones.
+    async fn list_all(&self, disks: impl IntoIterator<Item = usize>) {
+        for at in disks {
+            let disk = self.disk(at);
+            let added = disk.store.list(None, 10_000).unwrap().into_iter().map(|(id, _)| (Worklist::Placement, id));
+            disk.store.change_work(Vec::new(), added.collect()).await.unwrap();
+            disk.progress.placement_work.notify_one();
+        }
+    }
+
+    fn is_settled(&self, at: usize) -> bool {
+        let progress = &self.disk(at).progress;
+        progress.relocate.is_settled(&self.client().map(), disk_id(at), progress.placement_work.count())
+    }
+
+    fn remaining(&self, at: usize) -> u64 {
+        self.disk(at).progress.relocate.remaining()
+    }
+
+    async fn settle(&self) {
+        until("all disks settle", || (0..5).all(|at| self.is_settled(at) && self.remaining(at) == 0)).await;
+    }
+
+    /// Returns the disks and forms of a chunk's pieces.
+    fn places(&self, chunk: ChunkId) -> Vec<(usize, Form)> {
+        let of_disk = |at: usize| self.disk(at).store.list(None, 10_000).unwrap().into_iter().map(move |it| (at, it.0));
+        (0..5).flat_map(of_disk).filter(|(_, id)| id.chunk() == chunk).map(|(at, id)| (at, id.form())).collect()
+    }
+
+    fn garbage(&self, at: usize) -> Vec<ChunkId> {
+        self.disk(at).store.work(Worklist::Garbage, None, 100).unwrap().iter().map(|item| item.id.chunk()).collect()
+    }
+}
+
+fn on(disks: impl IntoIterator<Item = usize>, form: Form) -> Vec<(usize, Form)> {
+    disks.into_iter().map(|disk| (disk, form)).collect()
+}
+
+#[tokio::test]
+async fn chunks_convert_to_shards_to_another_scheme_and_back_to_copies() {
+    let fixture = fixture();
+    // The second length is too short for 3+2, which the padding of its 2+1 shards hides.
+    let lens = [LONG, 3 * 65_536 - 1, 1_000, 3 * 65_536];
+    let mut chunks = Vec::new();
+    for (seed, len) in (0..).zip(lens) {
+        chunks.push((fixture.put_copies(seed, len, &[0, 1, 2]).await, len as u32));
+    }
+    let _tasks = fixture.start(0..5);
+    for next in [Some(scheme(2, 1)), Some(scheme(3, 2)), None] {
+        fixture.set_scheme(next);
+        fixture.list_all(0..5).await;
+        assert!(!fixture.is_settled(0));
+        fixture.settle().await;
+        let layout = fixture.client().map().layout.clone();
+        for (id, len) in &chunks {
+            let form = layout.form_for(*len);
+            let width = if let Form::Shards(scheme) = form { scheme.width() } else { 3 };
+            assert_eq!(fixture.places(*id), on(0..width, form), "{len} bytes under {next:?}");
+        }
+        let retired: Vec<_> = layout.retiring.iter().map(|shards| (shards.scheme, layout.epoch)).collect();
+        assert_eq!(fixture.disk(4).progress.relocate.retired(), retired);
+    }
+    for (seed, (id, len)) in (0..).zip(chunks) {
+        assert!(fixture.disk(2).store.get(id, 0..len).await.unwrap().concat() == chunk(seed, len as usize).1);
+    }
+}
+
+#[tokio::test]
+async fn the_first_holder_converts_a_chunk_once_and_another_takes_over_from_an_idle_one() {
+    let fixture = fixture();
+    let mut first_holders = BTreeSet::new();
+    for seed in 0..12 {
+        first_holders.insert(fixture.put_copies(seed, LONG, &[0, 1, 2]).await.hash[31] % 3);
+    }
+    assert_eq!(first_holders.len(), 3);
+    fixture.set_scheme(Some(scheme(2, 2)));
+    fixture.list_all([0]).await;
+    let _tasks = fixture.start([0]);
+    until("disk 0 converts its own share", || fixture.disk(3).puts.load(Relaxed) > 0).await;
+    until("disk 0 converts the rest", || fixture.is_settled(0)).await;
+    assert_eq!(fixture.disk(3).puts.load(Relaxed), 12);
+    assert!((0..4).all(|at| fixture.disk(at).store.usage().chunks == 12));
+}
+
+#[tokio::test]
+async fn a_leaver_waits_for_the_fill_then_pushes_what_is_missing_and_reports_its_rows() {
+    let fixture = fixture();
+    let copies = (0..1_200).map(|seed| fixture.put_copies(seed, 100, &[0, 1, 2, 3]));
+    futures::future::join_all(copies).await;
+    let missed = fixture.put_copies(2_000, 100, &[2]).await;
+    let garbage = fixture.put_copies(2_001, 100, &[2]).await;
+    fixture.cluster.referenced.lock().remove(&garbage.hash);
+    let change_rows = |change: &dyn Fn(&mut Row)| {
+        fixture.change(|map| Arc::make_mut(map.layout.copies.as_mut().unwrap()).rows_mut().iter_mut().for_each(change));
+    };
+    fixture.change(|map| map.disks[2].state = DiskState::Draining);
+    change_rows(&|row| {
+        row.slots[2] = Slot { disk: disk_id(3), filling: true };
+        row.leaving.push(Leaver { disk: disk_id(2), position: 2 });
+    });
+    let _tasks = fixture.start(0..5);
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    let progress = &fixture.disk(2).progress.relocate;
+    assert_eq!((fixture.disk(2).store.usage().chunks, progress.released().len()), (1_202, 0));
+
+    change_rows(&|row| row.slots[2].filling = false);
+    until("the rows are released", || progress.released().len() == 2).await;
+    assert_eq!(fixture.places(missed), on([0, 1, 3], Form::Copies));
+    assert_eq!((fixture.garbage(2), fixture.disk(2).store.usage().chunks), (vec![garbage], 1));
+    assert!(!fixture.is_settled(2), "rows still name the draining disk");
+    change_rows(&|row| row.leaving.clear());
+    fixture.settle().await;
+}
+
+#[tokio::test]
+async fn while_a_slot_is_down_or_full_a_chunk_is_not_converted_but_keeps_three_copies() {
+    let fixture = fixture();
+    let whole = fixture.put_copies(0, LONG, &[0, 1, 2]).await;
+    fixture.set_scheme(Some(scheme(2, 2)));
+    fixture.disk(3).is_down.store(true, Relaxed);
+    fixture.list_all(0..3).await;
+    let _tasks = fixture.start(0..5);
+    until("the chunk is counted", || (0..3).all(|at| fixture.remaining(at) == 1)).await;
+    fixture.disk(3).is_full.store(true, Relaxed);
+    fixture.disk(3).is_down.store(false, Relaxed);
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    assert!((0..5).all(|at| fixture.disk(at).reads.load(Relaxed) == 0) && !fixture.is_settled(0));
+
+    let (lacking, stray) = (fixture.put_copies(1, LONG, &[0]).await, fixture.put_copies(2, LONG, &[4]).await);
+    fixture.list_all([0, 4]).await;
+    let has_copies = |id| fixture.places(id) == on(0..3, Form::Copies);
+    until("the copies are restored", || [whole, lacking, stray].into_iter().all(has_copies)).await;
+    fixture.disk(3).is_full.store(false, Relaxed);
+    fixture.change(|_| {});
+    fixture.list_all(0..3).await;
+    fixture.settle().await;
+    assert_eq!(fixture.places(stray), on(0..4, Form::Shards(scheme(2, 2))));
+}
+
+#[tokio::test]
+async fn nothing_is_released_without_a_confirmation_or_against_wrong_parity() {
+    let (fixture, scheme) = (fixture(), scheme(2, 1));
+    fixture.set_scheme(Some(scheme));
+    let (unconfirmed, miscoded) = (fixture.put_copies(0, 100, &[3]).await, fixture.put_copies(1, LONG, &[4]).await);
+    fixture.put_shards(1, scheme, 2).await;
+    // The parity shard passes its own check, but has the payload of a data shard.
+    let data = Bytes::from(stripe::encode(miscoded, scheme, &[chunk(1, LONG).1]).unwrap()[0].concat());
+    let (payload, trailer) = data.split_at(trailer_offset(data.len() as u32) as usize);
+    let (id, payload) = (miscoded.piece(Form::Shards(scheme), 2).unwrap(), Bytes::copy_from_slice(payload));
+    let trailer = Trailer::decode(scheme, trailer).unwrap().encode(&id, std::slice::from_ref(&payload));
+    fixture.disk(2).store.put(id, vec![payload, trailer]).await.unwrap();
+
+    fixture.list_all([4]).await;
+    let _tasks = fixture.start(0..5);
+    until("the parity is tried twice", || fixture.disk(2).reads.load(Relaxed) >= 2).await;
+    fixture.disk(1).refuses_to_confirm.store(true, Relaxed);
+    fixture.list_all([3]).await;
+    until("the copy is pushed", || fixture.places(unconfirmed).len() >= 3).await;
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    assert_eq!(fixture.places(unconfirmed), on(0..4, Form::Copies));
+    assert!(fixture.places(miscoded).contains(&(4, Form::Copies)));
+    assert_eq!((fixture.remaining(3), fixture.remaining(4)), (1, 1));
+}
+
+#[tokio::test]
+async fn a_scheme_retires_once_no_readable_or_needed_stripe_is_left() {
+    let (fixture, old) = (fixture(), scheme(2, 2));
+    fixture.set_scheme(Some(old));
+    let uncommitted = fixture.put_shards(0, old, 3).await;
+    let unreadable = fixture.put_shards(1, old, 1).await;
+    fixture.cluster.referenced.lock().insert(unreadable.hash);
+    fixture.set_scheme(None);
+    let _tasks = fixture.start(0..5);
+    until("the unreadable chunk is queued", || fixture.cluster.queued.lock().contains(&unreadable.hash)).await;
+    until("the other is converted", || fixture.places(uncommitted) == on(0..3, Form::Copies)).await;
+    let disk = fixture.disk(0);
+    assert!(disk.progress.relocate.retired().is_empty() && !fixture.is_settled(0));
+
+    fixture.disk(3).is_down.store(true, Relaxed);
+    fixture.cluster.referenced.lock().clear();
+    fixture.change(|_| {});
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    assert!(disk.progress.relocate.retired().is_empty(), "the silent disk may have a shard");
+    fixture.disk(3).is_down.store(false, Relaxed);
+    fixture.change(|_| {});
+    fixture.settle().await;
+    assert_eq!(fixture.garbage(0), [unreadable]);
+
+    let (reopened, epoch) = (RangeProgress::default(), fixture.client().map().layout.epoch);
+    assert!(reopened.fence.admits(&disk.store, epoch).await.unwrap());
+    assert!(!reopened.fence.admits(&disk.store, Epoch(epoch.0 - 1)).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_missing_shard_is_rebuilt_a_stray_one_is_moved_and_a_forgotten_scheme_is_converted() {
+    let (fixture, current) = (fixture(), scheme(2, 2));
+    fixture.set_scheme(Some(current));
+    let (lacking, stray) = (fixture.put_shards(0, current, 3).await, fixture.put_shards(1, current, 3).await);
+    let last = stripe::encode(stray, current, &[chunk(1, LONG).1]).unwrap().pop().unwrap();
+    fixture.disk(4).store.put(stray.piece(Form::Shards(current), 3).unwrap(), last).await.unwrap();
+    let forgotten = fixture.put_shards(2, scheme(2, 1), 3).await;
+    let garbage = fixture.put_shards(3, scheme(2, 1), 1).await;
+    fixture.cluster.referenced.lock().extend([lacking.hash, stray.hash, forgotten.hash]);
+    fixture.list_all(0..5).await;
+    let _tasks = fixture.start(0..5);
+    fixture.settle().await;
+    for id in [lacking, stray, forgotten] {
+        assert_eq!(fixture.places(id), on(0..4, Form::Shards(current)));
+    }
+    assert_eq!(fixture.garbage(0), [garbage]);
+}
+
+#[test]
+fn a_stuck_source_backs_off_and_takes_over_only_without_progress() {
+    let (mut schedule, start) = (Schedule::default(), Instant::now());
+    let at = |seconds| start + Duration::from_secs(seconds);
+    for (second, deferred, may_defer) in [(0, 9, true), (3, 8, true), (6, 8, true), (7, 9, false), (8, 0, true)] {
+        schedule.record(0, Tally { deferred, ..Tally::default() }, at(second), at(second));
+        assert_eq!(schedule.may_defer(at(second)), may_defer, "after {second} s");
+    }
+    for _ in 0..10 {
+        schedule.record(0, Tally { blocked: 1, ..Tally::default() }, at(10), at(10));
+    }
+    assert!(!schedule.is_due(0, false, at(25)) && schedule.is_due(0, false, at(26)));
+    assert!(schedule.is_due(1, false, at(10)) && schedule.is_due(0, true, at(11)));
+}
