@@ -401,6 +401,8 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
             gc_grace_ms: settings.gc_grace.map(milliseconds),
             out_after_ms: settings.out_after.map(milliseconds),
         },
+        failures: settings.failures,
+        redundancy: settings.redundancy,
         metadata_groups: settings.metadata_groups,
         protocol: settings.calls.protocol,
         certificates: settings.calls.certificates.clone(),

@@ -23,6 +23,7 @@ mod startup;
 use std::path::PathBuf;
 
 use bytesize::ByteSize;
+use cairn_storage::types::Form;
 use clap::Args;
 use serde::Deserialize;
 
@@ -216,6 +217,19 @@ pub struct SettingArgs {
     /// Read only when the cluster is formed.
     #[arg(long, env = "CAIRN_METADATA_GROUPS", value_name = "N", help_heading = section::CLUSTER)]
     pub metadata_groups: Option<u32>,
+
+    /// Number of nodes, or disks of a single node, that may fail at the same time, 1 or 2 [default: 1]
+    ///
+    /// Staying available through two failures takes five nodes or disks. Read only when the cluster is formed. Change it later with `cairn config set failures`.
+    #[arg(long, env = "CAIRN_FAILURES", value_name = "N", help_heading = section::CLUSTER)]
+    pub failures: Option<u8>,
+
+    /// How chunks are stored: `copies`, or erasure-coded as DATA+PARITY shards, such as `4+2` [default: copies]
+    ///
+    /// Each shard of a chunk needs its own disk. Read only when the cluster is formed. Change it later with `cairn config set redundancy`.
+    #[arg(long, env = "CAIRN_REDUNDANCY", value_name = "SCHEME", help_heading = section::CLUSTER)]
+    #[serde(deserialize_with = "text")]
+    pub redundancy: Option<Form>,
 
     /// Rack of this node; copies of a chunk go to different racks where possible [default: default]
     #[arg(long, env = "CAIRN_RACK", value_name = "NAME", help_heading = section::CLUSTER)]

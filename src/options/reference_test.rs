@@ -175,10 +175,13 @@ fn passing_a_default_from_the_configuration_reference_changes_nothing() {
     ];
     let effective = |flag: &[&str]| {
         let mut settings = resolve(&[&enabled[..], flag].concat());
-        // The cluster supplies these two defaults.
+        // The cluster supplies these defaults.
         let cluster = ClusterSettings::default();
         settings.gc_grace.get_or_insert(Duration::from_millis(cluster.gc_grace_ms()));
         settings.out_after.get_or_insert(Duration::from_millis(cluster.out_after_ms()));
+        let layout = cairn_storage::types::DataLayout::default();
+        settings.failures.get_or_insert(layout.failures);
+        settings.redundancy.get_or_insert(layout.redundancy);
         // `Settings` has no `PartialEq`, and the `Debug` output of the last two omits fields.
         (format!("{settings:?}"), settings.directory, settings.console_options)
     };

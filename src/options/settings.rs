@@ -11,6 +11,7 @@ use cairn_gateway::policy::Network;
 use cairn_gateway::server::tls::{AcmeSettings, Files, TlsOptions};
 use cairn_gateway::sts::{Directory, Oidc};
 use cairn_storage::text_file;
+use cairn_storage::types::Form;
 use serde::Deserialize;
 
 use super::read::{bytes, certificates, directory, domains, networks, object_ownership, oidc};
@@ -94,6 +95,10 @@ pub struct Settings {
     pub mdns: bool,
     pub bootstrap_expect: Option<usize>,
     pub metadata_groups: u32,
+    /// How many simultaneous failures to survive. If `None`, the cluster's value applies.
+    pub failures: Option<u8>,
+    /// How chunks are stored. If `None`, the cluster's value applies.
+    pub redundancy: Option<Form>,
     /// How long a disk may be unreachable before its data is rebuilt elsewhere. If `None`, the cluster's value applies.
     pub out_after: Option<Duration>,
     pub rack: String,
@@ -181,6 +186,8 @@ impl SettingArgs {
             mdns: self.mdns.or(other.mdns),
             bootstrap_expect: self.bootstrap_expect.or(other.bootstrap_expect),
             metadata_groups: self.metadata_groups.or(other.metadata_groups),
+            failures: self.failures.or(other.failures),
+            redundancy: self.redundancy.or(other.redundancy),
             out_after: self.out_after.or(other.out_after),
             rack: self.rack.or(other.rack),
             domain: self.domain.or(other.domain),
@@ -296,6 +303,8 @@ impl SettingArgs {
             mdns: self.mdns.unwrap_or(false),
             bootstrap_expect: self.bootstrap_expect,
             metadata_groups: self.metadata_groups.unwrap_or(4),
+            failures: self.failures,
+            redundancy: self.redundancy,
             out_after: self.out_after.map(Into::into),
             rack: self.rack.unwrap_or_else(|| "default".to_owned()),
             domains: domains(self.domain.unwrap_or_else(|| vec!["localhost".to_owned()])),

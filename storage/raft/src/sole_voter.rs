@@ -2,24 +2,32 @@
 //! only the surviving replica to that replica's log, under a vote that no other replica has. Use it only when the
 //! operator knows that the other replicas will not return with their old state.
 //!
-//! A group of two voters loses no committed entry, because every commit is on both. In a larger group, the survivor may
-//! lack the last entries that the others committed.
+//! Every majority includes one of any half of the voters. So if half of them survive, the most complete of their logs
+//! has every committed entry. With fewer survivors, the last committed entries may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use cairn_storage_base::types::{DiskId, GroupId, ReplicaId, UnixMillis};
+use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId, UnixMillis};
 use futures::StreamExt;
 use openraft::RaftLogReader;
+use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::vote::RaftLeaderId;
 
-use crate::consensus::{Entry, LeaderId, LogId, Membership, Payload, Vote, codec};
+use crate::consensus::{Consensus, Entry, LeaderId, LogId, Membership, Payload, Vote, codec};
 use crate::disk_db::DiskDb;
+use crate::group::message::{Address, Body, Message, Reply};
+use crate::group::network::RemoteTransport;
 use crate::log_store::Log;
 use crate::settings::Settings;
 use crate::store::Stores;
+
+/// How many terms the sole voter skips. Another survivor may have been elected in a term that this one never saw, and
+/// must not be able to overwrite the new membership.
+const TERM_GAP: u64 = 1 << 10;
 
 /// Failure to inspect a stopped replica or to make it the only voter.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +43,8 @@ pub struct AloneError {
 pub struct ReplicaView {
     /// The voters and their disks, from the newest membership in the log. Includes both sets during a joint change.
     pub voters: BTreeMap<ReplicaId, DiskId>,
+    /// Whether that membership is a joint one.
+    pub is_joint: bool,
     /// Term and index of the last log entry. Of two replicas, the one with the greater value is more up to date.
     pub last: (u64, u64),
     /// The leader's timestamp on the last command in the replica's log. `None` if the log holds no command, as just
@@ -75,11 +85,27 @@ pub async fn knowledge(
     }
     let disk = |voter: &ReplicaId| membership.get_node(voter).copied();
     let voters = membership.voter_ids().filter_map(|voter| Some((voter, disk(&voter)?))).collect();
-    Ok(ReplicaView {
-        voters,
-        last: last.map_or((0, 0), |id| (id.committed_leader_id().term, id.index())),
-        last_write_ms,
-    })
+    Ok(ReplicaView { voters, is_joint: membership.get_joint_config().len() > 1, last: position(last), last_write_ms })
+}
+
+fn position(last: Option<LogId>) -> (u64, u64) {
+    last.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()))
+}
+
+/// Asks a replica that runs in another process for the term and index of its last log entry, as in
+/// [`ReplicaView::last`]. Returns `None` if the replica does not respond.
+pub async fn remote_log_position(
+    transport: &dyn RemoteTransport,
+    (cluster, group): (ClusterId, GroupId),
+    (replica, disk): (ReplicaId, DiskId),
+    timeout: Duration,
+) -> Option<(u64, u64)> {
+    // A pre-vote changes nothing at the receiver, and every release replies to it with its last entry.
+    let request = VoteRequest::<Consensus>::new(Vote::new(0, replica), None);
+    let message = Message { to: Address { cluster, group, replica }, body: Body::PreVote((&request).into()) };
+    let reply = transport.send(None, disk, message.encode().ok()?, timeout).await.ok()?;
+    let Reply::Vote(reply) = Reply::decode(&reply).ok()? else { return None };
+    Some(position(VoteResponse::<Consensus>::from(reply).last_log_id))
 }
 
 /// Durably makes a stopped replica the only voter of its group. Safe to repeat.
@@ -93,7 +119,7 @@ pub async fn make_only_voter(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId
     let state = log.get_log_state().await.map_err(io)?;
 
     let last_term = state.last_log_id.map_or(0, |id| id.committed_leader_id().term);
-    let term = log.vote().map_or(0, |vote| vote.leader_id.term).max(last_term) + 1;
+    let term = log.vote().map_or(0, |vote| vote.leader_id.term).max(last_term) + TERM_GAP;
     let vote = Vote::new(term, replica);
     let members = BTreeMap::from([(replica, db.disk())]);
     let alone = Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| failed(error.to_string()))?;

@@ -8,20 +8,22 @@ use std::time::Duration;
 
 use cairn_storage_api::client::upgrade::commit_level;
 use cairn_storage_api::client::{Disks, ServiceError};
-use cairn_storage_api::cluster::RootCredentials;
+use cairn_storage_api::cluster::{RootCredentials, StartError};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection, RootCommand};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::{
-    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, ROOT_GROUP, ReplicaId, UserId,
+    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, Level, NodeEntry, NodeId, ROOT_GROUP,
+    ReplicaId, UserId,
 };
-use cairn_storage_net::cluster::Identity;
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::recovery::Recovery;
+use cairn_storage_net::cluster::{Identity, directory, survey};
 
 use super::control;
 use super::disk::LocalDisk;
 use super::inner::View;
+use super::options::NodeOptions;
 
 /// The name of the root user.
 const ROOT_USER: &str = "root";
@@ -62,6 +64,28 @@ pub fn first_map(identity: &Identity, node: NodeEntry, epoch: Epoch, weight: imp
     }
 }
 
+/// Checks that a single node with new directories can hold the scheme that it was given. Writes nothing, and blocks on
+/// the file system.
+pub fn check_redundancy(options: &NodeOptions) -> Result<(), StartError> {
+    let Some(Form::Shards(scheme)) = options.redundancy else { return Ok(()) };
+    if options.expects_peers() || survey(&options.directories)?.is_some() {
+        return Ok(());
+    }
+    let node = NodeEntry { id: NodeId(1), address: String::new(), rack: options.rack.clone() };
+    let disks = options.directories.iter().zip(1u128..).map(|(path, number)| DiskEntry {
+        id: DiskId(number.to_be_bytes()),
+        node: node.id,
+        weight: weight_of_capacity(directory::capacity(path).unwrap_or(0)),
+        state: DiskState::Active,
+    });
+    let disks = disks.collect();
+    let map = ClusterMap { disks, nodes: vec![node], layout: options.layout(), ..ClusterMap::default() };
+    cairn_storage_balance::check_scheme(&map, scheme).map_err(|refusal| {
+        let refusal = refusal.0.trim_end_matches('.');
+        StartError::Settings(format!("{refusal}. If more nodes will join this one, start it with --advertise"))
+    })
+}
+
 /// Initializes the Raft groups and forms the cluster. The cluster map is committed last, so its presence implies that
 /// all other steps are done. Idempotent.
 pub async fn form(
@@ -73,7 +97,11 @@ pub async fn form(
     let Some(identity) = disks.first().map(|disk| disk.identity()) else { return Ok(()) };
     let weight = |id| disks.iter().find(|disk| disk.id() == id).map_or(1, |disk| weight(disk));
     let settings = view.inner.options.settings.whole();
-    let map = ClusterMap { settings, ..first_map(identity, node, Epoch(1), weight) };
+    let mut map = ClusterMap { settings, ..first_map(identity, node, Epoch(1), weight) };
+    // The level is lower if an older release began the formation.
+    if view.client.level() >= Level::V3 {
+        map = cairn_storage_balance::initial(ClusterMap { layout: view.inner.options.layout(), ..map });
+    }
     for group in &map.groups {
         view.inner.replicas.initialize(group.id, group.replicas.iter().copied().collect()).await?;
     }
@@ -89,7 +117,11 @@ pub async fn form(
 
 /// Returns a disk's placement weight, which decides its share of the chunks: its size in GiB, at least 1.
 fn weight(disk: &LocalDisk) -> u32 {
-    u32::try_from(disk.store.usage().capacity >> 30).unwrap_or(u32::MAX).max(1)
+    weight_of_capacity(disk.store.usage().capacity)
+}
+
+fn weight_of_capacity(bytes: u64) -> u32 {
+    u32::try_from(bytes >> 30).unwrap_or(u32::MAX).max(1)
 }
 
 /// Commits what every start updates: this node's part of the cluster map, the cluster level, the garbage collection
@@ -136,7 +168,8 @@ pub async fn settle_once(
         tracing::warn!("recovery is complete; the recovered cluster map is now in use");
     }
     let map = view.inner.map();
-    for name in map.settings.differing(&view.inner.options.settings) {
+    let options = &view.inner.options;
+    for name in map.settings.differing(&options.settings).into_iter().chain(options.differing_from(&map.layout)) {
         tracing::warn!("ignoring --{name} on this node: the cluster has a different value; see `cairn config`");
     }
     // `cairn recover` may have lost the log entries that raised a group's cluster level.

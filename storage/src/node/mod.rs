@@ -32,9 +32,10 @@ use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
 use cairn_storage_api::cluster::{RootCredentials, Secret, secret};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ClusterMap, Epoch, GroupId, NodeEntry};
+use cairn_storage_net::cluster::directory::claim_for_failures;
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::recovery::Recovery;
-use cairn_storage_net::cluster::{Claim, Credentials, Directory, Founding, Identity, claim, survey};
+use cairn_storage_net::cluster::{Claim, Credentials, Directory, Founding, Identity, survey};
 use cairn_storage_net::remote::Remote;
 use cairn_storage_net::server::{self, Server, Sockets};
 use cairn_storage_net::{mdns, wire};
@@ -94,6 +95,8 @@ impl Node {
     /// See [`StartError`]. Directories that are rejected are left untouched.
     pub async fn start(mut options: NodeOptions) -> Result<Self, StartError> {
         options.validate()?;
+        let checked = options.clone();
+        blocking(move || form::check_redundancy(&checked)).await??;
         let sockets = Sockets::bind(&options.rpc, options.protocol).await?;
         let address = sockets.address;
         let reached_at = match &options.advertise {
@@ -107,8 +110,9 @@ impl Node {
             return Err(StartError::Directory { path, message });
         }
         let (founding, known) = introduce(&options, &sockets).await?;
-        let paths = options.directories.clone();
-        let Claim { present, absent, forming } = blocking(move || claim(&paths, founding)).await??;
+        let (paths, failures) = (options.directories.clone(), options.layout().failures);
+        let Claim { present, absent, forming } =
+            blocking(move || claim_for_failures(&paths, founding, failures)).await??;
         for absent in &absent {
             tracing::warn!(path = %absent.path.display(), reason = absent.reason, "a disk is missing");
         }
@@ -523,3 +527,7 @@ mod scale_tests;
 #[cfg(test)]
 #[path = "groups_test.rs"]
 mod groups_tests;
+
+#[cfg(test)]
+#[path = "failures_test.rs"]
+mod failures_tests;

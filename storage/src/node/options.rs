@@ -1,10 +1,11 @@
 //! Configuration of a node.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use cairn_storage_api::cluster::{RootCredentials, Secret, StartError};
 use cairn_storage_api::seal::Keyring;
-use cairn_storage_base::types::ClusterSettings;
+use cairn_storage_base::types::{ClusterSettings, DataLayout, Form};
 use cairn_storage_chunk as chunk;
 use cairn_storage_net::cluster::CertificateFiles;
 use cairn_storage_net::wire::Protocol;
@@ -30,6 +31,10 @@ pub struct NodeOptions {
     pub bootstrap_expect: Option<usize>,
     /// Settings for a new cluster. An existing cluster uses those in its cluster map, and differences are logged.
     pub settings: ClusterSettings,
+    /// How many simultaneous failures a new cluster survives: 1, the default, or 2. Treated like `settings`.
+    pub failures: Option<u8>,
+    /// How a new cluster stores its chunks; by default as copies. Treated like `settings`.
+    pub redundancy: Option<Form>,
     /// The protocol of outgoing internal requests. Callers choose the protocol of incoming ones.
     pub protocol: Protocol,
     /// The operator's certificate files for internal TLS. By default, certificates are derived from the cluster secret.
@@ -68,6 +73,8 @@ impl Default for NodeOptions {
             mdns: false,
             bootstrap_expect: None,
             settings: ClusterSettings::default(),
+            failures: None,
+            redundancy: None,
             protocol: Protocol::default(),
             certificates: None,
             rack: String::new(),
@@ -107,10 +114,43 @@ impl NodeOptions {
         if self.settings.gc_grace_ms == Some(0) {
             return refuse("the grace time must be above zero (--gc-grace)");
         }
+        let DataLayout { failures, redundancy, .. } = self.layout();
+        if !(1..=2).contains(&failures) {
+            return refuse(&format!("--failures must be 1 or 2, not {failures}"));
+        }
+        if let Form::Shards(scheme) = redundancy
+            && scheme.parity() < usize::from(failures)
+        {
+            return refuse(&format!(
+                "--redundancy {scheme} has too few parity shards to survive {failures} failures; choose a scheme with \
+                 at least {failures}, or pass --failures 1"
+            ));
+        }
         if self.segment_len < 16 << 20 {
             return refuse(&format!("the segment size must be at least 16 MiB, not {} bytes", self.segment_len));
         }
         // Load the certificates now, so that a bad file is reported before any directory is changed.
         self.certificates.as_ref().map_or(Ok(()), |files| files.load().map(drop))
+    }
+
+    /// The layout that a new cluster is asked to have, without its placement tables.
+    pub(super) fn layout(&self) -> DataLayout {
+        let default = DataLayout::default();
+        let failures = self.failures.unwrap_or(default.failures);
+        DataLayout { failures, redundancy: self.redundancy.unwrap_or(default.redundancy), ..default }
+    }
+
+    /// Returns the names of the flags whose values differ from the cluster's `layout`.
+    pub(super) fn differing_from(&self, layout: &DataLayout) -> impl Iterator<Item = &'static str> {
+        let failures = self.failures.is_some_and(|given| given != layout.failures).then_some("failures");
+        let redundancy = self.redundancy.is_some_and(|given| given != layout.redundancy).then_some("redundancy");
+        failures.into_iter().chain(redundancy)
+    }
+
+    /// Whether the node is set up to work with others. The first node of a cluster needs no `join`, but it has an
+    /// address at which the others reach it.
+    pub(super) fn expects_peers(&self) -> bool {
+        let is_reachable = self.rpc.parse().is_ok_and(|address: SocketAddr| !address.ip().is_loopback());
+        !self.join.is_empty() || self.mdns || self.advertise.is_some() || is_reachable
     }
 }

@@ -4,21 +4,22 @@
 //! `Out`, which is undone if it returns. The old disk is removed once other disks have taken over all its data. Both
 //! steps change the cluster map, and so need a majority of the root group.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, RepairService};
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupEntry};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, GroupEntry, Row};
 
 use super::form::{self, SettleError};
 use super::inner::View;
 use super::{control, report};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before retrying a replaced disk's removal that was blocked by a chunk without a good copy on another disk.
+/// The delay before retrying a replaced disk's removal that was blocked by a chunk that the other disks cannot restore.
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// How many chunks [`has_every_chunk`] looks up at once.
 const PAGE: u32 = 4096;
@@ -66,7 +67,8 @@ async fn retire(view: &View, disk: DiskId) -> Result<(), SettleError> {
     Ok(())
 }
 
-/// Whether every chunk that the metadata references has a copy, not known to be damaged, on a disk that is up.
+/// Whether every chunk that the metadata references has a copy, or enough shards of one scheme, on disks that are up.
+/// Pieces that are known to be damaged do not count.
 async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, SettleError> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();
@@ -80,9 +82,17 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
             let Some(last) = hashes.last() else { break };
             after = Some(*last);
             let mut missing: Vec<_> = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
-            for disk in &disks {
-                let mut found = disk.stat(missing.clone()).await.unwrap_or_default().into_iter();
-                missing.retain(|_| found.next().flatten().is_none());
+            missing = absent(&disks, missing).await;
+            for (form, _) in map.layout.tables() {
+                let Form::Shards(scheme) = form else { continue };
+                let mut lost: HashMap<ChunkId, usize> = HashMap::new();
+                for shard in scheme.shards() {
+                    let shards = missing.iter().map(|chunk| chunk.with_shard(shard)).collect();
+                    for piece in absent(&disks, shards).await {
+                        *lost.entry(piece.chunk()).or_default() += 1;
+                    }
+                }
+                missing.retain(|chunk| lost.get(chunk).is_some_and(|lost| *lost > scheme.parity()));
             }
             if !missing.is_empty() {
                 return Ok(false);
@@ -90,6 +100,18 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
         }
     }
     Ok(true)
+}
+
+/// Returns the pieces that none of the disks has.
+async fn absent(disks: &[Arc<dyn RepairService>], mut pieces: Vec<ChunkId>) -> Vec<ChunkId> {
+    for disk in disks {
+        if pieces.is_empty() {
+            break;
+        }
+        let mut found = disk.stat(pieces.clone()).await.unwrap_or_default().into_iter();
+        pieces.retain(|_| found.next().flatten().is_none());
+    }
+    pieces
 }
 
 /// Returns the number of chunk repairs queued in all Raft groups. Fails unless every group responds.
@@ -121,7 +143,13 @@ fn is_rebuilt(map: &ClusterMap, overview: &Overview, disk: DiskId, queued_repair
     // The disks that are up know nothing of a chunk whose copies are all on missing ones. A chunk has at least two
     // copies, and three unless it is queued for repair.
     let has_other_copies = missing == 1 || missing == 2 && queued_repairs == 0;
-    has_other_copies && map.groups.iter().flat_map(GroupEntry::all).all(|(_, member)| member != disk)
+    let is_handed_over = |row: &Row| {
+        let is_filling = |position: u8| row.slots.get(usize::from(position)).is_some_and(|slot| slot.filling);
+        row.position(disk).is_none() && !row.leaving.iter().any(|one| one.disk == disk && is_filling(one.position))
+    };
+    has_other_copies
+        && map.layout.current_tables().all(|(_, table)| table.rows().iter().all(is_handed_over))
+        && map.groups.iter().flat_map(GroupEntry::all).all(|(_, member)| member != disk)
 }
 
 #[cfg(test)]
@@ -142,6 +170,21 @@ mod tests {
         assert!(has_every_chunk(&client, &map).await.unwrap());
         put_on(&client, bucket, "one", b"on one disk", &[replaced]).await;
         assert!(!has_every_chunk(&client, &map).await.unwrap());
+    }
+
+    #[test]
+    fn a_disk_is_kept_until_its_slots_are_filled_elsewhere() {
+        use cairn_storage_base::types::{Leaver, Slot, Table};
+        let rebuilt = |slot: u8, filling: bool| {
+            let mut overview = cluster(6);
+            overview.nodes[5].up = false;
+            let (slots, leaving) =
+                (vec![Slot { disk: disk(slot), filling }], vec![Leaver { disk: disk(6), position: 0 }]);
+            let table = Table::new(vec![Row { slots, leaving, ..Row::default() }]);
+            Arc::make_mut(&mut overview.map).layout.copies = table.map(Arc::new);
+            is_rebuilt(&overview.map, &overview, disk(6), 0)
+        };
+        assert_eq!([rebuilt(5, false), rebuilt(5, true), rebuilt(6, false)], [true, false, false]);
     }
 
     #[test]

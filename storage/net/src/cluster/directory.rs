@@ -19,8 +19,6 @@ use super::recovery::Recovery;
 
 /// The lock file that gives one process exclusive use of a directory.
 pub const LOCK_FILE: &str = "lock";
-/// Maximum number of voters that a Raft group gets when the cluster is formed.
-const MAX_VOTERS: usize = 3;
 const EMPTY: &str = "it is empty; is it mounted?";
 
 /// A data directory, locked by this process until this value is dropped.
@@ -65,7 +63,7 @@ pub struct Claim {
 /// What a node does at startup if all its data directories are new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Founding {
-    /// Form a cluster with this many metadata groups besides the root group, each with voters on up to three disks.
+    /// Form a cluster with this many metadata groups besides the root group.
     Cluster { groups: u32 },
     /// Join this cluster as a new node.
     Node(ClusterId),
@@ -87,13 +85,28 @@ pub fn survey(paths: &[PathBuf]) -> Result<Option<ClusterId>, StartError> {
 /// # Errors
 /// See [`StartError`]. If a directory is rejected, nothing but lock files has been written.
 pub fn claim(paths: &[PathBuf], founding: Founding) -> Result<Claim, StartError> {
+    claim_for_failures(paths, founding, 1)
+}
+
+/// Like [`claim`]. If a cluster is formed, its Raft groups get the voters to survive `failures` lost disks, or one on
+/// each disk if there are too few.
+///
+/// # Errors
+/// See [`claim`].
+pub fn claim_for_failures(paths: &[PathBuf], founding: Founding, failures: u8) -> Result<Claim, StartError> {
     if paths.is_empty() {
         return Err(StartError::NoDirectory);
     }
     refuse_same_path(paths)?;
     // Inspect first without locks, so that rejected directories stay untouched, and again later under the locks.
     let seen = Inspection::of_paths(paths)?;
-    if seen.is_formed() { open(paths, &seen) } else { form(paths, &seen, founding) }
+    if seen.is_formed() { open(paths, &seen) } else { form(paths, &seen, founding, failures) }
+}
+
+/// Returns the size in bytes of the file system that holds the directory, or would hold it once created.
+pub fn capacity(path: &Path) -> Option<u64> {
+    let stat = resolved(path).ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
+    Some(stat.f_blocks.saturating_mul(stat.f_frsize))
 }
 
 fn refuse_same_path(paths: &[PathBuf]) -> Result<(), StartError> {
@@ -365,7 +378,7 @@ fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Direc
 }
 
 /// Locks and takes over the directories for a node's first start, or resumes an interrupted first start.
-fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding) -> Result<Claim, StartError> {
+fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding, failures: u8) -> Result<Claim, StartError> {
     for (path, found) in paths.iter().zip(&seen.0) {
         if let Found::Unreadable(reason) = found {
             return Err(StartError::Directory { path: path.clone(), message: reason.clone() });
@@ -380,7 +393,7 @@ fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding) -> Result<Clai
         durable::create_dir(path).map_err(|error| StartError::io(path, &error))?;
         locks.push(lock(path)?);
     }
-    let template = begun.cloned().unwrap_or_else(|| found(paths, founding));
+    let template = begun.cloned().unwrap_or_else(|| found(paths, founding, 2 * usize::from(failures) + 1));
     let unused = template.siblings.iter().map(|sibling| sibling.disk);
     let unused: Vec<DiskId> = unused.filter(|id| seen.disks().all(|disk| disk.disk != *id)).collect();
     let mut unused = unused.into_iter();
@@ -408,11 +421,11 @@ fn form(paths: &[PathBuf], seen: &Inspection, founding: Founding) -> Result<Clai
 }
 
 /// Creates the identity of a new node, including the initial voters if it forms a cluster.
-fn found(paths: &[PathBuf], founding: Founding) -> Identity {
+fn found(paths: &[PathBuf], founding: Founding, max_voters: usize) -> Identity {
     let siblings: Vec<Sibling> = paths.iter().map(|path| sibling(DiskId::random(), path)).collect();
     let voters = |groups: u32| {
         (ROOT_GROUP.0..=groups)
-            .flat_map(|group| siblings.iter().take(MAX_VOTERS).map(move |sibling| (GroupId(group), sibling.disk)))
+            .flat_map(|group| siblings.iter().take(max_voters).map(move |sibling| (GroupId(group), sibling.disk)))
             .zip(1..)
             .map(|((group, disk), replica)| Founder { group, replica: ReplicaId(replica), disk })
             .collect()

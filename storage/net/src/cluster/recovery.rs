@@ -24,7 +24,7 @@ pub struct SoleVoter {
     pub group: GroupId,
     pub replica: ReplicaId,
     pub disk: DiskId,
-    /// How many voters the group had before the recovery. If it had two, no acknowledged write is lost.
+    /// How many voters the group had before the recovery.
     pub voters: u32,
 }
 
@@ -113,6 +113,10 @@ impl Recovery {
             let (last, first) = (map.epoch, Epoch(map.epoch.0.saturating_add(EPOCH_GAP)));
             map.generation = map.generation.next(Recovered { id, last, first });
             map.epoch = first;
+            // A lost map may have moved pieces, so no confirmation of a placement from before the recovery may hold.
+            if map.layout.uses_ranges() {
+                map.layout.epoch = first;
+            }
         }
         self.name_survivors(&mut map);
         self.leave_out(&mut map);
@@ -146,7 +150,11 @@ impl Recovery {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_base::types::{ClusterId, DiskEntry, Epoch, GroupEntry, Joining, NodeEntry, NodeId, ROOT_GROUP};
+    use std::sync::Arc;
+
+    use cairn_storage_base::types::{
+        ChunkId, ClusterId, DiskEntry, GroupEntry, Joining, NodeEntry, NodeId, Row, Scheme, ShardTable, Table,
+    };
 
     use super::*;
 
@@ -228,6 +236,21 @@ mod tests {
         let recovery = Recovery { alone: vec![goes_on], lost: Vec::new(), generation: Some(1) };
         assert_eq!(recovery.apply(&map(), &known).groups[0].replicas, [(ReplicaId(12 << 16), disk(1))]);
         assert!(!controller::is_known_by(ReplicaId(12 << 16), &changed), "it must not be taken for one that left");
+    }
+
+    #[test]
+    fn recovery_keeps_the_newest_layout_under_an_unused_epoch() {
+        let table = Arc::new(Table::new(vec![Row { epoch: Epoch(8), ..Row::default() }]).unwrap());
+        let mut known = ClusterMap { epoch: Epoch(9), ..map() };
+        known.layout.copies = Some(table.clone());
+        known.layout.shards = Some(ShardTable { scheme: Scheme::new(2, 2).unwrap(), table });
+        let recovery = Recovery { alone: Vec::new(), lost: vec![disk(2)], generation: Some(1) };
+        let roots = ClusterMap { cluster: known.cluster, ..map() };
+        let recovered = roots.succeeded_by(recovery.apply(&roots, &known)).unwrap();
+        assert_eq!(recovered.layout.shards, known.layout.shards);
+        let chunk = ChunkId { group: GroupId(1), hash: [0; 32] };
+        assert_eq!([recovered.epoch, recovered.layout.assignment_epoch(&chunk)], [Epoch(9 + EPOCH_GAP); 2]);
+        assert_eq!(recovery.apply(&roots, &roots).layout, roots.layout, "older releases can still read the map");
     }
 
     #[test]

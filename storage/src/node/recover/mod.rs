@@ -1,6 +1,9 @@
 //! `cairn recover`: lets the surviving local voters continue alone after metadata groups have lost their majority for
 //! good. The operator asserts that the other voters are lost. Where possible this is verified by contacting them; a
 //! voter that responds does not count as lost.
+//!
+//! Each group continues from the most complete log of all its survivors. If that log is on another node, the group is
+//! left to a run on that node.
 
 mod peers;
 
@@ -42,6 +45,8 @@ pub struct Plan {
     pub survivors: BTreeMap<GroupId, Survivor>,
     /// Raft groups that have lost their majority and have no replica on this node, so cannot be recovered here.
     pub unrecovered: Vec<GroupId>,
+    /// Raft groups that have lost their majority and must be recovered on another node, which has a more complete log.
+    pub newer_elsewhere: Vec<(GroupId, NodeEntry)>,
     /// The errors of unreadable metadata on this node. The affected disks stay in the cluster with their chunks.
     pub damaged: Vec<String>,
 }
@@ -52,6 +57,8 @@ pub struct Survivor {
     pub path: PathBuf,
     /// The timestamp of the last command in the replica's log; see [`ReplicaView::last_write_ms`].
     pub last_write_ms: Option<UnixMillis>,
+    /// Whether the replica certainly has every acknowledged write, because half of the group's voters survive.
+    pub is_complete: bool,
 }
 
 /// A planned `cairn recover` run. The data directories stay locked until it is executed or dropped.
@@ -59,8 +66,8 @@ pub struct Recovering {
     plan: Plan,
     /// The decisions of an earlier recovery that was interrupted, or is not yet committed to the cluster map.
     begun: Recovery,
-    /// The last cluster map that the node saved.
-    kept: Option<ClusterMap>,
+    /// The node's saved state, with the newest cluster map that any surviving node has.
+    kept: Option<SavedState>,
     disks: Vec<Arc<LocalDisk>>,
     /// The disks whose metadata cannot be opened, with the reasons.
     damaged: Vec<(DiskId, String)>,
@@ -77,7 +84,7 @@ impl Recovering {
     /// Inspects the surviving directories of a stopped node and plans the recovery.
     ///
     /// # Errors
-    /// [`StartError::Recovery`] if no recovery is needed, or a live voter elsewhere may have newer data. See
+    /// [`StartError::Recovery`] if no recovery is needed, or only live voters elsewhere can have the newest data. See
     /// [`StartError`] for the rest. No data is changed.
     pub async fn plan(directories: Vec<PathBuf>) -> Result<Self, StartError> {
         Self::plan_with_secret(directories, None).await
@@ -97,7 +104,7 @@ impl Recovering {
                 )));
             }
         }
-        let kept = SavedState::load(&directories).map(|kept| kept.map);
+        let kept = SavedState::load(&directories);
         let begun = Recovery::load(&directories).unwrap_or_default();
         let secret = secret.or_else(|| secret::kept_cluster_secret(&directories));
         let claimed = directories.clone();
@@ -124,6 +131,7 @@ impl Recovering {
             Ok((disks, damaged))
         };
         let (disks, damaged) = blocking(open).await??;
+        let kept = kept.filter(|kept| kept.map.cluster == identity.cluster);
         let mut recovering = Self { plan: Plan::default(), begun, kept, disks, damaged };
         match recovering.build_plan(&identity, secret.as_ref()).await {
             Ok(plan) => {
@@ -170,11 +178,15 @@ impl Recovering {
         self.disks.iter().any(|here| here.id() == disk) || self.damaged.iter().any(|(here, _)| *here == disk)
     }
 
-    async fn build_plan(&self, identity: &Identity, secret: Option<&Secret>) -> Result<Plan, StartError> {
+    async fn build_plan(&mut self, identity: &Identity, secret: Option<&Secret>) -> Result<Plan, StartError> {
         let own = NodeEntry { id: identity.node, address: String::new(), rack: String::new() };
-        let kept = self.kept.clone().filter(|map| map.cluster == identity.cluster);
+        let kept = self.kept.as_ref().map(|kept| kept.map.clone());
         let map = kept.unwrap_or_else(|| form::first_map(identity, own, Epoch(0), |_| 1));
-        let peers = Peers::probe(&map, identity.node, secret).await?;
+        let peers = Peers::probe(map, identity.node, secret).await?;
+        let map = &peers.map;
+        if let Some(kept) = &mut self.kept {
+            kept.map.clone_from(map);
+        }
         // Returns the node of a remote disk; `None` for a local disk, or one that the cluster map does not list.
         let other_node = |disk: DiskId| {
             map.disk(disk).map(|disk| disk.node).filter(|node| *node != identity.node && !self.is_here(disk))
@@ -213,8 +225,10 @@ impl Recovering {
                 }
                 continue;
             };
-            let state =
-                Survivor { path: survivor.disk.path().to_owned(), last_write_ms: survivor.knowledge.last_write_ms };
+            let ReplicaView { last, last_write_ms, is_joint, .. } = survivor.knowledge;
+            // A resumed recovery no longer knows how many voters survived.
+            let is_complete = voters.len() > 1 && !is_joint && 2 * (here.len() + alive_elsewhere) >= voters.len();
+            let state = Survivor { path: survivor.disk.path().to_owned(), last_write_ms, is_complete };
             if voters.len() == 1 {
                 // Either it was always the only voter, or a recovery was interrupted before the map was updated.
                 if let Some(alone) = self.begun.alone.iter().find(|alone| alone.group == group) {
@@ -226,10 +240,11 @@ impl Recovering {
             if here.len() + alive_elsewhere > voters.len() / 2 {
                 continue;
             }
-            if alive_elsewhere > 0 {
-                return Err(refusal(format!(
-                    "a voter of group {group} on another node responds, and may have newer data"
-                )));
+            let alive = voters.iter().map(|(replica, disk)| (*replica, *disk));
+            let alive = alive.filter(|(replica, disk)| remote(group, *replica, *disk) == Some(RemoteVoter::Alive));
+            if let Some(node) = node_with_newer_log(&peers, group, alive.collect(), last).await? {
+                plan.newer_elsewhere.push((group, node));
+                continue;
             }
             let is_known = |disk: DiskId| map.disk(disk).is_some() || identity.has_sibling(disk);
             if let Some(disk) = voters.values().find(|disk| !is_known(**disk)) {
@@ -247,10 +262,17 @@ impl Recovering {
             plan.alone.push(SoleVoter { group, replica: survivor.replica, disk: survivor.disk.id(), voters });
             plan.survivors.insert(group, state);
         }
+        if let Some((group, node)) = plan.newer_elsewhere.first().filter(|_| plan.alone.is_empty()) {
+            return Err(refusal(format!(
+                "the node at {} has a more complete log of group {group}. Start this node again, then stop that one and \
+                 run `cairn recover` there",
+                node.address
+            )));
+        }
         if plan.alone.is_empty() && plan.unrecovered.is_empty() {
             return Err(not_needed(&peers));
         }
-        plan.left_out = self.left_out(identity, &map)?;
+        plan.left_out = self.left_out(identity, map)?;
         if plan.alone.is_empty() {
             return Err(no_survivor(&plan.unrecovered, may_survive_elsewhere));
         }
@@ -305,7 +327,7 @@ impl Recovering {
     async fn write(&self) -> Result<(), StartError> {
         let left_out: Vec<DiskId> = self.plan.left_out.iter().map(|sibling| sibling.disk).collect();
         let is_lost = |node: NodeId| self.plan.lost_nodes.iter().any(|lost| lost.id == node);
-        let disks = self.kept.iter().flat_map(|map| &map.disks).filter(|disk| disk.state != DiskState::Removed);
+        let disks = self.kept.iter().flat_map(|kept| &kept.map.disks).filter(|disk| disk.state != DiskState::Removed);
         let of_lost = disks.filter(|disk| is_lost(disk.node)).map(|disk| disk.id);
         let of_lost = of_lost.chain(self.plan.lost_disks.iter().map(|(disk, _)| *disk));
         let lost: BTreeSet<DiskId> =
@@ -315,6 +337,11 @@ impl Recovering {
         let generation = self.begun.generation.or_else(|| root.then(rand::random));
         let recovery = Recovery { alone: self.plan.alone.clone(), lost: lost.into_iter().collect(), generation };
         if let Some(path) = self.disks.first().map(|disk| disk.path().to_owned()) {
+            // The next start builds on the saved map, and must not forget a scheme or a disk that only others knew.
+            if let Some(kept) = self.kept.clone() {
+                let path = path.clone();
+                blocking(move || kept.save(&path).map_err(|error| StartError::io(path, &error))).await??;
+            }
             // Save it in one directory only: a copy on a disk that returns much later would be applied too late.
             blocking(move || recovery.save(&path).map_err(|error| StartError::io(path, &error))).await??;
         }
@@ -332,6 +359,31 @@ impl Recovering {
         }
         Ok(())
     }
+}
+
+/// Returns the node of the voter in `alive` that has the most complete log, if that log is more complete than the local
+/// one, which ends at `local`. Fails if one of the logs cannot be compared.
+async fn node_with_newer_log(
+    peers: &Peers,
+    group: GroupId,
+    alive: Vec<(ReplicaId, DiskId)>,
+    local: (u64, u64),
+) -> Result<Option<NodeEntry>, StartError> {
+    let (mut newest, mut found) = (local, None);
+    for (replica, disk) in alive {
+        let node = peers.map.disk(disk).and_then(|disk| peers.map.node(disk.node));
+        let Some(position) = peers.log_position(group, (replica, disk)).await else {
+            return Err(refusal(format!(
+                "a voter of group {group} on the node at {} may have newer data, but its log cannot be compared. Set \
+                 CAIRN_CLUSTER_SECRET, or restart that node, and try again",
+                node.map_or("an unknown address", |node| &node.address)
+            )));
+        };
+        if position > newest {
+            (newest, found) = (position, node.cloned());
+        }
+    }
+    Ok(found)
 }
 
 fn refusal(why: String) -> StartError {

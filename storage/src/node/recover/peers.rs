@@ -1,6 +1,8 @@
-//! Asks the other nodes which of their voters are alive, so that a recovery never excludes a live voter.
+//! Asks the other nodes which of their voters are alive, so that a recovery never excludes a live voter, and
+//! continues from the most complete log and the newest cluster map.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::cluster::report::DiskReport;
@@ -10,9 +12,11 @@ use cairn_storage_base::types::{ClusterMap, DiskId, GroupId, NodeEntry, NodeId, 
 use cairn_storage_net::cluster::Credentials;
 use cairn_storage_net::remote::{Remote, plain};
 use cairn_storage_net::wire::Protocol;
+use cairn_storage_raft::remote_log_position;
 use futures::future::join_all;
 
 use super::refusal;
+use crate::node::join::Transport;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,8 +31,15 @@ pub(super) enum RemoteVoter {
     NodeDown,
 }
 
-/// The other nodes whose addresses respond to HTTP, each with its disks' status if it accepted the cluster secret.
-pub(super) struct Peers(HashMap<NodeId, Option<Details>>);
+/// The other nodes of the cluster.
+pub(super) struct Peers {
+    /// The newest cluster map that this node or any other has.
+    pub(super) map: ClusterMap,
+    /// The nodes whose addresses respond to HTTP, each with its disks' status if it accepted the cluster secret.
+    nodes: HashMap<NodeId, Option<Details>>,
+    /// `None` without the cluster secret.
+    transport: Option<Transport>,
+}
 
 struct Details {
     disks: Vec<DiskNews>,
@@ -36,23 +47,37 @@ struct Details {
 }
 
 impl Peers {
-    pub(super) async fn probe(map: &ClusterMap, own: NodeId, secret: Option<&Secret>) -> Result<Self, StartError> {
+    pub(super) async fn probe(mut map: ClusterMap, own: NodeId, secret: Option<&Secret>) -> Result<Self, StartError> {
         let http = plain().build().map_err(|error| refusal(error.to_string()))?;
         let credentials = secret.map(|secret| Credentials::new(secret, None)).transpose()?;
-        let remote = credentials.map(|credentials| Remote::new(credentials, "recover", Protocol::default()));
+        let remote = credentials.map(|credentials| Arc::new(Remote::new(credentials, "recover", Protocol::default())));
         if let Some(remote) = &remote {
-            remote.set_cluster(map);
+            let views = map.nodes.iter().filter(|node| node.id != own).map(|node| remote.view(&node.address));
+            for view in join_all(views).await.into_iter().flatten() {
+                if view.map.cluster == map.cluster && view.map.supersedes(&map) {
+                    map = (*view.map).clone();
+                }
+            }
+            remote.set_cluster(&map);
+            let addresses = map.disks.iter().filter_map(|disk| Some((disk.id, map.node(disk.node)?.address.clone())));
+            remote.set_places(addresses.collect(), &[]);
         }
-        let (http, remote) = (&http, remote.as_ref());
+        let (http, caller) = (&http, remote.as_deref());
         let calls = map.nodes.iter().filter(|node| node.id != own).map(|node| async move {
             http.get(format!("http://{}/", node.address)).timeout(RESPONSE_TIMEOUT).send().await.ok()?;
-            Some((node.id, details(remote, node).await))
+            Some((node.id, details(caller, node).await))
         });
-        Ok(Self(join_all(calls).await.into_iter().flatten().collect()))
+        let nodes = join_all(calls).await.into_iter().flatten().collect();
+        Ok(Self { map, nodes, transport: remote.map(Transport) })
+    }
+
+    /// Returns the term and index of the last log entry of a voter on another node, if that voter responds.
+    pub(super) async fn log_position(&self, group: GroupId, voter: (ReplicaId, DiskId)) -> Option<(u64, u64)> {
+        remote_log_position(self.transport.as_ref()?, (self.map.cluster, group), voter, RESPONSE_TIMEOUT).await
     }
 
     pub(super) fn voter(&self, node: NodeId, group: GroupId, replica: ReplicaId, disk: DiskId) -> RemoteVoter {
-        let details = match self.0.get(&node) {
+        let details = match self.nodes.get(&node) {
             None => return RemoteVoter::NodeDown,
             Some(None) => return RemoteVoter::Alive,
             Some(Some(details)) => details,
@@ -74,12 +99,12 @@ impl Peers {
     }
 
     pub(super) fn responds(&self, node: NodeId) -> bool {
-        self.0.contains_key(&node)
+        self.nodes.contains_key(&node)
     }
 
     /// Whether any node responded without reporting its disks, so that its voters could not be checked.
     pub(super) fn is_any_unverified(&self) -> bool {
-        self.0.values().any(Option::is_none)
+        self.nodes.values().any(Option::is_none)
     }
 }
 
