@@ -1,5 +1,6 @@
 //! Rebuilds a chunk that has fewer than k intact shards, from the good blocks of its damaged shards.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_base::shard::{Trailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, Scheme};
 use cairn_storage_erasure::locate::off_thread;
+use cairn_storage_erasure::stripe::restore_blocks;
 
 use crate::rebuild::checked;
 
@@ -59,18 +61,18 @@ pub async fn rebuild_stripe(
     let places: Vec<usize> = (0..sources.len()).collect();
     let get = |place: usize, range| sources[place].disk.get(sources[place].id, range);
     let trailer = read_by_block(payload_len..shard_len, places, get).await?.concat();
-    let chunk_len = Trailer::decode(scheme, &trailer).ok_or(DiskError::Corrupt)?.chunk_len;
+    let trailer = Trailer::decode(scheme, &trailer).ok_or(DiskError::Corrupt)?;
     let mut padded = vec![0; payload_len as usize * scheme.data()];
     for block in blocks {
         let range = block * BLOCK_LEN..((block + 1) * BLOCK_LEN).min(payload_len);
-        let (mut read, mut failure) = (Vec::<(usize, Bytes)>::new(), DiskError::Corrupt);
+        let (mut read, mut failure) = (Vec::<(usize, Vec<Bytes>)>::new(), DiskError::Corrupt);
         for source in &sources {
             if read.len() < scheme.data()
                 && source.has_block(block)
                 && read.iter().all(|(index, _)| *index != source.index)
             {
                 match source.disk.get(source.id, range.clone()).await {
-                    Ok(parts) => read.push((source.index, parts.concat().into())),
+                    Ok(parts) => read.push((source.index, parts)),
                     Err(error) => failure = error,
                 }
             }
@@ -78,27 +80,31 @@ pub async fn rebuild_stripe(
         if read.len() < scheme.data() {
             return Err(failure);
         }
-        let slices = off_thread(move || data_blocks(scheme, read)).await?.ok_or(DiskError::Corrupt)?;
+        let (trailer, wanted) = (trailer.clone(), range.clone());
+        let slices =
+            off_thread(move || data_blocks(scheme, &trailer, &read, wanted)).await?.ok_or(DiskError::Corrupt)?;
         for (payload, slice) in padded.chunks_mut(payload_len as usize).zip(slices) {
             let target = payload.get_mut(range.start as usize..range.end as usize);
             target.filter(|target| target.len() == slice.len()).ok_or(DiskError::Corrupt)?.copy_from_slice(&slice);
         }
     }
-    padded.truncate(chunk_len as usize);
+    padded.truncate(trailer.chunk_len as usize);
     let data = checked(chunk, vec![padded.into()]).await?;
     metrics::counter!("cairn_chunks_rebuilt_total").increment(1);
     tracing::info!(%chunk, "a chunk was rebuilt from the good blocks of its damaged shards");
     Ok(data)
 }
 
-/// Returns one block of each data shard, in index order, given that block of k distinct shards with their indexes.
-fn data_blocks(scheme: Scheme, blocks: Vec<(usize, Bytes)>) -> Option<Vec<Bytes>> {
-    let (mut data, parity): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|(index, _)| *index < scheme.data());
-    if !parity.is_empty() {
-        let parity = parity.into_iter().map(|(index, block)| (index - scheme.data(), block));
-        let restored = reed_solomon_simd::decode(scheme.data(), scheme.parity(), data.clone(), parity).ok()?;
-        data.extend(restored.into_iter().map(|(index, block)| (index, block.into())));
-    }
-    data.sort_unstable_by_key(|(index, _)| *index);
-    Some(data.into_iter().map(|(_, block)| block).collect())
+/// Returns the block `range` of each data shard, in index order, given that block of k distinct shards.
+fn data_blocks(
+    scheme: Scheme,
+    trailer: &Trailer,
+    read: &[(usize, Vec<Bytes>)],
+    range: Range<u32>,
+) -> Option<Vec<Bytes>> {
+    let block = |wanted| match read.iter().find(|(index, _)| *index == wanted) {
+        Some((_, parts)) => Some(Bytes::from(parts.concat())),
+        None => restore_blocks(scheme, trailer, read, wanted, range.clone()).ok(),
+    };
+    (0..scheme.data()).map(block).collect()
 }
