@@ -17,6 +17,7 @@ macro_rules! targets {
 targets! {
     wire_message, cairn_storage_net, message_seeds;
     wire_proof, cairn_storage_net, proof_seeds;
+    map_update, cairn_storage_net, map_update_seeds;
     chunk_record, cairn_storage_chunk, record_seeds;
     segment_header, cairn_storage_chunk, segment_seeds;
     chunk_index, cairn_storage_chunk, index_seeds;

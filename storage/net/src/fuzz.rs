@@ -1,5 +1,7 @@
 //! Fuzz targets for internal messages and request signatures.
 
+use std::sync::Arc;
+
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::cluster::Secret;
 use cairn_storage_api::meta::query::{
@@ -9,15 +11,20 @@ use cairn_storage_api::meta::query::{
 use cairn_storage_api::meta::record::{ChunkSpan, RepairEntry, Setting, VersionSelector};
 use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
 use cairn_storage_api::status::{
-    DiskNews, EndedNews, Listed, NodeNews, Overview, RefusedNode, ScrubStatus, Stat, WalkStatus,
+    DiskNews, EndedNews, Listed, NodeNews, Overview, PieceInfo, RefusedNode, Release, ScrubStatus, Stat, WalkStatus,
 };
-use cairn_storage_base::types::{ChunkId, Epoch, GroupId, Incarnation, NodeId, ReplicaId, Stamp};
+use cairn_storage_base::types::{
+    ChunkId, ClusterMap, Epoch, GroupId, Incarnation, Leaver, NodeId, ReplicaId, Row, Scheme, ShardTable, Slot, Stamp,
+    Table,
+};
 use cairn_storage_testing::holds;
 use cairn_storage_testing::inputs::edit;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::wire::auth::SignedBody;
+use crate::wire::beat::{Beat, Counters, Feed, FeedEntry, Summary};
+use crate::wire::map_delta::{Freshness, MapDelta, MapRequest, MapUpdate, Routes, ViewRequest, ViewUpdate, digest};
 use crate::wire::message::{Hello, LookedUp, Place, View};
 use crate::wire::{AuthError, Context, Signer, Verifier, decode, encode};
 
@@ -58,6 +65,12 @@ kinds! {
     15 WalkStatus,
     16 Vec<ObjectQuery>,
     17 Vec<LookedUp>,
+    18 Beat,
+    19 ViewRequest,
+    20 ViewUpdate,
+    21 MapUpdate,
+    22 Vec<Release>,
+    23 Vec<Option<PieceInfo>>,
 }
 
 fn place() -> Place {
@@ -158,11 +171,62 @@ fn user_table() -> UserTable {
     }
 }
 
+/// Returns a map with placement tables of `rows` rows.
+fn map_with_tables(rows: usize) -> ClusterMap {
+    let (slots, leaving) = (vec![Slot { disk: DISK, filling: true }], vec![Leaver { disk: DISK, position: 0 }]);
+    let table = Table::new(vec![Row { epoch: Epoch(2), slots, leaving }; rows]).map(Arc::new);
+    let mut map = samples::changing_map();
+    map.layout.shards = Scheme::new(4, 2).ok().zip(table.clone()).map(|(scheme, table)| ShardTable { scheme, table });
+    map.layout.copies = table;
+    map
+}
+
+fn map_updates() -> [MapUpdate; 3] {
+    let new = map_with_tables(4);
+    let changes = MapUpdate::Changes(vec![Arc::new(MapDelta::between(&map_with_tables(2), &new))], digest(&new).0);
+    [changes, MapUpdate::Whole(Arc::new(new)), MapUpdate::Unchanged]
+}
+
+pub fn map_update_seeds() -> Vec<Vec<u8>> {
+    map_updates().iter().map(|update| encode(update).unwrap_or_default()).collect()
+}
+
+/// Fuzz target that applies an update to a cluster map. Checks that changes yield only the map that the sender has.
+pub fn map_update(data: &[u8]) -> bool {
+    let Ok(update) = decode::<MapUpdate>(data) else { return false };
+    let expected = if let MapUpdate::Changes(_, expected) = &update { Some(*expected) } else { None };
+    if let Some(map) = update.apply(&Arc::new(map_with_tables(2))) {
+        assert!(expected.is_none_or(|expected| digest(&*map).0 == expected));
+        assert_eq!(encode(&map).and_then(|bytes| decode(&bytes)), Ok(map));
+    }
+    true
+}
+
+fn beat(hello: &Hello) -> Beat {
+    let summary = Summary::of(hello, None);
+    let version = summary.version();
+    let entries = vec![FeedEntry { summary: summary.clone(), up: true, rejected: vec![DISK] }];
+    Beat {
+        cluster: CLUSTER,
+        generation: hello.generation,
+        node: hello.node.clone(),
+        epoch: hello.epoch,
+        version,
+        summary: Some(summary),
+        counters: hello.disks.iter().map(Counters::of).collect(),
+        settled_per_minute: 1,
+        acknowledged: Some(version),
+        corrections: vec![place()],
+        cursor: Some(version),
+        feed: Some(Feed { cursor: version, is_full: true, is_complete: false, entries }),
+    }
+}
+
 pub fn message_seeds() -> Vec<Vec<u8>> {
     fn seed<T: serde::Serialize>(kind: u8, value: &T) -> Vec<u8> {
         [vec![kind], encode(value).unwrap_or_default()].concat()
     }
-    let map = std::sync::Arc::new(samples::changing_map());
+    let map = Arc::new(samples::changing_map());
     let chunk = ChunkId { group: GroupId(1), hash: [7; 32] };
     let (node, place, disk) = (map.nodes[0].clone(), place(), disk());
     let hello = Hello {
@@ -197,7 +261,15 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         limit: 64,
     };
     let absent = Answer::Object { settings: Some(300), object: None, marker: None };
+    let routes = Routes { up: vec![DISK], places: vec![place.clone()] };
+    let request = MapRequest { known: Some(Epoch(2)), freshness: Freshness::Refreshed };
     let mut seeds = vec![
+        seed(0, &View { map: Arc::new(map_with_tables(2)), up: Vec::new(), places: Vec::new() }),
+        seed(18, &beat(&hello)),
+        seed(19, &ViewRequest { map: request, routes: Some(digest(&routes).0) }),
+        seed(20, &ViewUpdate { map: MapUpdate::Unchanged, routes: Some(routes) }),
+        seed(22, &vec![Release { id: chunk, epoch: Epoch(2), touched_ms: 5 }]),
+        seed(23, &vec![None, Some(PieceInfo { id: chunk, len: 1, stored_ms: 5, touched_ms: 6, is_marked: true })]),
         seed(0, &View { map, up: vec![DISK], places: vec![place] }),
         seed(1, &hello),
         seed(2, &overview),
@@ -213,6 +285,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         seed(16, &vec![lookup; 2]),
         seed(17, &vec![Ok(absent), Err(ServiceError::Busy), Err(ServiceError::Refused("why".to_owned()))]),
     ];
+    seeds.extend(map_updates().iter().map(|update| seed(21, update)));
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
     seeds.extend(samples::results().iter().map(|result| seed(11, result)));
     seeds.extend(queries().iter().map(|query| seed(12, query)));
@@ -273,4 +346,5 @@ fn read(text: &[u8]) -> Option<(Method, String, HeaderMap)> {
 cairn_storage_testing::fuzz_tests! {
     wire_message, message_seeds;
     wire_proof, proof_seeds;
+    map_update, map_update_seeds;
 }

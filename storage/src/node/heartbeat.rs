@@ -1,6 +1,7 @@
-//! Background tasks that keep a node in contact: heartbeats to all nodes every second, saving the cluster state for the
-//! next start, and refreshing the cluster map.
+//! Background tasks that keep a node in contact: heartbeats every second, saving the cluster state for the next
+//! start, and refreshing the cluster map.
 
+use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,13 +9,17 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::Disks;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::Relation;
+use cairn_storage_base::types::{ClusterId, NodeEntry, NodeId, Relation};
 use cairn_storage_net::cluster::peers::SavedState;
+use cairn_storage_net::cluster::relay::Target;
 use cairn_storage_net::remote::{CallError, resolve};
+use cairn_storage_net::wire::Stale;
+use cairn_storage_net::wire::beat::Beat;
 use cairn_storage_net::wire::context::OLDER;
-use cairn_storage_net::wire::{Hello, Stale};
+use cairn_storage_net::wire::map_delta::differ_only_in_rows;
 use futures::future::join_all;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use super::inner::{Inner, View};
 use super::{control, form};
@@ -32,6 +37,10 @@ const SAVE_DELAY: Duration = Duration::from_millis(200);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the cluster state is saved if only the disks' fsynced sequence numbers have changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the cluster state is saved while only the rows of the placement tables change.
+const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a large cluster's node reports a failed heartbeat to an address that it has not called again.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 /// Rejected heartbeats are logged once in this many rounds.
 const LOG_REJECTION_ROUNDS: u32 = 60;
 
@@ -43,72 +52,157 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Lets a node that restarted on another port rejoin immediately. Its heartbeats are rejected while its previous
 /// process counts as up, because one of the two processes may be a clone. If the previous address refuses connections,
 /// that process cannot respond to heartbeats. Any other result leaves the decision to the liveness timeout.
-pub async fn check_previous_address(inner: &Inner, hello: &Hello) {
-    if hello.cluster != inner.cluster {
+pub async fn check_previous_address(inner: &Inner, cluster: ClusterId, node: &NodeEntry, session: u64) {
+    if cluster != inner.cluster {
         return;
     }
-    let Some((address, session)) = inner.peers.lock().conflicting_process(hello) else { return };
+    let Some((address, session)) = inner.peers.lock().other_process(node, session) else { return };
     // A node listens on its TCP port with every protocol.
     let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await;
     if matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
-        inner.peers.lock().note_exit(hello.node.id, session);
+        inner.peers.lock().note_exit(node.id, session);
         inner.heartbeat_due.notify_one();
     }
 }
 
-/// Sends one heartbeat to all known nodes, whose responses may reveal that local disks are stale copies. A node that
-/// does not respond now still rejects a stale disk's messages, if it remembers a newer incarnation of that disk.
+/// Sends one whole heartbeat to all known nodes, or in a large cluster to the planned ones. Their responses may reveal
+/// that local disks are stale copies. A node that does not respond now still rejects a stale disk's messages, if it
+/// remembers a newer incarnation of that disk.
 pub async fn send_initial_heartbeats(inner: &Inner) {
     let round = async {
         let joins = resolve(&inner.options.join).await;
-        send_heartbeats(inner, &joins, false).await;
+        let addresses = match begin_round(inner, &joins) {
+            Some(targets) => targets.into_iter().map(|target| target.address).collect(),
+            None => all_addresses(inner, &joins),
+        };
+        send_hellos(inner, &addresses, false).await;
     };
     let _ = tokio::time::timeout(FIRST_ROUND_TIMEOUT, round).await;
 }
 
-async fn send_heartbeats(inner: &Inner, joins: &[String], log_rejections: bool) {
+/// Returns the targets of a round of heartbeats in a large cluster, or `None` in a full mesh.
+fn begin_round(inner: &Inner, joins: &[String]) -> Option<Vec<Target>> {
+    let (map, level, own) = (inner.map(), inner.level(), inner.local_disks());
+    let mut peers = inner.peers.lock();
+    peers.see_own(own.iter().filter(|disk| disk.is_up()).map(|disk| disk.id()));
+    let mut targets = peers.begin_round(&map, level, joins, &mut rand::rng())?;
+    targets.retain(|target| target.address != inner.entry.address);
+    Some(targets)
+}
+
+fn all_addresses(inner: &Inner, joins: &[String]) -> HashSet<String> {
     let map = inner.map();
-    let own = inner.local_disks();
-    inner.peers.lock().see_own(own.iter().filter(|disk| disk.is_up()).map(|disk| disk.id()));
-    let addresses = inner.peers.lock().to_greet(&map, joins, &inner.entry.address);
+    inner.peers.lock().to_greet(&map, joins, &inner.entry.address)
+}
+
+/// Sends a whole heartbeat to each address, and waits for the responses.
+async fn send_hellos(inner: &Inner, addresses: &HashSet<String>, log_rejections: bool) {
     let hello = inner.own_hello();
     let heartbeats = addresses.iter().map(async |address| {
         let answer = inner.remote.hello(address, &hello).await;
-        let failure = answer.as_ref().err().map(|error| (address.clone(), error.clone()));
-        let heard = match answer {
+        let heard = match &answer {
             Ok(answer) => {
-                check_previous_address(inner, &answer).await;
-                inner.hear(&answer, true).map_err(|(_, why)| why)
+                check_previous_address(inner, answer.cluster, &answer.node, answer.session).await;
+                inner.hear(answer, true).map_err(|(_, why)| why)
             }
-            Err(CallError::NotSent(_) | CallError::Unreachable(_)) => Ok(()),
-            Err(error) => {
-                if matches!(&error, CallError::Typed { code, .. } if code == OLDER) {
-                    inner.refresh.notify_one();
-                }
-                Err(error.to_string())
-            }
+            Err(error) => check_failure(inner, error),
         };
-        if let Err(why) = heard
-            && log_rejections
-        {
-            tracing::warn!(%address, %why, "heartbeat exchange with another node was rejected");
-        }
-        failure
+        log_rejection(address, &heard, log_rejections);
+        answer.err().map(|error| (address.clone(), error))
     });
     inner.reports.set_unreachable(join_all(heartbeats).await.into_iter().flatten());
 }
 
-/// Sends heartbeats to all nodes. Runs until cancelled.
+/// Returns the reason if a heartbeat failed because it was rejected.
+fn check_failure(inner: &Inner, error: &CallError) -> Result<(), String> {
+    if matches!(error, CallError::Typed { code, .. } if code == OLDER) {
+        inner.refresh.notify_one();
+    }
+    match error {
+        CallError::NotSent(_) | CallError::Unreachable(_) => Ok(()),
+        error => Err(error.to_string()),
+    }
+}
+
+fn log_rejection(address: &str, heard: &Result<(), String>, is_due: bool) {
+    if let Err(why) = heard
+        && is_due
+    {
+        tracing::warn!(%address, %why, "heartbeat exchange with another node was rejected");
+    }
+}
+
+/// The heartbeats of a large cluster's node. A round does not wait for responses: the relays take this node's requests
+/// as its signs of life, so an unresponsive target must not delay the next ones.
+#[derive(Default)]
+struct Beats {
+    calls: JoinSet<(String, Option<CallError>)>,
+    /// The addresses with a call in progress.
+    pending: HashSet<String>,
+    failures: HashMap<String, (Instant, CallError)>,
+}
+
+impl Beats {
+    fn send(&mut self, inner: &Arc<Inner>, targets: Vec<Target>, log_rejections: bool) {
+        while let Some(finished) = self.calls.try_join_next() {
+            let Ok((address, failure)) = finished else {
+                self.pending.clear();
+                continue;
+            };
+            self.pending.remove(&address);
+            match failure {
+                Some(error) => self.failures.insert(address, (Instant::now(), error)),
+                None => self.failures.remove(&address),
+            };
+        }
+        self.failures.retain(|_, (at, _)| at.elapsed() < FAILURE_LIFETIME);
+        inner
+            .reports
+            .set_unreachable(self.failures.iter().map(|(address, (_, error))| (address.clone(), error.clone())));
+        let own = inner.own_state();
+        for target in targets.into_iter().filter(|target| self.pending.insert(target.address.clone())) {
+            let beat = inner.peers.lock().request(&own, &target);
+            self.calls.spawn(send_beat(inner.clone(), target, beat, log_rejections));
+        }
+    }
+}
+
+/// Exchanges heartbeats with one node of a large cluster. Returns the address, and the error if the call failed.
+async fn send_beat(inner: Arc<Inner>, target: Target, beat: Beat, log_rejections: bool) -> (String, Option<CallError>) {
+    let answer = inner.remote.beat(&target.address, &beat).await;
+    let heard = match &answer {
+        Ok(answer) => {
+            check_previous_address(&inner, answer.cluster, &answer.node, answer.version.session).await;
+            inner.hear_beat(answer, true).map_err(|(_, why)| why)
+        }
+        Err(error) => check_failure(&inner, error),
+    };
+    log_rejection(&target.address, &heard, log_rejections);
+    let responder: Option<NodeId> = answer.as_ref().ok().filter(|_| heard.is_ok()).map(|answer| answer.node.id);
+    if let Some(node) = target.node.filter(|node| responder != Some(*node)) {
+        inner.peers.lock().note_failure(node, &target.address);
+    }
+    (target.address, answer.err())
+}
+
+/// Sends heartbeats. Runs until cancelled.
 pub async fn run(inner: Arc<Inner>) {
     let mut round = 0u32;
     let mut joins = Vec::new();
+    let mut beats = Beats::default();
     loop {
         if round.is_multiple_of(RESOLVE_ROUNDS) {
             joins = resolve(&inner.options.join).await;
         }
-        send_heartbeats(&inner, &joins, round.is_multiple_of(LOG_REJECTION_ROUNDS)).await;
-        let up = inner.peers.lock().up();
-        inner.set_up(up);
+        let log_rejections = round.is_multiple_of(LOG_REJECTION_ROUNDS);
+        match begin_round(&inner, &joins) {
+            Some(targets) => {
+                beats.send(&inner, targets, log_rejections);
+                inner.prefer_leaders(inner.map().groups.iter().map(|group| group.id));
+            }
+            None => send_hellos(&inner, &all_addresses(&inner, &joins), log_rejections).await,
+        }
+        inner.publish_up();
         round = round.wrapping_add(1);
         let earliest = tokio::time::Instant::now() + MIN_HEARTBEAT_GAP;
         let _ = tokio::time::timeout(timer::until_next(HEARTBEAT_INTERVAL), inner.heartbeat_due.notified()).await;
@@ -120,7 +214,7 @@ pub async fn run(inner: Arc<Inner>) {
 pub async fn follow_map(view: Arc<View>) {
     let mut generation = view.inner.map().generation.stamp();
     loop {
-        let _ = tokio::time::timeout(MAP_REFRESH_INTERVAL, view.inner.refresh.notified()).await;
+        let is_requested = tokio::time::timeout(MAP_REFRESH_INTERVAL, view.inner.refresh.notified()).await.is_ok();
         if let Some(address) = view.inner.remote.take_newer() {
             adopt_recovered_map(&view.inner, &address).await;
         }
@@ -129,7 +223,13 @@ pub async fn follow_map(view: Arc<View>) {
         if now != generation && form::settle_once(&view, None, None).await.is_ok() {
             generation = now;
         }
-        if let Err(error) = form::refresh_map(&view).await {
+        if view.inner.exchanges_changes() {
+            // The relays poll the root group, and their heartbeats announce what they find.
+            let is_due = is_requested || !view.inner.peers.lock().depends_on_relays();
+            if !view.inner.fetch_announced_map().await && is_due && !view.inner.fetch_committed_map().await {
+                tokio::time::sleep(MIN_HEARTBEAT_GAP).await;
+            }
+        } else if let Err(error) = form::refresh_map(&view).await {
             tracing::debug!(%error, "failed to fetch the cluster map from the root group");
             tokio::time::sleep(MIN_HEARTBEAT_GAP).await;
         }
@@ -162,7 +262,12 @@ pub async fn keep(inner: Arc<Inner>) {
     loop {
         let map = inner.map();
         let now = SavedState { map: (*map).clone(), places: inner.peers.lock().places() };
-        let is_kept = |kept: &SavedState| kept.is_like(&now) && written_at.elapsed() < SAVE_INTERVAL;
+        let is_kept = |kept: &SavedState| {
+            let only_rows =
+                map.layout.uses_ranges() && kept.has_places_like(&now) && differ_only_in_rows(&kept.map, &map);
+            let age = written_at.elapsed();
+            (only_rows && age < SAVE_ROWS_INTERVAL) || (kept.is_like(&now) && age < SAVE_INTERVAL)
+        };
         if now.map.epoch.0 > 0 && !kept.as_ref().is_some_and(is_kept) {
             let saves = inner.local_disks().into_iter().filter(|disk| disk.is_up()).map(|disk| {
                 let (path, written) = (disk.path().to_owned(), now.clone());

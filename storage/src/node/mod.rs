@@ -525,6 +525,10 @@ mod overload_tests;
 mod scale_tests;
 
 #[cfg(test)]
+#[path = "relay_test.rs"]
+mod relay_tests;
+
+#[cfg(test)]
 #[path = "groups_test.rs"]
 mod groups_tests;
 

@@ -128,6 +128,19 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
 /// Returns this node's report, followed by the other nodes' reports: a fresh one from each node that is up, and the
 /// last known one from the rest.
 pub async fn collect(inner: &Inner) -> Vec<NodeReport> {
+    // In a large cluster only the relays keep the reports of nodes that are down.
+    if let Some(address) = inner.relay_addresses().first()
+        && let Ok(mut reports) = inner.remote.relay_reports(address).await
+    {
+        reports.retain(|report| report.node != inner.node);
+        reports.insert(0, own(inner));
+        return reports;
+    }
+    collect_directly(inner).await
+}
+
+/// Like [`collect`], without the help of a relay.
+pub async fn collect_directly(inner: &Inner) -> Vec<NodeReport> {
     refresh(inner, |_| true).await;
     let mut reports = vec![own(inner)];
     reports.extend(inner.reports.cache.lock().values().map(|(_, report)| report.clone()));
@@ -143,7 +156,9 @@ pub async fn follow(inner: Arc<Inner>) {
         let is_cached = |news: &NodeNews| {
             inner.reports.cache.lock().get(&news.id).is_some_and(|(lives, _)| *lives == incarnations(news))
         };
-        refresh(&inner, |news| !is_cached(news)).await;
+        if !inner.peers.lock().depends_on_relays() {
+            refresh(&inner, |news| !is_cached(news)).await;
+        }
         let Some(conflict) = check_foreign_caller(&inner).await else { continue };
         if confirmations.is_multiple_of(LOG_CONFLICT_EVERY) {
             let problem = cairn_storage_api::cluster::diagnosis::address_conflict(&inner.entry.address, &conflict);

@@ -7,13 +7,18 @@ pub mod ballot;
 mod credentials;
 pub mod directory;
 pub mod identity;
+mod map_history;
 pub mod peers;
 pub mod recovery;
+pub mod relay;
+mod single_flight;
 
 pub use ballot::Ballot;
 pub use credentials::{CertificateFiles, Credentials};
 pub use directory::{Claim, Directory, Founding, claim, survey};
 pub use identity::{Founder, Identity, Sibling};
+pub use map_history::MapHistory;
+pub use single_flight::SingleFlight;
 
 #[cfg(test)]
 #[path = "model_test.rs"]

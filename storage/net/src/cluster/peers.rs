@@ -1,5 +1,6 @@
 //! Tracks the other nodes: where each disk is, when each node last responded, and what it reported. This comes from the
-//! heartbeats that all nodes exchange every second; Raft membership and the cluster map refer only to disks.
+//! heartbeats that nodes exchange every second, in large clusters through relays (`relay`). Raft membership and the
+//! cluster map refer only to disks.
 //!
 //! A disk's location is that of its latest incarnation ([`Incarnation`]). Each time a disk is opened, it begins a new
 //! incarnation and keeps a history of the earlier ones. A moved disk is therefore found, while a clone or a restored
@@ -9,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_storage_api::cluster::report::OLD_COPY;
 use cairn_storage_api::status::{DiskNews, NodeNews, RefusedNode};
@@ -18,7 +19,9 @@ use cairn_storage_base::types::{
     ClusterMap, ClusterMapV1, DiskId, Epoch, GroupId, Incarnation, NodeEntry, NodeId, ReplicaId,
 };
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
+use super::relay::Relaying;
 use crate::wire::{self, Hello, Lead, Place, Stale};
 
 /// The file in a data directory that saves the cluster map and the disk locations for the next start.
@@ -26,7 +29,7 @@ pub const FILE: &str = "cluster-map";
 /// Maximum size of [`FILE`], in bytes.
 const MAX_LEN: u64 = 64 << 20;
 /// How long a node counts as up after its last response.
-const LIVENESS_TIMEOUT: Duration = Duration::from_millis(3500);
+pub(super) const LIVENESS_TIMEOUT: Duration = Duration::from_millis(3500);
 /// How long a node whose heartbeat was rejected appears in the status, and how many such nodes are remembered.
 const REFUSED_NODE_TTL: Duration = Duration::from_secs(30);
 const MAX_REFUSED: usize = 64;
@@ -103,11 +106,16 @@ impl SavedState {
 
     /// Whether two states are equal apart from the disks' sync positions (how far their metadata is durable).
     pub fn is_like(&self, other: &Self) -> bool {
+        self.map == other.map && self.has_places_like(other)
+    }
+
+    /// Like [`Self::is_like`], for the disks' locations alone.
+    pub fn has_places_like(&self, other: &Self) -> bool {
         let places = |kept: &Self| {
             let without = |place: &Place| Place { synced: 0, ..place.clone() };
             kept.places.iter().map(without).collect::<Vec<_>>()
         };
-        self.map == other.map && places(self) == places(other)
+        places(self) == places(other)
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -136,16 +144,28 @@ fn is_later(place: &Place, than: &Place) -> bool {
 
 /// Another node, as of its last heartbeat.
 #[derive(Debug, Clone)]
-struct Peer {
-    address: String,
+pub(super) struct Peer {
+    pub(super) address: String,
     version: String,
     epoch: Epoch,
     settled_per_minute: u64,
     session: u64,
-    disks: Vec<DiskNews>,
-    leads: Vec<Lead>,
+    pub(super) disks: Vec<DiskNews>,
+    pub(super) leads: Vec<Lead>,
     /// When that node last responded to a heartbeat from this node.
-    answered: Option<Instant>,
+    pub(super) answered: Option<Instant>,
+    /// Whether the node counts as up even without a recent response. Only in a large cluster.
+    pub(super) is_presumed_up: bool,
+}
+
+impl Peer {
+    pub(super) fn responds(&self) -> bool {
+        self.answered.is_some_and(|at| at.elapsed() < LIVENESS_TIMEOUT)
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.is_presumed_up || self.responds()
+    }
 }
 
 /// Why a heartbeat is rejected.
@@ -158,21 +178,22 @@ pub enum Conflict {
 /// This node's knowledge of the other nodes.
 #[derive(Debug)]
 pub struct Peers {
-    own: NodeId,
+    pub(super) own: NodeId,
     session: u64,
-    nodes: BTreeMap<NodeId, Peer>,
+    pub(super) nodes: BTreeMap<NodeId, Peer>,
     places: HashMap<DiskId, Place>,
     /// When each disk was last known to be up.
-    seen: HashMap<DiskId, Instant>,
+    pub(super) seen: HashMap<DiskId, Instant>,
     began: Instant,
     /// The nodes whose heartbeats were rejected recently.
     refused: BTreeMap<NodeId, (Instant, RefusedNode)>,
     /// Addresses at which a node other than a disk's owner reports a newer incarnation of the disk.
-    reported_addresses: HashMap<DiskId, String>,
+    pub(super) reported_addresses: HashMap<DiskId, String>,
     /// The local disks, with their incarnations and the write position of their metadata when they were opened.
     disks: HashMap<DiskId, (Vec<Incarnation>, u64)>,
     /// The local disks known to be stale copies, with the reason.
     superseded: HashMap<DiskId, &'static str>,
+    pub(super) relaying: Relaying,
 }
 
 impl Peers {
@@ -190,6 +211,7 @@ impl Peers {
             reported_addresses: HashMap::new(),
             disks: HashMap::new(),
             superseded: HashMap::new(),
+            relaying: Relaying::default(),
         }
     }
 
@@ -210,7 +232,7 @@ impl Peers {
     }
 
     /// Marks a local disk as stale if `place`, which a trusted node reported, describes a newer state of that disk.
-    fn check_own_disk(&mut self, place: &Place) {
+    pub(super) fn check_own_disk(&mut self, place: &Place) {
         if let Some((lives, began)) = self.disks.get(&place.disk)
             && let Some(why) = stale_reason(place, lives, *began)
         {
@@ -261,10 +283,26 @@ impl Peers {
     /// Returns the address and session (random process id) of another process that recently responded as the node that
     /// sent `hello`.
     pub fn conflicting_process(&self, hello: &Hello) -> Option<(String, u64)> {
-        let peer = self.nodes.get(&hello.node.id)?;
-        let is_other = peer.session != hello.session && peer.address != hello.node.address;
-        let is_up = peer.answered.is_some_and(|at| at.elapsed() < LIVENESS_TIMEOUT);
-        (is_other && is_up).then(|| (peer.address.clone(), peer.session))
+        self.other_process(&hello.node, hello.session)
+    }
+
+    /// Like [`Self::conflicting_process`], for the process of `node` with the random id `session`.
+    pub fn other_process(&self, node: &NodeEntry, session: u64) -> Option<(String, u64)> {
+        let peer = self.nodes.get(&node.id)?;
+        let is_other = peer.session != session && peer.address != node.address;
+        (is_other && peer.responds()).then(|| (peer.address.clone(), peer.session))
+    }
+
+    /// Checks that the sender of a heartbeat is the only running process of its node.
+    pub(super) fn check_sender(&self, node: &NodeEntry, session: u64) -> Result<(), Conflict> {
+        let is_second =
+            if node.id == self.own { session != self.session } else { self.other_process(node, session).is_some() };
+        if is_second { Err(Conflict::SameNode(node.id)) } else { Ok(()) }
+    }
+
+    /// Whether a disk that a node reports is a stale copy.
+    pub(super) fn is_stale(&self, news: &DiskNews) -> bool {
+        self.places.get(&news.id).is_some_and(|place| stale_reason(place, &news.lives, news.began).is_some())
     }
 
     /// Records that the node's process with the random id `session` has exited, so that the node may return at another
@@ -281,14 +319,9 @@ impl Peers {
     /// # Errors
     /// See [`Conflict`]. The whole heartbeat is then ignored.
     pub fn hear(&mut self, hello: &Hello, answers: bool) -> Result<(), Conflict> {
+        self.check_sender(&hello.node, hello.session)?;
         if hello.node.id == self.own {
-            if hello.session == self.session {
-                return Ok(());
-            }
-            return Err(Conflict::SameNode(self.own));
-        }
-        if self.conflicting_process(hello).is_some() {
-            return Err(Conflict::SameNode(hello.node.id));
+            return Ok(());
         }
         let now = Instant::now();
         let place_of = |news: &DiskNews| Place {
@@ -298,10 +331,7 @@ impl Peers {
             life: news.lives.last().copied().unwrap_or_default(),
             synced: news.synced.max(news.began),
         };
-        let is_old = |news: &&DiskNews| {
-            self.places.get(&news.id).is_some_and(|place| stale_reason(place, &news.lives, news.began).is_some())
-        };
-        let (old, disks): (Vec<&DiskNews>, Vec<&DiskNews>) = hello.disks.iter().partition(is_old);
+        let (old, disks): (Vec<&DiskNews>, Vec<&DiskNews>) = hello.disks.iter().partition(|news| self.is_stale(news));
         let (disks, places): (Vec<DiskNews>, Vec<Place>) =
             disks.into_iter().map(|news| (news.clone(), place_of(news))).unzip();
         let reported = hello.old_copies.iter().cloned();
@@ -319,6 +349,7 @@ impl Peers {
             disks,
             leads: hello.leads.clone(),
             answered,
+            is_presumed_up: known.is_some_and(|peer| peer.is_presumed_up),
         };
         if answers {
             self.seen.extend(peer.disks.iter().filter(|news| news.up).map(|news| (news.id, now)));
@@ -379,6 +410,21 @@ impl Peers {
         }
     }
 
+    pub fn place_of(&self, disk: DiskId) -> Option<&Place> {
+        self.places.get(&disk)
+    }
+
+    /// Returns the last report of a remote disk by the node that has it, and whether that node is up.
+    fn report_of(&self, disk: DiskId) -> Option<(&DiskNews, bool)> {
+        let peer = self.nodes.get(&self.places.get(&disk)?.node)?;
+        Some((peer.disks.iter().find(|news| news.id == disk)?, peer.is_up()))
+    }
+
+    /// Whether a remote disk is up.
+    pub fn is_up(&self, disk: DiskId) -> bool {
+        self.report_of(disk).is_some_and(|(news, is_node_up)| news.up && is_node_up)
+    }
+
     pub fn places(&self) -> Vec<Place> {
         let mut places: Vec<_> = self.places.values().cloned().collect();
         places.sort_by_key(|place| place.disk);
@@ -405,32 +451,28 @@ impl Peers {
 
     /// Returns the remote disks that their nodes recently reported as up.
     pub fn up(&self) -> HashSet<DiskId> {
-        let now = Instant::now();
-        let up = self
-            .nodes
-            .values()
-            .filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < LIVENESS_TIMEOUT));
+        let up = self.nodes.values().filter(|peer| peer.is_up());
         up.flat_map(|peer| peer.disks.iter().filter(|news| news.up).map(|news| news.id)).collect()
     }
 
     /// Returns the free space of a remote disk in bytes, as last reported by its node.
     pub fn free(&self, disk: DiskId) -> Option<u64> {
-        self.nodes.values().flat_map(|peer| &peer.disks).find(|news| news.id == disk).map(|news| news.free)
+        self.report_of(disk).map(|(news, _)| news.free)
     }
 
-    /// Returns the time since the disk was last known to be up.
+    /// Returns the time since the disk was last known to be up. Zero on a node of a large cluster that is not a relay, or
+    /// has only just become one: it may not have heard from the disk's node yet.
     pub fn silent_for(&self, disk: DiskId) -> Duration {
+        if self.relaying.has_partial_view() {
+            return Duration::ZERO;
+        }
         self.seen.get(&disk).unwrap_or(&self.began).elapsed()
     }
 
     /// Returns `Some` if a node that is up reports the replica as stopped. The value is `true` if the replica failed on
     /// data that all replicas of its Raft group share.
     pub fn ended(&self, group: GroupId, replica: ReplicaId) -> Option<bool> {
-        let now = Instant::now();
-        let up = self
-            .nodes
-            .values()
-            .filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < LIVENESS_TIMEOUT));
+        let up = self.nodes.values().filter(|peer| peer.is_up());
         let mut ended = up.flat_map(|peer| &peer.disks).flat_map(|disk| &disk.ended);
         ended.find(|ended| (ended.group, ended.replica) == (group, replica)).map(|ended| ended.broken)
     }
@@ -438,11 +480,7 @@ impl Peers {
     /// Returns the Raft group's leader according to the other nodes that are up. The latest election wins, because a
     /// deposed leader may still claim to lead, and a silent node counts as up for a while.
     pub fn leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
-        let now = Instant::now();
-        let up = self
-            .nodes
-            .values()
-            .filter(|peer| peer.answered.is_some_and(|at| now.duration_since(at) < LIVENESS_TIMEOUT));
+        let up = self.nodes.values().filter(|peer| peer.is_up());
         let claims = up.flat_map(|peer| &peer.leads).filter(|lead| lead.group == group);
         // As openraft orders them: a term may have several leaders, one after the other.
         claims.max_by_key(|lead| (lead.term, lead.replica)).map(|lead| (lead.replica, lead.disk))
@@ -450,10 +488,9 @@ impl Peers {
 
     /// Returns each other node's last reported state, and whether it is up.
     pub fn news(&self) -> Vec<NodeNews> {
-        let now = Instant::now();
         let news = |(id, peer): (&NodeId, &Peer)| NodeNews {
             id: *id,
-            up: peer.answered.is_some_and(|at| now.duration_since(at) < LIVENESS_TIMEOUT),
+            up: peer.is_up(),
             version: peer.version.clone(),
             epoch: peer.epoch,
             settled_per_minute: peer.settled_per_minute,

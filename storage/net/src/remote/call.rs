@@ -193,6 +193,7 @@ fn lane(target: &str, body: &Body, to: Option<DiskId>) -> Lane {
             Lane::Greetings
         }
         _ if matches!(target, report::PATH | report::ALL_PATH) => Lane::Greetings,
+        _ if matches!(target, path::BEAT | path::VIEW_CHANGES) => Lane::Greetings,
         _ => Lane::Metadata,
     }
 }

@@ -53,9 +53,15 @@ async fn a_map_refresh_is_unauthorized_only_if_all_nodes_reject_it() {
     let skewed = node(StatusCode::UNAUTHORIZED, Vec::new()).await;
     let down = "127.0.0.1:1".to_owned();
     for nodes in [[&skewed, &down], [&down, &skewed]] {
-        assert!(!matches!(remote(&nodes).refresh().await, Ok(()) | Err(CallError::Unauthorized(_))));
+        assert!(!matches!(
+            remote(&nodes).refresh(crate::wire::map_delta::Freshness::Cached).await,
+            Ok(()) | Err(CallError::Unauthorized(_))
+        ));
     }
-    assert!(matches!(remote(&[&skewed]).refresh().await, Err(CallError::Unauthorized(_))));
+    assert!(matches!(
+        remote(&[&skewed]).refresh(crate::wire::map_delta::Freshness::Cached).await,
+        Err(CallError::Unauthorized(_))
+    ));
 }
 
 #[tokio::test]

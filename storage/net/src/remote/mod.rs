@@ -3,6 +3,7 @@
 
 mod batch;
 mod call;
+mod changes;
 mod connection;
 mod disk;
 mod http3;
@@ -33,13 +34,17 @@ use http::Method;
 use parking_lot::{Mutex, RwLock};
 use pool::Pool;
 
-use crate::cluster::{Ballot, Credentials};
+use crate::cluster::{Ballot, Credentials, SingleFlight};
 use crate::mdns;
+use crate::wire::map_delta::{Digest, Freshness, Routes};
 use crate::wire::{Context, Hello, Place, Protocol, View, message, path};
 pub use call::CallError;
 
 /// How often the client fetches the cluster map, and which disks are up, from a node.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time between two extra fetches of the cluster map, and how long a caller waits for one.
+const EXTRA_REFRESH_GAP: Duration = Duration::from_millis(50);
+const EXTRA_REFRESH_TIMEOUT: Duration = Duration::from_millis(1500);
 /// If no node has provided the cluster map for this long, no disk counts as up.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// How long an unresponsive node is avoided.
@@ -81,7 +86,7 @@ pub async fn connect(
     let deadline = Instant::now() + patience;
     let mut has_warned = false;
     loop {
-        match remote.refresh().await {
+        match remote.refresh(Freshness::Cached).await {
             Ok(()) => break,
             // A node discovered on the LAN may belong to any cluster.
             Err(CallError::Unauthorized(text)) if !mdns::is_among(addresses) => {
@@ -107,7 +112,7 @@ async fn refresh_periodically(remote: Weak<Remote>, addresses: Vec<String>) {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let Some(remote) = remote.upgrade() else { return };
-        if let Err(error) = remote.refresh().await {
+        if let Err(error) = remote.refresh(Freshness::Cached).await {
             tracing::debug!(%error, "failed to fetch the cluster map from any node");
             *remote.joins.write() = resolve(&addresses).await;
         }
@@ -159,6 +164,9 @@ pub struct Remote {
     newer: Mutex<Option<String>>,
     /// The highest [`Level`] that a node of the cluster has reported as active.
     level: AtomicU32,
+    /// The routes that a gateway last received, with their digest.
+    routes: Mutex<Option<Arc<(Digest, Routes)>>>,
+    extra_refreshes: SingleFlight,
 }
 
 struct ClusterView {
@@ -190,6 +198,8 @@ impl Remote {
             cluster: RwLock::default(),
             newer: Mutex::default(),
             level: AtomicU32::new(Level::V1.0),
+            routes: Mutex::default(),
+            extra_refreshes: SingleFlight::new(EXTRA_REFRESH_GAP),
         }
     }
 
@@ -268,10 +278,10 @@ impl Remote {
     }
 
     /// Fetches the cluster map from the first node that provides it.
-    async fn refresh(&self) -> Result<(), CallError> {
+    async fn refresh(&self, freshness: Freshness) -> Result<(), CallError> {
         let (mut failure, mut refusal) = (None, None);
         for address in self.nodes() {
-            match self.view(&address).await {
+            match self.current_view(&address, freshness).await {
                 Ok(view) => match self.take(&address, view) {
                     Ok(()) => return self.refresh_level(&address).await,
                     Err(error) => failure = Some(error),
@@ -364,6 +374,11 @@ struct Cluster(Arc<Remote>);
 impl Disks for Cluster {
     fn map(&self) -> Arc<ClusterMap> {
         self.0.known.read().map.clone()
+    }
+
+    fn refresh_map(&self) -> BoxFuture<'_, ()> {
+        let refresh = async { self.0.refresh(Freshness::Refreshed).await.is_ok() };
+        self.0.extra_refreshes.run(EXTRA_REFRESH_TIMEOUT, refresh).map(drop).boxed()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {

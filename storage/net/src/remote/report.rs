@@ -27,6 +27,17 @@ impl Remote {
         response.message(message::MAX_ANSWER_LEN).await
     }
 
+    /// Fetches a relay's own overview of the cluster.
+    pub async fn relay_overview(&self, address: &str) -> Result<Overview, CallError> {
+        let response = self.call(address, Method::GET, path::OWN_OVERVIEW, Body::Empty, REPORT_TIMEOUT).await?;
+        response.message(message::MAX_ANSWER_LEN).await
+    }
+
+    /// Has a relay collect the diagnostic reports of all nodes.
+    pub async fn relay_reports(&self, address: &str) -> Result<Vec<NodeReport>, CallError> {
+        self.get_json(address, path::OWN_REPORTS, REPORT_TIMEOUT * 3 / 2).await
+    }
+
     /// Fetches the diagnostic reports of all nodes, through the first node that can collect them.
     pub(super) async fn reports(&self) -> Vec<NodeReport> {
         for (attempt, address) in self.nodes().into_iter().enumerate() {

@@ -97,7 +97,7 @@ async fn whole_body(
 /// through them.
 fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Result<(), Refusal> {
     admit_release(state, request)?;
-    if matches!(request.uri().path(), path::VIEW | path::HELLO | path::LEVEL) {
+    if matches!(request.uri().path(), path::VIEW | path::HELLO | path::BEAT | path::LEVEL) {
         return Ok(());
     }
     Ok(state.backend.admit(&claims.context)?)
@@ -106,9 +106,10 @@ fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Resu
 /// Refuses a caller whose release does not support the cluster's level.
 fn admit_release(state: &super::State, request: &Request) -> Result<(), Refusal> {
     let supported = caller_level(request.headers());
-    // Gateways are not in the cluster map. Recognize them by this route, which they poll every second and running nodes
-    // do not.
-    let gateway = request.extensions().get::<ConnectionPeer>().filter(|_| request.uri().path() == path::VIEW);
+    // Gateways are not in the cluster map. Recognize them by these routes, which they poll every second and running
+    // nodes do not.
+    let is_poll = matches!(request.uri().path(), path::VIEW | path::VIEW_CHANGES);
+    let gateway = request.extensions().get::<ConnectionPeer>().filter(|_| is_poll);
     state.backend.admit_release(supported, gateway.and_then(ConnectionPeer::address)).map_err(|required| {
         metrics::counter!("cairn_rpc_refused_total", "reason" => "release").increment(1);
         // With this status and the word "release", release f172897 stops immediately and reports the cause.

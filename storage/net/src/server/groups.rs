@@ -72,6 +72,14 @@ pub(super) async fn overview(State(state): Shared) -> Reply {
     encode_response(&state.backend.disks().overview().await?)
 }
 
+pub(super) async fn own_overview(State(state): Shared) -> Reply {
+    encode_response(&state.backend.own_overview().ok_or(ServiceError::Unavailable)?)
+}
+
+pub(super) async fn own_reports(State(state): Shared) -> Reply {
+    json(&state.backend.own_reports().await)
+}
+
 pub(super) async fn report(State(state): Shared) -> Reply {
     json(&state.backend.disks().own_report())
 }

@@ -5,6 +5,7 @@
 //! the traits of `cairn-storage-api`.
 
 mod admission;
+mod changes;
 mod chunks;
 mod groups;
 mod http3;
@@ -21,8 +22,9 @@ use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post, put};
 use bytes::Bytes;
 use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError};
+use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::cluster::{Secret, report};
-use cairn_storage_api::status::LevelReport;
+use cairn_storage_api::status::{LevelReport, Overview};
 use cairn_storage_base::queue::Permits;
 use cairn_storage_base::types::{DiskId, Level, Levels};
 use futures::FutureExt;
@@ -32,6 +34,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::cluster::Ballot;
+use crate::wire::beat::Beat;
+use crate::wire::map_delta::{MapRequest, MapUpdate};
 use crate::wire::{Context, Hello, Place, Stale, Verifier, message, path};
 pub use listen::{Server, Sockets};
 
@@ -95,6 +99,26 @@ pub trait Backend: Send + Sync + 'static {
         std::future::ready(()).boxed()
     }
 
+    /// Like [`Backend::hello`], for the heartbeat of a large cluster.
+    fn beat(&self, _beat: Beat) -> BoxFuture<'_, Result<Beat, (&'static str, String)>> {
+        std::future::ready(Err(("refused", message::UNKNOWN_ROUTE.to_owned()))).boxed()
+    }
+
+    /// Returns what the caller lacks of this node's cluster map.
+    fn map_update(&self, _request: MapRequest) -> BoxFuture<'_, Result<MapUpdate, ServiceError>> {
+        std::future::ready(Ok(MapUpdate::Whole(self.disks().map()))).boxed()
+    }
+
+    /// Returns the cluster as this node sees it, without calling a relay.
+    fn own_overview(&self) -> Option<Overview> {
+        None
+    }
+
+    /// Collects the diagnostic reports of all nodes, without calling a relay.
+    fn own_reports(&self) -> BoxFuture<'_, Vec<NodeReport>> {
+        std::future::ready(Vec::new()).boxed()
+    }
+
     /// Delivers a Raft message to its replica. Both the message and the reply are opaque here.
     fn raft(&self, message: Bytes) -> BoxFuture<'_, Bytes>;
 
@@ -135,13 +159,19 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let heartbeats = Router::new()
         .route(path::VIEW, get(groups::view))
         .route(path::HELLO, post(groups::hello))
+        .route(path::BEAT, post(changes::beat))
+        .route(path::VIEW_CHANGES, post(changes::view))
         .route(path::OVERVIEW, get(groups::overview))
         .route(report::PATH, get(groups::report))
         .route(report::ALL_PATH, get(groups::reports))
         .route(path::LEVEL, get(groups::level))
         .route(path::RAISE_LEVEL, post(groups::raise_level))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::admit_heartbeat));
+    // Requests for the map may wait for the root group, and must not take the slots of heartbeats meanwhile.
     let small = Router::new()
+        .route(path::MAP_CHANGES, post(changes::map))
+        .route(path::OWN_OVERVIEW, get(groups::own_overview))
+        .route(path::OWN_REPORTS, get(groups::own_reports))
         .route("/v1/groups/{group}/command", post(groups::command))
         .route("/v1/groups/{group}/query", post(groups::query))
         .route("/v1/groups/{group}/lookups", post(groups::lookups))

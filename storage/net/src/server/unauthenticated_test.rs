@@ -59,6 +59,11 @@ fn routes() -> Vec<(Method, String)> {
             "report::ALL_PATH" => report::ALL_PATH,
             "path::HELLO" => path::HELLO,
             "path::OVERVIEW" => path::OVERVIEW,
+            "path::BEAT" => path::BEAT,
+            "path::MAP_CHANGES" => path::MAP_CHANGES,
+            "path::VIEW_CHANGES" => path::VIEW_CHANGES,
+            "path::OWN_OVERVIEW" => path::OWN_OVERVIEW,
+            "path::OWN_REPORTS" => path::OWN_REPORTS,
             "path::RAFT" => path::RAFT,
             "path::HEALTH" => path::HEALTH,
             "path::CHALLENGE" => path::CHALLENGE,
@@ -66,6 +71,8 @@ fn routes() -> Vec<(Method, String)> {
         };
         assert!(path.starts_with("/v1/"), "what is {name}?");
         let path = path.replace("{group}", "1").replace("{disk}", &disk.to_string()).replace("{chunk}", &chunk);
+        let path = path.replace("{operation}", "release");
+        assert!(!path.contains('{'), "{path} has an unknown parameter");
         (handler.split('(').next().unwrap().to_uppercase().parse().unwrap(), path)
     };
     routes.map(read).collect()
@@ -117,6 +124,7 @@ async fn only_health_and_the_challenge_are_served_without_authentication() {
     let (_server, address) = serve(router(Arc::new(UnreachableBackend), &secret), &secret).await;
     let routes = routes();
     assert!(routes.len() > 12, "{routes:?}");
+    assert!(routes.iter().any(|(_, path)| path.ends_with("/pieces/release")), "{routes:?}");
     for (method, path) in &routes {
         let expected = if path == path::HEALTH || path == path::CHALLENGE { 200 } else { 401 };
         assert_eq!(unauthorized_statuses(address, &secret, method, path).await, [expected; 4], "{method} {path}");

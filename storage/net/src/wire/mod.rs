@@ -4,8 +4,10 @@
 //! Chunk bodies travel raw. Every other body is one version byte and a postcard message.
 
 pub mod auth;
+pub mod beat;
 pub mod context;
 pub(crate) mod level;
+pub mod map_delta;
 pub mod message;
 pub mod path;
 pub mod pieces;

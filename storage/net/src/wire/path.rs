@@ -14,6 +14,17 @@ pub const VIEW: &str = "/v1/map";
 pub const HELLO: &str = "/v1/hello";
 /// GET: returns the node's [`cairn_storage_api::status::Overview`] of the cluster.
 pub const OVERVIEW: &str = "/v1/overview";
+/// GET: like [`OVERVIEW`], but the node does not pass the request on to a relay. Cluster level 3.
+pub const OWN_OVERVIEW: &str = "/v1/overview/own";
+/// GET: the diagnostic reports of all nodes. The node does not pass the request on to a relay. Cluster level 3.
+pub const OWN_REPORTS: &str = "/v1/reports/own";
+/// POST: takes the sender's [`super::beat::Beat`], and returns the receiver's. Cluster level 3.
+pub const BEAT: &str = "/v1/beat";
+/// POST: takes a [`super::map_delta::MapRequest`], and returns a [`super::map_delta::MapUpdate`]. Cluster level 3.
+pub const MAP_CHANGES: &str = "/v1/map/changes";
+/// POST: takes a gateway's [`super::map_delta::ViewRequest`], and returns a [`super::map_delta::ViewUpdate`]. Cluster
+/// level 3.
+pub const VIEW_CHANGES: &str = "/v1/view/changes";
 /// GET: returns the [`crate::cluster::Ballot`] of a node that waits for a cluster to be formed.
 pub const WAITING: &str = "/v1/waiting";
 /// GET: returns the node's [`cairn_storage_api::status::LevelReport`]. A release that supports only cluster level 1 has

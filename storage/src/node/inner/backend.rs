@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError};
-use cairn_storage_api::status::LevelReport;
+use cairn_storage_api::cluster::report::NodeReport;
+use cairn_storage_api::status::{LevelReport, Overview};
 use cairn_storage_base::types::{DiskId, Level, Levels};
 use cairn_storage_net::server::Backend;
+use cairn_storage_net::wire::beat::Beat;
+use cairn_storage_net::wire::map_delta::{MapRequest, MapUpdate};
 use cairn_storage_net::wire::{Context, Hello, Place, Stale};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::View;
-use crate::node::{heartbeat, level};
+use crate::node::{heartbeat, level, report};
 
 impl Backend for View {
     fn meta(&self) -> Arc<dyn MetaService> {
@@ -59,7 +62,7 @@ impl Backend for View {
     }
 
     fn before_hello<'a>(&'a self, hello: &'a Hello) -> BoxFuture<'a, ()> {
-        heartbeat::check_previous_address(&self.inner, hello).boxed()
+        heartbeat::check_previous_address(&self.inner, hello.cluster, &hello.node, hello.session).boxed()
     }
 
     fn hello(&self, hello: Hello) -> Result<Hello, (&'static str, String)> {
@@ -68,6 +71,30 @@ impl Backend for View {
             tracing::warn!(node = %hello.node.id, address = hello.node.address, %why, "rejected a heartbeat");
         }
         taken.map(|()| self.inner.own_hello())
+    }
+
+    fn beat(&self, beat: Beat) -> BoxFuture<'_, Result<Beat, (&'static str, String)>> {
+        async move {
+            heartbeat::check_previous_address(&self.inner, beat.cluster, &beat.node, beat.version.session).await;
+            self.inner.hear_beat(&beat, false).inspect_err(|(_, why)| {
+                tracing::warn!(node = %beat.node.id, address = beat.node.address, %why, "rejected a heartbeat");
+            })?;
+            let own = self.inner.own_state();
+            Ok(self.inner.peers.lock().response(&own, &beat))
+        }
+        .boxed()
+    }
+
+    fn map_update(&self, request: MapRequest) -> BoxFuture<'_, Result<MapUpdate, ServiceError>> {
+        self.inner.map_update(request).boxed()
+    }
+
+    fn own_overview(&self) -> Option<Overview> {
+        Some(self.inner.own_overview())
+    }
+
+    fn own_reports(&self) -> BoxFuture<'_, Vec<NodeReport>> {
+        report::collect_directly(&self.inner).boxed()
     }
 
     fn raft(&self, message: Bytes) -> BoxFuture<'_, Bytes> {

@@ -1,6 +1,8 @@
 //! Shared state of a node: its open disks, its replicas and the newest cluster map.
 
 mod backend;
+mod heartbeats;
+mod maps;
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -9,15 +11,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, RepairService, ServiceError};
 use cairn_storage_api::cluster::report::{NodeReport, OLD_COPY};
-use cairn_storage_api::status::{DiskNews, EndedNews, LevelReport, MAX_WHY_LEN, NodeNews, Overview, RefusedNode};
+use cairn_storage_api::status::{EndedNews, LevelReport, MAX_WHY_LEN, Overview};
 use cairn_storage_base::types::{
     ChunkId, ClusterId, ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, Levels, NodeEntry, NodeId, Pressure,
-    Relation, ReplicaId,
+    ReplicaId,
 };
 use cairn_storage_net::cluster::Identity;
 use cairn_storage_net::cluster::peers::Peers;
 use cairn_storage_net::remote::Remote;
-use cairn_storage_net::wire::{Hello, Lead, Place, Stale};
+use cairn_storage_net::wire::{Lead, Place};
 use cairn_storage_raft::Replicas;
 use cairn_storage_repair::{Pace, World};
 use futures::FutureExt;
@@ -25,6 +27,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
+use self::maps::{MapExchange, publish_members};
 use super::disk::{AbsentDisk, LocalDisk, Memory};
 use super::level::{self, NodeLevels};
 use super::options::NodeOptions;
@@ -55,6 +58,7 @@ pub struct Inner {
     /// Publishes the epoch of the cluster map whenever the map changes.
     pub epoch: watch::Sender<Epoch>,
     map: RwLock<Arc<ClusterMap>>,
+    maps: MapExchange,
     /// The disks that are open.
     local: RwLock<HashMap<DiskId, Arc<LocalDisk>>>,
     /// The disks that are down because they ran out of space, and still serve chunks.
@@ -108,6 +112,7 @@ impl Inner {
             heartbeat_due: Notify::new(),
             refresh: Notify::new(),
             epoch: watch::Sender::new(map.epoch),
+            maps: MapExchange::new(map.clone()),
             map: RwLock::new(map),
             local: RwLock::default(),
             read_only: RwLock::default(),
@@ -119,40 +124,8 @@ impl Inner {
         }
     }
 
-    /// Adopts a cluster map, unless a newer one is already known.
-    pub fn set_map(&self, map: ClusterMap) {
-        let mut current = self.map.write();
-        if !map.supersedes(&current) {
-            return;
-        }
-        if map.generation != current.generation {
-            tracing::warn!(from = %current.epoch, to = %map.epoch, "the cluster was recovered; switching to the recovered map");
-            self.remote.set_cluster(&map);
-        }
-        tracing::info!(epoch = %map.epoch, disks = map.disks.len(), "adopted a new cluster map");
-        publish_members(&self.replicas, &map);
-        let epoch = map.epoch;
-        let moves = !map.places_like(&current);
-        *current = Arc::new(map);
-        self.memory.set_map(current.clone());
-        // Increment before the new map is visible; otherwise chunks checked under the old map would appear correctly
-        // placed under the new one.
-        if moves {
-            self.generation.fetch_add(1, Ordering::AcqRel);
-        }
-        drop(current);
-        self.epoch.send_replace(epoch);
-        self.heartbeat_due.notify_one();
-    }
-
-    /// Replaces the cluster map with an older one, as if this node had not received the newest.
-    #[cfg(test)]
-    pub fn revert_map_to(&self, map: ClusterMap) {
-        *self.map.write() = Arc::new(map);
-    }
-
     /// Updates the set of remote disks that are up.
-    pub fn set_up(&self, up: HashSet<DiskId>) {
+    fn set_up(&self, up: HashSet<DiskId>) {
         let mut current = self.up.write();
         if *current != up {
             for disk in up.symmetric_difference(&current) {
@@ -214,11 +187,9 @@ impl Inner {
     }
 
     fn publish_places(&self) {
-        let (addresses, places) = {
-            let peers = self.peers.lock();
-            (peers.addresses(), peers.places())
-        };
-        self.remote.set_places(addresses, &places);
+        // Hold the lock, so that older locations cannot replace newer ones.
+        let peers = self.peers.lock();
+        self.remote.set_places(peers.addresses(), &peers.places());
     }
 
     pub fn add_disk(&self, disk: Arc<LocalDisk>) {
@@ -342,100 +313,15 @@ impl Inner {
         }
         ended
     }
-
-    /// Builds this node's heartbeat.
-    pub fn own_hello(&self) -> Hello {
-        let map = self.map();
-        let ended = self.ended(&map);
-        let news = |disk: &Arc<LocalDisk>| {
-            let usage = disk.store.usage();
-            let ended = ended.iter().filter(|(on, _)| *on == disk.id()).map(|(_, ended)| ended.clone());
-            let (misplaced, settled) = disk.placement(&map, self.generation.load(Ordering::Acquire));
-            DiskNews {
-                id: disk.id(),
-                lives: disk.identity().lives.clone(),
-                began: disk.db.began(),
-                synced: disk.db.synced(),
-                up: disk.is_up(),
-                capacity: usage.capacity,
-                free: usage.free,
-                chunks: usage.chunks,
-                misplaced,
-                settled,
-                ended: ended.collect(),
-            }
-        };
-        let disks = self.local_disks();
-        let places = {
-            let mut peers = self.peers.lock();
-            disks.iter().for_each(|disk| peers.note_own(self.place_of(disk)));
-            peers.places()
-        };
-        Hello {
-            cluster: self.cluster,
-            node: self.entry.clone(),
-            session: self.session,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            epoch: map.epoch,
-            generation: map.generation.stamp(),
-            disks: disks.iter().map(news).collect(),
-            old_copies: self.old_copies(),
-            places,
-            settled_per_minute: self.pace.per_minute(),
-            leads: self.locally_led_groups(&map),
-        }
-    }
-
-    /// Processes another node's heartbeat or, if `answers` is set, its response to this node's heartbeat.
-    ///
-    /// # Errors
-    /// The error code and message with which the heartbeat is rejected.
-    pub fn hear(&self, hello: &Hello, answers: bool) -> Result<(), (&'static str, String)> {
-        if hello.cluster != self.cluster {
-            let why = format!("the sender belongs to cluster {}, not to cluster {}", hello.cluster, self.cluster);
-            self.reports.note_foreign_caller(&hello.node.address);
-            self.peers.lock().note_refused(&hello.node, &why);
-            return Err((Stale::OtherCluster.code(), why));
-        }
-        let relation = self.map().generation.of_stamp(hello.generation);
-        if relation == Relation::Newer {
-            self.remote.note_newer(&hello.node.address);
-            self.refresh.notify_one();
-        }
-        let refuse = |code, why: String| {
-            self.peers.lock().note_refused(&hello.node, &why);
-            (code, why)
-        };
-        Stale::judge(relation).map_err(|stale| refuse(stale.code(), stale.to_string()))?;
-        let heard = self.peers.lock().hear(hello, answers);
-        heard.map_err(|conflict| refuse("refused", conflict.to_string()))?;
-        let up = self.peers.lock().up();
-        self.publish_places();
-        self.check_all_incarnations();
-        self.set_up(up);
-        for group in &self.map().groups {
-            let leader = self.peers.lock().leader(group.id);
-            if let Some((leader, _)) = leader {
-                self.replicas.prefer_member(group.id, leader);
-            }
-        }
-        if hello.epoch > self.map().epoch {
-            self.refresh.notify_one();
-        }
-        Ok(())
-    }
-}
-
-/// Passes each Raft group's voters to `replicas`, which needs them to reach groups that have no local replica.
-fn publish_members(replicas: &Replicas, map: &ClusterMap) {
-    for group in &map.groups {
-        replicas.set_members(group.id, group.replicas.clone());
-    }
 }
 
 impl Disks for Inner {
     fn map(&self) -> Arc<ClusterMap> {
         self.map.read().clone()
+    }
+
+    fn refresh_map(&self) -> BoxFuture<'_, ()> {
+        self.fetch_committed_map().map(drop).boxed()
     }
 
     fn disk(&self, id: DiskId) -> Option<Arc<dyn DiskService>> {
@@ -490,27 +376,7 @@ impl Disks for Inner {
     }
 
     fn overview(&self) -> BoxFuture<'_, Result<Overview, ServiceError>> {
-        let own = self.own_hello();
-        let mut nodes = vec![NodeNews {
-            id: self.node,
-            up: true,
-            version: own.version,
-            epoch: own.epoch,
-            settled_per_minute: own.settled_per_minute,
-            disks: own.disks,
-        }];
-        let refused = {
-            let peers = self.peers.lock();
-            nodes.extend(peers.news());
-            let own = own.old_copies.iter().map(|path| RefusedNode {
-                node: self.node,
-                address: self.entry.address.clone(),
-                why: format!("{path}: {OLD_COPY}"),
-            });
-            peers.refused().into_iter().chain(own).collect()
-        };
-        let overview = Overview { map: Disks::map(self), nodes, leaders: self.leaders(), refused };
-        std::future::ready(Ok(overview)).boxed()
+        self.complete_overview().map(Ok).boxed()
     }
 }
 

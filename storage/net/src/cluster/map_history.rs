@@ -1,0 +1,64 @@
+//! The recent changes of a node's cluster map, from which it brings other processes up to date.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use cairn_storage_base::types::{ClusterMap, Epoch};
+
+use crate::wire::map_delta::{Digest, MapDelta, MapUpdate, digest};
+
+/// Limits of the history: the number of changes, and their total encoded size in bytes.
+const MAX_CHANGES: usize = 64;
+const MAX_BYTES: usize = 1 << 20;
+
+/// A cluster map with the changes that led to it.
+#[derive(Debug)]
+pub struct MapHistory {
+    map: Arc<ClusterMap>,
+    /// The digest and encoded length of `map`, once a caller has needed them.
+    digest: Option<(Digest, usize)>,
+    /// Oldest first: the epoch before the change, the change, and its encoded length.
+    changes: VecDeque<(Epoch, Arc<MapDelta>, usize)>,
+}
+
+impl MapHistory {
+    pub fn new(map: Arc<ClusterMap>) -> Self {
+        Self { map, digest: None, changes: VecDeque::new() }
+    }
+
+    /// Records the next map that the node has adopted.
+    pub fn push(&mut self, map: Arc<ClusterMap>) {
+        if map.generation == self.map.generation && self.map.epoch > Epoch(0) {
+            let delta = MapDelta::between(&self.map, &map);
+            let len = digest(&delta).1;
+            self.changes.push_back((self.map.epoch, Arc::new(delta), len));
+        } else {
+            self.changes.clear();
+        }
+        while self.changes.len() > MAX_CHANGES || self.changes.iter().map(|change| change.2).sum::<usize>() > MAX_BYTES
+        {
+            self.changes.pop_front();
+        }
+        (self.map, self.digest) = (map, None);
+    }
+
+    /// Returns the shortest update for a caller whose map has the epoch `known`.
+    pub fn since(&mut self, known: Option<Epoch>) -> MapUpdate {
+        if known.is_some_and(|known| known >= self.map.epoch) {
+            return MapUpdate::Unchanged;
+        }
+        let Some(known) = known.filter(|known| self.changes.front().is_some_and(|oldest| oldest.0 <= *known)) else {
+            return MapUpdate::Whole(self.map.clone());
+        };
+        let (digest, whole_len) = *self.digest.get_or_insert_with(|| digest(&*self.map));
+        let missed = self.changes.iter().filter(|(_, delta, _)| delta.epoch() > known);
+        if missed.clone().map(|change| change.2).sum::<usize>() >= whole_len {
+            return MapUpdate::Whole(self.map.clone());
+        }
+        MapUpdate::Changes(missed.map(|(_, delta, _)| delta.clone()).collect(), digest)
+    }
+}
+
+#[cfg(test)]
+#[path = "map_history_test.rs"]
+mod tests;
