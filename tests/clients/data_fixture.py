@@ -18,6 +18,9 @@ import tempfile
 from conftest import BINARY, Keys, Process, Service
 from ports import free_port
 
+LEVELS = [1, 2, 3]
+# Long enough to be erasure-coded, and no multiple of a page.
+CODED_LEN = 140_001
 ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")
 KMS_KEYS = "archive: a named key of the data fixtures\n"
 SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
@@ -35,10 +38,11 @@ def body(name, length=70_000):
 
 
 class Store:
-    """A server with one disk, `directory`/disk."""
+    """A server in `directory`: with one disk up to level 2, then with three, erasure-coded."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, level=LEVELS[-1]):
         self.directory = directory
+        self.disks = ["disk", "disk-2", "disk-3"] if level >= 3 else ["disk"]
         (directory / "kms-keys").write_text(KMS_KEYS)
         (directory / "kms-keys").chmod(0o600)
         self.environment = {
@@ -50,13 +54,15 @@ class Store:
             "CAIRN_RESERVE": "16MiB",
             "CAIRN_CHUNK_SIZE": "64KiB",
         }
+        if level >= 3:
+            self.environment |= {"CAIRN_CHUNK_SIZE": "192KiB", "CAIRN_REDUNDANCY": "2+1"}
         self.start()
 
     def start(self):
         port = free_port()
         arguments = [
             "server",
-            self.directory / "disk",
+            *(self.directory / disk for disk in self.disks),
             "--listen",
             f"127.0.0.1:{port}",
             "--rpc",
@@ -87,6 +93,8 @@ def fill(store):
         Bucket="plain", Key="sse-kms", Body=body("sse-kms"), ServerSideEncryption="aws:kms", SSEKMSKeyId="archive"
     )
     s3.put_object(Bucket="plain", Key="sse-c", Body=body("sse-c"), **SSE_C)
+    s3.put_object(Bucket="plain", Key="coded", Body=body("coded", CODED_LEN))
+    s3.put_object(Bucket="plain", Key="coded-sse", Body=body("coded-sse", CODED_LEN), ServerSideEncryption="AES256")
     s3.put_bucket_tagging(Bucket="plain", Tagging={"TagSet": [{"Key": "cost", "Value": "42"}]})
     upload = s3.create_multipart_upload(Bucket="plain", Key="open")["UploadId"]
     s3.upload_part(Bucket="plain", Key="open", UploadId=upload, PartNumber=1, Body=FIRST_PART)
@@ -124,7 +132,7 @@ def write(archive):
             return None if name.startswith(("LOG", "OPTIONS-", "ballast")) else entry
 
         with tarfile.open(archive, "x:gz") as tar:
-            for member in ("disk", "ids.json"):
+            for member in (*store.disks, "ids.json"):
                 tar.add(directory / member, member, filter=without_logs_and_ballast)
 
 

@@ -2,15 +2,15 @@
 
 import json
 import pathlib
+import shutil
 import tarfile
 
 import pytest
 from botocore.exceptions import ClientError
 from conftest import Keys
-from data_fixture import FIRST_PART, RETAIN_UNTIL, SSE_C, Store, body
+from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SSE_C, Store, body
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
-LEVELS = [1, 2]
 
 
 def refusal(call, **arguments):
@@ -73,7 +73,7 @@ def stored_format(store):
 def unpacked(request, tmp_path):
     with tarfile.open(FIXTURES / f"level-{request.param}.tar.gz") as tar:
         tar.extractall(tmp_path)
-    store = Store(tmp_path)
+    store = Store(tmp_path, request.param)
     yield request.param, store, json.loads((tmp_path / "ids.json").read_text())
     store.process.kill()
 
@@ -101,3 +101,17 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
     parts = [{"PartNumber": part["PartNumber"], "ETag": part["ETag"]} for part in s3.list_parts(**upload)["Parts"]]
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
     assert s3.get_object(Bucket="plain", Key="open")["Body"].read() == FIRST_PART + b"end"
+
+
+@pytest.mark.parametrize("lost", ["disk", "disk-2", "disk-3"])
+def test_the_shards_of_level_3_decode_without_any_one_disk(tmp_path, lost):
+    with tarfile.open(FIXTURES / "level-3.tar.gz") as tar:
+        tar.extractall(tmp_path)
+    shutil.rmtree(tmp_path / lost / "chunks")
+    store = Store(tmp_path, 3)
+    try:
+        for key in ("coded", "coded-sse"):
+            assert store.s3().get_object(Bucket="plain", Key=key)["Body"].read() == body(key, CODED_LEN)
+            assert "2+1" in store.cairn("explain", f"s3://plain/{key}")
+    finally:
+        store.process.kill()
