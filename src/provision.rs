@@ -64,7 +64,7 @@ impl Provisioning {
         });
         let Converged { changes, warnings } = Box::pin(changes).await.context("failed to apply the declared state")?;
         for problem in &warnings {
-            tracing::warn!(problem, "a declared key does not work");
+            tracing::warn!(problem, "the cluster rejects a declared access key");
         }
         if warnings.is_empty() {
             tracing::info!(changes, "the cluster matches the declared state");

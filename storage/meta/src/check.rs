@@ -99,7 +99,7 @@ fn objects(store: &GroupStore, found: &mut Found) {
             let name = if family == Cf::Current { current_key(key) } else { versioned_key(key) };
             let at = (key[PREFIX_LEN..][..8].to_vec(), name.unwrap().into_owned());
             if head.null {
-                assert_eq!(nulls.insert(at.clone(), (family, head.version)), None, "two null versions");
+                assert_eq!(nulls.insert(at.clone(), (family, head.version)), None, "a key has two null versions");
             }
             found.hold(&head.body);
             if !head.is_delete_marker() {
@@ -108,7 +108,7 @@ fn objects(store: &GroupStore, found: &mut Found) {
             }
             match family {
                 Cf::Current => {
-                    assert!(!head.is_delete_marker(), "a delete marker is current");
+                    assert!(!head.is_delete_marker(), "a delete marker is stored in `Cf::Current`");
                     current.insert(at, head.version);
                 }
                 _ if current.get(&at).is_some_and(|current| *current <= head.version) => {
@@ -123,7 +123,7 @@ fn objects(store: &GroupStore, found: &mut Found) {
     for (at, head) in newest {
         assert!(
             head.is_delete_marker() || current.contains_key(&at),
-            "the newest version is an object but is not current"
+            "an object key's newest version is not a delete marker, but is missing from `Cf::Current`"
         );
     }
     nulls.retain(|_, (family, _)| *family == Cf::Versions);

@@ -157,12 +157,12 @@ impl<'a> CallInput<'a> {
         self.table.groups.iter().filter(|group| group.members.contains(&user.id)).collect()
     }
 
-    /// Returns the policy name in `PolicyArn`, and the full ARN.
+    /// Returns the policy name from the request's `PolicyArn` parameter, and the full ARN.
     pub fn policy_arn(&self) -> Result<(&'a str, &'a str), S3Error> {
         self.in_arn("PolicyArn", "policy")
     }
 
-    /// Returns the user name in `PolicySourceArn`, and the full ARN.
+    /// Returns the user name from the request's `PolicySourceArn` parameter, and the full ARN.
     pub fn source(&self) -> Result<(&'a str, &'a str), S3Error> {
         self.in_arn("PolicySourceArn", "user")
     }

@@ -17,23 +17,23 @@ use crate::sts::Grant;
 pub(super) enum ActionTarget {
     /// The action concerns only the caller, so the IAM dispatcher checks no policy for it.
     Caller,
-    /// The user in `UserName`, or the caller if it is absent.
+    /// The action targets the user named by the request's `UserName` parameter, or the caller if that is absent.
     User,
-    /// The user in `PolicySourceArn`.
+    /// The action targets the user named by the request's `PolicySourceArn` parameter.
     Source,
-    /// The IAM group in `GroupName`.
+    /// The action targets the IAM group named by the request's `GroupName` parameter.
     Group,
-    /// The role in `RoleName`.
+    /// The action targets the role named by the request's `RoleName` parameter.
     Role,
-    /// The policy in `PolicyArn`.
+    /// The action targets the policy named by the request's `PolicyArn` parameter.
     Policy,
-    /// The identity provider in `OpenIDConnectProviderArn`.
+    /// The action targets the identity provider named by the request's `OpenIDConnectProviderArn` parameter.
     Provider,
-    /// A new entity at `Path`.
+    /// The action creates an entity of this kind under the request's `Path` parameter.
     New(Entity),
-    /// All entities below `PathPrefix`.
+    /// The action targets all entities of this kind under the request's `PathPrefix` parameter.
     All(Entity),
-    /// No specific resource: `*`.
+    /// The action targets no specific resource, so it is authorized against `*`.
     Account,
 }
 

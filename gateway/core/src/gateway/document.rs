@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use crate::gateway::Gateway;
 use crate::request::Request;
 
-/// How long a request waits for memory for its document.
+/// How long a request waits for memory to buffer its XML or JSON body.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Memory budget for all documents, in units of 1 KiB (64 MiB).
+/// Memory budget for all buffered XML and JSON request bodies, in units of 1 KiB (64 MiB).
 const UNITS: usize = 64 << 10;
 
 /// One user's share of the memory budget for documents, so that a user who sends many documents slowly cannot block
@@ -35,7 +35,8 @@ const UNITS_PER_USER: usize = UNITS / 4;
 /// The memory budget for documents (XML and JSON request bodies).
 pub struct Documents {
     all: Arc<Semaphore>,
-    /// Per-user budgets. Each exists only while its user has documents in memory.
+    /// Each user's memory budget for XML and JSON request bodies, at one permit per KiB. A budget exists only while its
+    /// user has such bodies in memory.
     of_users: Mutex<HashMap<UserId, Weak<Semaphore>>>,
 }
 
@@ -45,7 +46,7 @@ impl Default for Documents {
     }
 }
 
-/// A memory reservation for one document, released on drop.
+/// A memory reservation for one XML or JSON request body, released on drop.
 pub struct Reservation {
     _of_user: OwnedSemaphorePermit,
     _of_all: OwnedSemaphorePermit,

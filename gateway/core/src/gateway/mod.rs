@@ -163,7 +163,7 @@ impl Gateway {
         &self.0.providers
     }
 
-    /// The memory budget for request documents.
+    /// The memory budget for buffered XML and JSON request bodies.
     #[inline]
     pub fn documents(&self) -> &Documents {
         &self.0.documents

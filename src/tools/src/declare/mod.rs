@@ -96,7 +96,9 @@ pub async fn apply(arguments: Apply) -> Result<()> {
     let count = if changes.len() == 1 { "1 change".to_owned() } else { format!("{} changes", changes.len()) };
     let summary = match dry_run {
         _ if endpoint.json => json!({ "dry_run": dry_run, "changes": changes, "warnings": warnings }).to_string(),
-        _ if changes.is_empty() && !warnings.is_empty() => "No changes, but not every declared key works.".to_owned(),
+        _ if changes.is_empty() && !warnings.is_empty() => {
+            "No changes, but the cluster rejects some declared access keys: see the warnings.".to_owned()
+        }
         _ if changes.is_empty() => format!("No changes: the cluster matches {}.", file.display()),
         true => format!("Dry run: {count} to apply."),
         false => format!("Applied {count}."),

@@ -47,7 +47,7 @@ pub(super) fn plan(declared: &Declared, current: &Current) -> Result<Vec<Change>
     Ok(plan.changes)
 }
 
-/// Lists the declared keys that the cluster rejects. They stay as they are, because someone may have revoked them.
+/// Lists the declared access keys that the cluster rejects. They stay as they are: someone may have revoked them.
 pub(super) fn warnings(declared: &Declared, current: &Current, now_ms: u64) -> Vec<String> {
     let now = UNIX_EPOCH + Duration::from_millis(now_ms);
     let is_past = |time: &str| humantime::parse_rfc3339(time).is_ok_and(|time| time <= now);

@@ -200,7 +200,7 @@ impl Identities<'_> {
                 self.policies
                     .get(name)
                     .map(String::as_str)
-                    .with_context(|| format!("its policy {name} was not imported"))
+                    .with_context(|| format!("skipped, because the attached policy {name} was not imported"))
             })
             .collect()
     }
@@ -224,7 +224,7 @@ impl Identities<'_> {
         let mut groups = BTreeSet::new();
         for (group, Group { members, .. }) in &self.export.groups {
             if members.as_ref().is_some_and(|members| members.contains(name)) {
-                ensure!(self.groups.contains(group.as_str()), "its group {group} was not imported");
+                ensure!(self.groups.contains(group.as_str()), "skipped, as the user's group {group} was not imported");
                 groups.insert(group.as_str());
             }
         }
@@ -268,7 +268,10 @@ impl Identities<'_> {
         if has_expired && present.is_none() {
             return Ok(false);
         }
-        ensure!(is_roots || self.users.contains(parent.as_str()), "its user {parent} was not imported");
+        ensure!(
+            is_roots || self.users.contains(parent.as_str()),
+            "skipped, because the service account's parent user {parent} was not imported"
+        );
         // MinIO treats a policy without a version and statements as no policy.
         let policy = account.session_policy.as_ref();
         let policy = policy.filter(|policy| policy["Version"] != "" || !policy["Statement"].is_null());

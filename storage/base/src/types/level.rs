@@ -55,9 +55,10 @@ pub struct LevelTooLow {
 /// locked out before a new format is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Levels {
-    /// Binaries that do not support this level can neither open the disk nor call the node.
+    /// The cluster level (version of the stored and transmitted formats) that a binary must support to open the disk,
+    /// or to call the node, that these levels describe.
     pub required: Level,
-    /// The level whose formats may be used: every disk requires it and every group has committed it.
+    /// The cluster level whose formats may be used: every disk requires it and every Raft group has committed it.
     pub active: Level,
 }
 
