@@ -52,7 +52,7 @@ fn explain(plan: &Plan) {
     println!("These metadata groups have lost a majority of their voters; each will continue with a single voter:");
     let mut may_lack = false;
     for alone in &plan.alone {
-        may_lack |= alone.voters > 2;
+        may_lack |= alone.voters > 2 && !plan.survivors.get(&alone.group).is_some_and(|survivor| survivor.is_complete);
         println!("  group {} on disk {}, of {} voters", alone.group, alone.disk, alone.voters);
         if let Some(survivor) = plan.survivors.get(&alone.group) {
             println!("    {}: {}", survivor.path.display(), age(survivor.last_write_ms, now_ms()));
@@ -71,6 +71,12 @@ fn explain(plan: &Plan) {
              where to recover it."
         );
     }
+    for (group, node) in &plan.newer_elsewhere {
+        println!(
+            "Group {group} has a more complete log on the node at {}. Start this node, then recover that one.",
+            node.address
+        );
+    }
     let leaves_out = !(plan.lost_nodes.is_empty() && plan.lost_disks.is_empty() && plan.left_out.is_empty());
     println!("{}", if leaves_out { "Permanently removed from the cluster:" } else { "All nodes and disks stay." });
     for (disk, node) in &plan.lost_disks {
@@ -85,15 +91,17 @@ fn explain(plan: &Plan) {
     println!("What this loses:");
     if may_lack {
         println!(
-            "  - in groups with more than two voters, acknowledged writes that only the lost voters had received:\n    \
+            "  - in groups that lost most of their voters, acknowledged writes that only the lost voters had received:\n    \
              usually those made just before the failure;"
         );
     } else {
-        println!("  - no metadata: with two voters, each has every acknowledged write;");
+        println!(
+            "  - no metadata: half of each group's voters survive, and the chosen one has every acknowledged write;"
+        );
     }
     if leaves_out {
         println!(
-            "  - chunks whose copies were all on the removed nodes and disks.\n\
+            "  - chunks that have no copy and too few shards without the removed nodes and disks.\n\
              Never start the removed nodes or disks with their old data again: they would act as the same cluster."
         );
     }

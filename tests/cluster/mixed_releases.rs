@@ -23,7 +23,7 @@ const NODES: usize = 3;
 const METADATA_GROUPS: u32 = 2;
 const BUCKET: &str = "steps";
 
-fn old_binary() -> PathBuf {
+pub(super) fn old_binary() -> PathBuf {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/build-old-release");
     let built = Command::new(script).arg(OLD_RELEASE).output().expect("the script starts");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));

@@ -6,6 +6,7 @@
 
 mod check;
 pub mod clock;
+mod conversion;
 mod databases;
 mod faults;
 mod history;
@@ -25,6 +26,7 @@ mod servers;
 mod shape;
 mod status;
 mod transports;
+mod two_failures;
 mod versions;
 mod workload;
 

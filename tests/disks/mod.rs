@@ -1,6 +1,8 @@
 //! Tests a real server whose disks get corrupted, disappear, return and fill up.
 
 pub mod damage;
+mod erasure;
+mod rebalance;
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! Starts, kills and restarts real `cairn` processes in a temporary directory, and talks S3 to them.
 
+mod disks;
 mod ports;
 pub mod s3;
 

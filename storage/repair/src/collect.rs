@@ -153,7 +153,7 @@ async fn repeat_until_done<F: Future<Output = Response>>(
             }
             Ok(_) => return Ok(false),
             Err(rejection) => {
-                tracing::debug!(%group, %rejection, "a group rejected a garbage collection command");
+                tracing::debug!(%group, %rejection, "a metadata group rejected the command to collect deleted objects; will retry");
                 return Ok(false);
             }
         }

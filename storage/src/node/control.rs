@@ -171,6 +171,11 @@ impl Observed for Inner {
             && self.peers.lock().silent_for(disk) > Duration::from_millis(self.map().settings.out_after_ms())
     }
 
+    fn is_full(&self, disk: DiskId) -> bool {
+        let free = self.open_disk(disk).map(|own| own.store.usage().free).or_else(|| self.peers.lock().free(disk));
+        free.is_some_and(|free| free < self.options.reserve_bytes)
+    }
+
     fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {
         let own = self.ended(&self.map());
         let own = own.iter().find(|(_, ended)| (ended.group, ended.replica) == (group, replica));

@@ -85,19 +85,13 @@ impl Cluster<'_> {
     /// The tolerance of the weakest chunk.
     fn chunks(&self) -> Tolerance {
         let layout = &self.map.layout;
-        let hashed = self.by_rendezvous();
         if !layout.uses_ranges() {
-            return hashed.unwrap_or_default();
+            return self.by_rendezvous().unwrap_or_default();
         }
         weakest(layout.tables().flat_map(|(form, table)| {
-            table.rows().iter().map(move |row| {
-                // While a new table of copies is first filled, the copies stay where rendezvous hashing put them.
-                let is_first_fill = row.epoch == layout.epoch && row.slots.iter().any(|slot| slot.filling);
-                match form {
-                    Form::Copies if is_first_fill => hashed,
-                    Form::Copies => survived(&self.holders(row, form), 1),
-                    Form::Shards(scheme) => survived(&self.holders(row, form), scheme.data()),
-                }
+            table.rows().iter().map(move |row| match form {
+                Form::Copies => survived(&self.holders(row, form), 1),
+                Form::Shards(scheme) => survived(&self.holders(row, form), scheme.data()),
             })
         }))
     }

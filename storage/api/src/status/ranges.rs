@@ -49,4 +49,6 @@ pub struct RangeReport {
     /// The retiring schemes of which the disk accepts no shard and has no needed one left, each with the
     /// `DataLayout::epoch` under which it checked that.
     pub retired: Vec<(Scheme, Epoch)>,
+    /// Whether the disk has a new chunk store or index, and may still lack pieces of slots that are not filling.
+    pub is_refilling: bool,
 }

@@ -61,7 +61,12 @@ impl Deref for Signal {
 
 impl RangeProgress {
     pub fn report(&self) -> RangeReport {
-        RangeReport { filled: self.fill.filled(), released: self.relocate.released(), retired: self.relocate.retired() }
+        RangeReport {
+            filled: self.fill.filled(),
+            released: self.relocate.released(),
+            retired: self.relocate.retired(),
+            is_refilling: self.fill.is_refilling(),
+        }
     }
 
     /// The number of pieces that the disk is known to have yet to fetch, hand over or convert.

@@ -120,10 +120,10 @@ pub(super) fn check_drain(map: &ClusterMap, drained: &ClusterMap) -> Result<(), 
     let why = match cairn_storage_balance::check_scheme(drained, scheme) {
         Err(refusal) => refusal.0,
         Ok(()) if accepting(drained) >= scheme.width() => return Ok(()),
-        Ok(()) => format!("It needs {} disks, and {} would take data", scheme.width(), accepting(drained)),
+        Ok(()) => format!("it needs {} disks, and {} would take data", scheme.width(), accepting(drained)),
     };
     Err(format!(
-        "The remaining disks could not hold erasure coding {scheme}. {}. Add a node or a disk first, or convert the \
+        "The remaining disks could not hold erasure coding {scheme} ({}). Add a node or a disk first, or convert the \
          data with `cairn config set redundancy` and wait until the cluster is healthy. With --force the drain starts \
          now, but may not finish before you do either.",
         why.trim_end_matches('.'),

@@ -140,7 +140,8 @@ fn draining(facts: &Facts<'_>, disk: &DiskEntry) -> Problem {
     let replicas = map.groups.iter().flat_map(GroupEntry::all).filter(|(_, member)| *member == id).count();
     let (misplaced, is_checked) =
         facts.news(id).map_or((0, false), |(node, news)| (news.misplaced, news.settled && node.epoch >= map.epoch));
-    if replicas == 0 && misplaced == 0 && is_checked {
+    let mut holders = map.layout.tables().flat_map(|(_, table)| table.rows()).flat_map(|row| row.holders());
+    if replicas == 0 && misplaced == 0 && is_checked && holders.all(|(holder, _)| holder != id) {
         let is_draining = |other: &DiskEntry| matches!(other.state, DiskState::Draining | DiskState::Removed);
         let action = match map.disks.iter().filter(|other| other.node == disk.node).all(is_draining) {
             true => format!("Run `cairn node remove {}` once all disks of its node are drained.", disk.node),

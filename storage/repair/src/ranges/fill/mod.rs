@@ -276,6 +276,8 @@ impl<'a> Filler<'a> {
         let failed = |error| FillError::Disk(source, error);
         let service = pull::service(self.world, source)?;
         let ranges = service.ranges().map_err(failed)?;
+        // A disk that is halfway through its own refill lists pieces, but not all.
+        let is_refilling = ranges.range_report().await.map_err(failed)?.is_refilling;
         let mut spans = Vec::new();
         for (at, (slot, source)) in rows.iter().enumerate() {
             let likes =
@@ -300,7 +302,7 @@ impl<'a> Filler<'a> {
             puller.pull(source, form, wanted.collect()).await?;
             let end = listing.next_row().unwrap_or(rows.len());
             for (at, (slot, source)) in rows.iter().enumerate().take(end).skip(*finished) {
-                let is_witness = with_pieces.contains(&at);
+                let is_witness = !is_refilling && with_pieces.contains(&at);
                 self.advance(map, slot, |listed| listed.record(*source, is_witness));
             }
             *finished = end;
