@@ -39,7 +39,7 @@ pub async fn run(command: Config) -> Result<()> {
         Config::Show { of: Some(of), .. } => show(of),
         Config::Show { of: None, endpoint } => cluster::show_config(endpoint).await,
         Config::Set { name, value, confirmation, endpoint } => {
-            cluster::set_config(endpoint, name, value, *confirmation).await
+            cluster::set_config_with(endpoint, name, value, *confirmation).await
         }
     }
 }

@@ -152,11 +152,19 @@ pub async fn show_config(endpoint: &Endpoint) -> Result<()> {
     Ok(())
 }
 
+/// Runs `cairn config set` without flags.
+///
+/// # Errors
+/// See [`set_config_with`].
+pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<()> {
+    set_config_with(endpoint, name, value, Confirmation { dry_run: false, yes: false }).await
+}
+
 /// Runs `cairn config set`.
 ///
 /// # Errors
 /// The name or the value is invalid, or the admin API request fails; see [`call`].
-pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<()> {
+pub async fn set_config_with(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<()> {
     if redundancy::SETTINGS.contains(&name) {
         let config = redundancy::set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {

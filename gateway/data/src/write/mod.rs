@@ -92,7 +92,7 @@ impl Written {
 
 /// The pieces of a durable chunk that are still to be written.
 enum Rest {
-    Copies(FanOut),
+    Copies(Box<FanOut>),
     Shards(Puts),
 }
 
@@ -155,7 +155,7 @@ impl Writer {
             let homes = order.iter().take(map.copies()).copied().collect();
             let mut fan = FanOut::new(self.clone(), map.clone(), order, id, data);
             fan.reach_quorum().await?;
-            (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(fan))
+            (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(Box::new(fan)))
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
         let rest = self.complete(rest, held).await;

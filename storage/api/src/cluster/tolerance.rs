@@ -99,12 +99,20 @@ impl Cluster<'_> {
     /// Returns the distinct disks that are up and have all of the row's pieces for one slot. A leaver stands in for a
     /// slot that is filling.
     fn holders(&self, row: &Row, form: Form) -> Vec<Site> {
-        let complete = row.slots.iter().filter(|slot| !slot.filling);
+        // New shards go only to their slots, so a draining disk that keeps its slot falls behind.
+        let takes_writes = self.map.layout.scheme().map(Form::Shards) == Some(form);
+        let is_behind = |disk| {
+            takes_writes && self.site_if_up(disk).is_some_and(|site| !self.map.disks[site.disk].accepts_chunks())
+        };
+        let complete = row.slots.iter().filter(|slot| !slot.filling && !is_behind(slot.disk));
+        // A later leaver lost its slot before it had filled it.
+        let oldest = if form == Form::Copies { row.slots.iter().filter(|slot| slot.filling).count() } else { 1 };
         let mut sites: Vec<Site> = complete.filter_map(|slot| self.site_if_up(slot.disk)).collect();
         for (position, _) in row.slots.iter().enumerate().filter(|(_, slot)| slot.filling) {
             let leavers =
                 row.leaving.iter().filter(|one| form == Form::Copies || usize::from(one.position) == position);
-            let stand_in = leavers.filter_map(|one| self.site_if_up(one.disk)).find(|site| !sites.contains(site));
+            let stand_in =
+                leavers.take(oldest).filter_map(|one| self.site_if_up(one.disk)).find(|site| !sites.contains(site));
             sites.extend(stand_in);
         }
         sites

@@ -3,7 +3,7 @@ use std::collections::{HashMap, HashSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::types::{ClusterId, DiskEntry, Epoch, GroupId, NodeEntry};
+use crate::types::{ClusterId, DiskEntry, DiskState, Epoch, GroupId, NodeEntry};
 
 fn chunk(number: u64) -> ChunkId {
     ChunkId::of(GroupId(1), &number.to_le_bytes())

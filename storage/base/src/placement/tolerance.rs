@@ -41,6 +41,11 @@ impl Tolerance {
         Self { disks: failures.min(disks.saturating_sub(1)), nodes: nodes.len().saturating_sub(1) / 2, racks: 0 }
     }
 
+    /// Whether `needed` of the distinct `disks` remain after the failures that the cluster undertakes to survive.
+    pub fn keeps_promise(map: &ClusterMap, disks: &[DiskId], needed: usize) -> bool {
+        Self::of(map, disks, needed).is_some_and(|reached| reached.covers(Self::promised(map)))
+    }
+
     /// Whether this tolerance is at least `other` in every count.
     pub fn covers(self, other: Self) -> bool {
         self.disks >= other.disks && self.nodes >= other.nodes && self.racks >= other.racks

@@ -9,6 +9,7 @@ use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::layout::PAGE;
+use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::shard::{shard_len, trailer_offset};
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, Form, ShardTable};
 use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk};
@@ -43,8 +44,10 @@ impl Heal<'_> {
         let mut end = End::Done;
         if has_shards || !has_copies {
             end = self.complete_shards(entry, shards, len, &located, &mut data).await;
-            let all_accept = shards.table.row_of(&chunk).slots.iter().all(|slot| self.accepts_chunks(slot.disk));
-            if !has_copies || (all_accept && matches!(end, End::Done)) {
+            let disks: Vec<_> = shards.table.row_of(&chunk).slots.iter().map(|slot| slot.disk).collect();
+            let replaces_copies = disks.iter().all(|disk| self.accepts_chunks(*disk))
+                && Tolerance::keeps_promise(self.map, &disks, shards.scheme.data());
+            if !has_copies || (replaces_copies && matches!(end, End::Done)) {
                 return end;
             }
         } else if !copies.missing.is_empty() && is_complete(shards, chunk, &self.locate(chunk, Search::Rows).await) {

@@ -166,7 +166,9 @@ impl Inner {
     pub(super) async fn complete_overview(&self) -> Overview {
         for address in self.relay_addresses().into_iter().take(OVERVIEW_ATTEMPTS) {
             match self.remote.relay_overview(&address).await {
-                Ok(overview) => {
+                Ok(mut overview) => {
+                    // `cairn recover` expects a node to be first in its own overview.
+                    overview.nodes.sort_by_key(|news| news.id != self.node);
                     // The caller may just have changed the map through this node.
                     let own = self.map();
                     return if own.supersedes(&overview.map) { Overview { map: own, ..overview } } else { overview };

@@ -88,7 +88,7 @@ fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
             () = uses_ranges => {}
             () = repair::walk_disk(world.clone(), id, store.clone(), walk.clone()) => {}
         }
-        repair::maintain_ranges(repair::RangeDisk { world, id, store, walk, progress }).await;
+        Box::pin(repair::maintain_ranges(repair::RangeDisk { world, id, store, walk, progress })).await;
     };
     let stop = disk.stop.clone();
     tokio::spawn(async move { stop.run_until_cancelled(walk).await });

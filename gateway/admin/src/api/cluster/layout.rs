@@ -102,11 +102,19 @@ pub(super) fn warnings(map: &ClusterMap) -> Vec<String> {
             scheme.width(),
             accepting(map),
         ));
+    } else if let Some(Err(why)) = map.layout.scheme().map(|scheme| cairn_storage_balance::check_scheme(map, scheme)) {
+        warnings.push(format!("new data is stored as copies, because {why}"));
     } else if map.layout.shards.is_some() && Work::of(map).vacant > 0 && cairn_storage_balance::plan(map, &[]).is_none()
     {
         warnings.push(
             "some shards are assigned to disks that take no data, and no other disk can take them now: if this lasts, \
              add or undrain a disk, or choose a narrower scheme with `cairn config set redundancy`"
+                .to_owned(),
+        );
+    }
+    if !map.layout.retiring.is_empty() && map.disks.iter().any(|disk| disk.state == DiskState::Out) {
+        warnings.push(
+            "the conversion cannot finish while a disk is out: bring the disk back, or remove it with --force if it is lost"
                 .to_owned(),
         );
     }
@@ -151,6 +159,9 @@ pub(super) fn why_needed(map: &ClusterMap, disk: DiskId) -> Option<String> {
     }
     let mut retiring = map.layout.retiring.iter();
     let old = retiring.find(|old| old.table.rows().iter().flat_map(Row::holders).any(|(holder, _)| holder == disk))?;
+    if is_out {
+        return Some(format!("keeps the conversion from {} from finishing; bring it back{or_force}.", old.scheme));
+    }
     Some(format!("may still have {} shards that are being converted; wait until that is done{or_force}.", old.scheme))
 }
 

@@ -235,7 +235,8 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
             return Err(unexpected("Map"));
         };
         let overview = gateway.client(pass).overview().await?;
-        let new = changed(&map, &overview, target, change)?;
+        let mut new = changed(&map, &overview, target, change)?;
+        cairn_storage_balance::refill_returned(&map, &mut new);
         check_copies(&map, &new, change)?;
         let copies = map.copies();
         if new == *map {

@@ -157,3 +157,28 @@ async fn a_shard_is_copied_from_a_leaver_or_else_encoded() {
     assert_eq!([encoded, partial, lost, marked].map(stored), [Some(expected[2].clone()), None, None, None]);
     assert_eq!(*test.world.cluster.damaged.lock(), [lost.hash]);
 }
+
+#[test]
+fn a_row_waits_for_absent_disks_only_if_no_other_disk_has_its_data() {
+    let version = RowVersion { form: Form::Copies, rows: 1, number: 0, epoch: Epoch(1) };
+    let stranded = row(&[1, 2], &[1, 2], &[(4, 0)]);
+    let served = row(&[1, 2], &[1], &[(4, 0)]);
+    for (row, state, expected) in [
+        (&stranded, DiskState::Out, Next::Wait),
+        (&stranded, DiskState::Draining, Next::Wait),
+        (&stranded, DiskState::Removed, Next::Done),
+        (&served, DiskState::Out, Next::Done),
+        (&served, DiskState::Draining, Next::Done),
+    ] {
+        let mut map = (*Fake::with_ranges(6, row.clone(), None).client().map()).clone();
+        map.disks.iter_mut().find(|disk| disk.id == disk_id(4)).unwrap().state = state;
+        let mut listed = Listed::default();
+        let next = loop {
+            match listed.next(&map, version, row, disk_id(1), |disk| disk != disk_id(4)) {
+                Next::List(source) => listed.record(source, false),
+                next => break next,
+            }
+        };
+        assert_eq!(next, expected, "{state:?}");
+    }
+}

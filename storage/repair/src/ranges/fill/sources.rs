@@ -4,6 +4,9 @@
 //! that is not out or removed. For copies one complete slot is enough, because any chunk that it lacks is in the repair
 //! queue or on a worklist. An acknowledged chunk has at least k+1 shards, so one of any m slots has a shard of it.
 //! Leavers never count, because they may have lost their slots while filling, or have released pieces.
+//!
+//! A row whose chunks cannot be read without absent disks stays unfilled until those return or are removed. Otherwise
+//! they would count as unneeded.
 
 use cairn_storage_api::status::RowVersion;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, Row};
@@ -57,28 +60,34 @@ impl Listed {
         disk: DiskId,
         is_up: impl Fn(DiskId) -> bool,
     ) -> Next {
-        let (needed, positions) = match version.form {
-            Form::Copies => (1, 1),
-            Form::Shards(scheme) => (scheme.parity(), scheme.width()),
+        let (needed, positions, to_read) = match version.form {
+            Form::Copies => (1, 1, 1),
+            Form::Shards(scheme) => (scheme.parity(), scheme.width(), scheme.data()),
         };
+        let state = |disk| map.disk(disk).map_or(DiskState::Removed, |entry| entry.state);
+        // A draining disk is never marked as out, however long it is down.
+        let is_present = |disk| state(disk) == DiskState::Active || state(disk) == DiskState::Draining && is_up(disk);
+        let complete = row.slots.iter().filter(|slot| !slot.filling).map(|slot| slot.disk);
+        let (present, absent): (Vec<_>, Vec<_>) =
+            complete.chain(row.leaving.iter().map(|leaver| leaver.disk)).partition(|disk| is_present(*disk));
+        let is_stranded = present.len() < to_read && absent.iter().any(|disk| state(*disk) != DiskState::Removed);
+        let done = if is_stranded { Next::Wait } else { Next::Done };
         // A disk that has lost its pieces lists all holders, since the others may have lost theirs in the same way.
         let is_refill = row.slots.iter().any(|slot| slot.disk == disk && !slot.filling);
         if self.witnesses >= needed && !is_refill {
-            return Next::Done;
+            return done;
         }
         let holders = row.holders().enumerate().map(|(at, (disk, position))| {
             let is_complete = row.slots.get(at).is_some_and(|slot| !slot.filling);
             Source { disk, position: position % positions, is_complete }
         });
-        let is_present =
-            |disk| map.disk(disk).is_some_and(|entry| !matches!(entry.state, DiskState::Out | DiskState::Removed));
         // This disk may itself be a leaver, with the shards of another slot.
         let own = row.position(disk).map(|position| (disk, position % positions));
         let is_new = |key| Some(key) != own && !self.sources.contains(&key);
         let mut left: Vec<Source> =
             holders.filter(|source| is_new((source.disk, source.position)) && is_present(source.disk)).collect();
         if left.is_empty() {
-            return Next::Done;
+            return done;
         }
         left.retain(|source| is_up(source.disk));
         if left.iter().any(|source| source.is_complete) {

@@ -123,7 +123,13 @@ impl Facts<'_> {
 
     fn can_complete(&self, form: Form, target: &[Place]) -> bool {
         let width = if let Form::Shards(scheme) = form { scheme.width() } else { self.map.copies().max(1) };
-        target.len() >= width && target.iter().all(|slot| self.is_ready(slot))
+        // Shards that are crowded onto too few nodes must not replace copies.
+        let disks: Vec<DiskId> = target.iter().map(|(disk, _)| *disk).collect();
+        let is_spread = match form {
+            Form::Copies => true,
+            Form::Shards(scheme) => placement::Tolerance::keeps_promise(self.map, &disks, scheme.data()),
+        };
+        is_spread && target.len() >= width && target.iter().all(|slot| self.is_ready(slot))
     }
 
     /// Stores the missing pieces that can be stored. A slot whose disk accepts no chunks is not waited for: it is

@@ -11,10 +11,12 @@ use cairn_storage_base::types::{
     ChunkId, DiskState, Epoch, Form, GroupId, Leaver, Row, Scheme, ShardTable, Slot, Table,
 };
 use cairn_storage_chunk::Worklist;
+use cairn_storage_erasure::locate::{Search, locate};
 use cairn_storage_erasure::stripe;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::decide::Facts;
 use super::fixture_test::{Disk, Fixture, disk_id};
 use super::pass::{Schedule, Tally};
 use crate::{RangeDisk, RangeProgress, World};
@@ -319,4 +321,20 @@ fn a_stuck_source_backs_off_and_takes_over_only_without_progress() {
     }
     assert!(!schedule.is_due(0, false, at(25)) && schedule.is_due(0, false, at(26)));
     assert!(schedule.is_due(1, false, at(10)) && schedule.is_due(0, true, at(11)));
+}
+
+#[tokio::test]
+async fn copies_are_not_replaced_by_shards_that_one_node_could_destroy() {
+    let fixture = fixture();
+    let id = fixture.put_copies(1, LONG, &[0, 1, 2]).await;
+    fixture.set_scheme(Some(scheme(3, 2)));
+    for (nodes, converts) in [([0, 1, 2, 0, 1], true), ([0, 1, 2, 0, 0], false)] {
+        fixture.change(|map| map.disks.iter_mut().zip(nodes).for_each(|(disk, node)| disk.node.0 = node));
+        let map = fixture.client().map();
+        let located = locate(fixture.client(), &map, &[id], Search::Rows).await.remove(0);
+        let (disk, piece) = located.pieces[0];
+        let (is_up, has_room) = (&|_| true, &|_, _| true);
+        let plan = Facts { map: &map, disk, piece, chunk_len: piece.len, located: &located, is_up, has_room }.plan();
+        assert_eq!((plan.converts(), plan.waits), (converts, !converts));
+    }
 }
