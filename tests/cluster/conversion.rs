@@ -1,11 +1,14 @@
 //! Converts stored data between copies and erasure coding under load, with faults during each conversion.
 
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rustix::fs::{SeekFrom, seek};
 use tokio::task::JoinHandle;
 
 use super::workload::retry_until_ok;
@@ -108,11 +111,23 @@ impl Drill {
         eventually("fsck is clean", TIMEOUT, async || cluster.run(&["fsck", "--verify"]).await.0 == 0).await;
     }
 
-    /// Returns the allocated bytes of all segment files.
+    /// Returns the bytes of all segment files that are not holes.
     fn allocated(&self) -> f64 {
         let files = self.cluster.nodes.iter().flat_map(|node| segments(&node.directory.join("disk")));
-        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.blocks() * 512).sum::<u64>() as f64
+        files.filter_map(|file| data_len(&file)).sum::<u64>() as f64
     }
+}
+
+/// Returns the bytes that a file occupies, without the space preallocated beyond its end.
+fn data_len(path: &Path) -> Option<u64> {
+    let file = File::open(path).ok()?;
+    let (mut len, mut at) = (0, 0);
+    while let Ok(start) = seek(&file, SeekFrom::Data(at)) {
+        at = seek(&file, SeekFrom::Hole(start)).ok()?;
+        len += at - start;
+    }
+    // A file system that cannot find holes reports none.
+    Some(len.min(file.metadata().ok()?.blocks() * 512))
 }
 
 /// A client that returns the seed of each object that it wrote, and whether the write was acknowledged.

@@ -18,8 +18,16 @@ fn disk_id(directory: &Path) -> String {
     identity["disk"].as_str().expect("the disk's id").to_owned()
 }
 
-/// Waits until a move of at least `minimum` copies has ended, and checks its cost since the server started.
-async fn check_move(server: &Server, what: &str, chunks: u64, minimum: f64) {
+async fn succeeds(server: &Server, arguments: &[&str]) -> bool {
+    let mut command = cairn();
+    command.args(arguments).args(["--endpoint", &server.url()]);
+    let output = tokio::task::spawn_blocking(move || command.output()).await;
+    output.expect("it ends").expect("it runs").status.success()
+}
+
+/// Waits until a move of at least `minimum` copies has ended, and checks its cost since the server started. A
+/// new disk scans its empty index once.
+async fn check_move(server: &Server, what: &str, chunks: u64, minimum: f64, new_disks: f64) {
     let moved = async || server.metric("cairn_moved_bytes_total", "").await / CHUNK_LEN as f64;
     let begun = Instant::now();
     eventually("copies move", DEADLINE, || async { moved().await > 0.0 }).await;
@@ -33,11 +41,13 @@ async fn check_move(server: &Server, what: &str, chunks: u64, minimum: f64) {
     );
     assert!((0.8 * minimum..=1.2 * minimum).contains(&moved), "{what}: {moved} copies moved; the minimum is {minimum}");
     assert!(entries <= 5.0 * moved, "{what}: {entries} index entries were read to move {moved} copies");
-    assert_eq!(server.metric("cairn_full_scans_total", "").await, 0.0, "{what}");
+    assert_eq!(server.metric("cairn_full_scans_total", "").await, new_disks, "{what}");
 }
 
 async fn add_and_lose_a_disk(chunks: u64) {
     let mut server = Server::start(12, &[]).await;
+    // Space pressure causes a scan when it begins, and depends on the machine's free space.
+    assert!(succeeds(&server, &["config", "set", "gc-pressure", "off"]).await);
     let s3 = &server.s3();
     s3.create_bucket("small").await;
     let put = |seed: u64| async move { s3.put("small", &seed.to_string(), body(seed, CHUNK_LEN)).await };
@@ -54,7 +64,7 @@ async fn add_and_lose_a_disk(chunks: u64) {
     assert!(server.terminate().await.success());
     server.add_disk("added");
     server.restart().await;
-    check_move(&server, "adding a disk", chunks, 3.0 * chunks as f64 / 13.0).await;
+    check_move(&server, "adding a disk", chunks, 3.0 * chunks as f64 / 13.0, 1.0).await;
 
     let lost = server.disks()[5].clone();
     let id = disk_id(&lost);
@@ -62,14 +72,9 @@ async fn add_and_lose_a_disk(chunks: u64) {
     assert!(server.terminate().await.success());
     server.destroy_disk(&lost);
     server.restart().await;
-    eventually("the lost disk is removed", DEADLINE, || async {
-        let mut remove = cairn();
-        remove.args(["disk", "remove", &id, "--force", "--endpoint", &server.url()]);
-        let output = tokio::task::spawn_blocking(move || remove.output()).await;
-        output.expect("it ends").expect("it runs").status.success()
-    })
-    .await;
-    check_move(&server, "losing a disk", chunks, minimum).await;
+    let remove = async || succeeds(&server, &["disk", "remove", &id, "--force"]).await;
+    eventually("the lost disk is removed", DEADLINE, remove).await;
+    check_move(&server, "losing a disk", chunks, minimum, 0.0).await;
 
     let s3 = &server.s3();
     let get = |seed: u64| async move {
