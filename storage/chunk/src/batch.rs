@@ -7,9 +7,8 @@ use cairn_storage_base::layout::header_len;
 use cairn_storage_base::types::ChunkId;
 
 use crate::error::ChunkError;
-use crate::index::{Changes, Entry, Index, Live, Location};
+use crate::index::{Changes, Entry, Index, Live, Location, WorkItem, Worklist};
 use crate::segments::Segments;
-use crate::worklist::{WorkItem, Worklist};
 
 pub struct Batch<'a> {
     index: &'a Index,

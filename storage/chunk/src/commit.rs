@@ -16,9 +16,8 @@ use crate::batch::Batch;
 use crate::error::ChunkError;
 use crate::file::SegmentFile;
 use crate::format::record_len;
-use crate::index::{Entry, Location};
+use crate::index::{Entry, Location, WorkItem, Worklist};
 use crate::shared::Shared;
-use crate::worklist::{WorkItem, Worklist};
 
 /// The maximum number of operations that share one index write.
 const BATCH: usize = 1024;

@@ -83,9 +83,10 @@ use cairn_storage_base::types::UnixMillis;
 pub use damage::{Damage, LostSegments};
 pub use error::ChunkError;
 pub use file::{SegmentDir, SegmentFile, Space};
+pub use index::{WorkItem, Worklist};
 pub use recover::{Report, rebuild_index, segment_path};
 pub use store::{ChunkInfo, ChunkStore, Usage, hashes_to};
-pub use worklist::{StoredPiece, WorkItem, Worklist};
+pub use worklist::StoredPiece;
 
 /// The store's time source, in milliseconds since the Unix epoch.
 pub type Clock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;

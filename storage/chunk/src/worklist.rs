@@ -12,32 +12,8 @@ use cairn_storage_base::types::{ChunkId, UnixMillis};
 
 use crate::commit::Op;
 use crate::damage::Damage;
-use crate::index::{Changes, Entry};
+use crate::index::{Changes, Entry, WorkItem, Worklist};
 use crate::store::{ChunkInfo, ChunkStore};
-
-/// A list of pieces. Deleting a piece removes it from all lists. The numbers are part of the index format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Worklist {
-    /// Pieces that were stored and not checked yet. The store adds them itself.
-    New = 0,
-    /// Pieces that may be unreferenced.
-    Garbage = 1,
-    /// Pieces that do not belong on this disk, or whose chunk lacks a piece on another disk.
-    Placement = 2,
-}
-
-impl Worklist {
-    pub const ALL: [Self; 3] = [Self::New, Self::Garbage, Self::Placement];
-}
-
-/// A piece on a list.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WorkItem {
-    pub list: Worklist,
-    pub id: ChunkId,
-    /// Changes whenever the piece is added to the list, so that finishing an item cannot cancel a later addition.
-    pub(crate) stamp: u64,
-}
 
 /// A piece with its known damage.
 pub type StoredPiece = (ChunkId, ChunkInfo, Option<Damage>);

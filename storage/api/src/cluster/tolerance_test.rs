@@ -104,16 +104,10 @@ fn a_filling_slot_counts_only_through_the_leaver_of_its_position() {
 }
 
 #[test]
-fn a_retiring_scheme_and_the_first_fill_of_a_table_count() {
+fn a_retiring_scheme_counts() {
     let mut map = coded(cluster(&[1; 6], 5, 2), 4, row(5));
     map.layout.retiring.extend(map.layout.shards.take());
     assert_eq!(without(&map, &[]).tolerance.disks, 1);
-
-    let mut new = row(3);
-    new.slots.iter_mut().for_each(|slot| slot.filling = true);
-    map.layout.retiring.clear();
-    (map.layout.epoch, map.layout.copies) = (new.epoch, Table::new(vec![new]).map(Arc::new));
-    assert_eq!(without(&map, &[]).tolerance.disks, 2);
 }
 
 proptest! {

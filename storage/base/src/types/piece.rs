@@ -16,11 +16,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::{ChunkId, GroupId};
-use crate::layout::BLOCK;
 
 /// The codec number in a shard's id. Another codec would produce other parity bytes, and so needs another number.
 const CODEC: u32 = 1;
 const GROUP_MASK: u32 = 0xffff;
+/// The fewest bytes of a chunk for each data shard. Readers rely on it to know the form of a chunk, so it is frozen.
+const MIN_SHARD_LEN: usize = 64 << 10;
 
 /// An erasure coding scheme, written `k+m`: a chunk is split into k data shards, and m parity shards are added. Any k
 /// shards restore it.
@@ -68,7 +69,7 @@ impl Scheme {
     /// Whether a chunk of `stored_len` bytes (after encryption) is coded. Shorter chunks stay copies.
     #[inline]
     pub fn applies_to(self, stored_len: u32) -> bool {
-        stored_len as usize >= self.data() * BLOCK
+        stored_len as usize >= self.data() * MIN_SHARD_LEN
     }
 
     /// Returns the shards in index order, data shards first.

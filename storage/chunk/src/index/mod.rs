@@ -26,6 +26,7 @@ use cairn_storage_base::layout::blocks;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
 use rocksdb::{DB, Direction, IteratorMode, WriteBatch, WriteOptions};
 
+pub use self::work::{WorkItem, Worklist};
 use crate::error::ChunkError;
 use crate::format::{decode_checksums, record_len, u32_at, u64_at};
 

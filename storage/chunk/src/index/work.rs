@@ -9,12 +9,35 @@ use rocksdb::{Direction, IteratorMode, ReadOptions};
 use super::{Changes, Entry, Index, LENGTH, chunk_key, malformed, segment_key};
 use crate::error::ChunkError;
 use crate::format::u64_at;
-use crate::worklist::{WorkItem, Worklist};
 
 const WORK: u8 = b'w';
 const NOTE: u8 = b'n';
 /// The note whose presence enables the worklists.
 pub(super) const ENABLED: &str = "worklists";
+
+/// A list of pieces. Deleting a piece removes it from all lists. The numbers are part of the index format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Worklist {
+    /// Pieces that were stored and not checked yet. The store adds them itself.
+    New = 0,
+    /// Pieces that may be unreferenced.
+    Garbage = 1,
+    /// Pieces that do not belong on this disk, or whose chunk lacks a piece on another disk.
+    Placement = 2,
+}
+
+impl Worklist {
+    pub const ALL: [Self; 3] = [Self::New, Self::Garbage, Self::Placement];
+}
+
+/// A piece on a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WorkItem {
+    pub list: Worklist,
+    pub id: ChunkId,
+    /// Changes whenever the piece is added to the list, so that finishing an item cannot cancel a later addition.
+    pub(crate) stamp: u64,
+}
 
 fn work_key(list: Worklist, id: &ChunkId) -> Vec<u8> {
     [WORK, list as u8].into_iter().chain(id.to_bytes()).collect()
