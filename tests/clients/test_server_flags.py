@@ -74,10 +74,14 @@ def test_connections_are_limited_per_address(gateway):
     def is_refused():
         return "SlowDown" in requests.get(service.url, timeout=10).text
 
-    with contextlib.ExitStack() as held:
-        for _ in range(2):
-            held.enter_context(socket.create_connection(("127.0.0.1", service.port)))
-        assert is_refused()
+    def is_third_refused():
+        with contextlib.ExitStack() as held:
+            for _ in range(2):
+                held.enter_context(socket.create_connection(("127.0.0.1", service.port)))
+            return is_refused()
+
+    # A connection that was just closed, such as that of the readiness check, may still count and displace a held one.
+    eventually(is_third_refused)
     eventually(lambda: not is_refused())
 
 

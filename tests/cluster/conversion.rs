@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::fs::{SeekFrom, seek};
 use tokio::task::JoinHandle;
 
 use super::workload::retry_until_ok;
 use super::{Cluster, end, log};
-use crate::harness::{S3, body, cairn, cairn_at, eventually, segments};
+use crate::harness::{S3, body, cairn, cairn_at, eventually, extents, segments};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const BUCKET: &str = "converted";
@@ -121,11 +120,7 @@ impl Drill {
 /// Returns the bytes that a file occupies, without the space preallocated beyond its end.
 fn data_len(path: &Path) -> Option<u64> {
     let file = File::open(path).ok()?;
-    let (mut len, mut at) = (0, 0);
-    while let Ok(start) = seek(&file, SeekFrom::Data(at)) {
-        at = seek(&file, SeekFrom::Hole(start)).ok()?;
-        len += at - start;
-    }
+    let len: u64 = extents(&file).iter().map(|extent| extent.end - extent.start).sum();
     // A file system that cannot find holes reports none.
     Some(len.min(file.metadata().ok()?.blocks() * 512))
 }

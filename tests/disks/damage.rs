@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::harness::s3::elements;
-use crate::harness::{S3, Server, body, cairn, eventually, segments};
+use crate::harness::{S3, Server, body, cairn, eventually, extents, segments};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const BLOCK: usize = 64 << 10;
@@ -19,10 +19,14 @@ pub fn flip_bit(disk: &Path, bytes: &[u8], at: usize) -> bool {
     let needle = &bytes[at..at + 32];
     segments(disk).iter().any(|path| {
         // Garbage collection may remove a segment meanwhile.
-        let content = fs::read(path).unwrap_or_default();
-        let Some(offset) = content.windows(needle.len()).position(|window| window == needle) else { return false };
-        let file = File::options().write(true).open(path).expect("a segment can be written");
-        file.write_all_at(&[needle[0] ^ 1], offset as u64).expect("a byte is written");
+        let Ok(file) = File::options().read(true).write(true).open(path) else { return false };
+        let found = extents(&file).into_iter().find_map(|extent| {
+            let mut content = vec![0; (extent.end - extent.start) as usize];
+            file.read_exact_at(&mut content, extent.start).ok()?;
+            Some(extent.start + memchr::memmem::find(&content, needle)? as u64)
+        });
+        let Some(offset) = found else { return false };
+        file.write_all_at(&[needle[0] ^ 1], offset).expect("a byte is written");
         true
     })
 }

@@ -259,6 +259,16 @@ pub fn segments(disk: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Returns the ranges of a file that are not holes. After a long run, most of a segment is holes.
+pub fn extents(file: &fs::File) -> Vec<std::ops::Range<u64>> {
+    use rustix::fs::{SeekFrom, seek};
+    let from = |at: u64| {
+        let start = seek(file, SeekFrom::Data(at)).ok()?;
+        Some(start..seek(file, SeekFrom::Hole(start)).ok()?)
+    };
+    std::iter::successors(from(0), |last| from(last.end)).collect()
+}
+
 /// Flips the first byte of `needle` in one of the disk's segments. Returns whether it was found.
 pub fn flip_byte(disk: &Path, needle: &[u8]) -> bool {
     for path in segments(disk) {
