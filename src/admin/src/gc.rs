@@ -93,7 +93,8 @@ fn render(status: &Value) -> String {
     let time = |field| humantime::format_duration(Duration::from_millis(number(status, field)));
     let dead: Option<u64> = array(status, "groups").map(|group| group["garbage_manifests"].as_u64()).sum();
     let mut out = format!(
-        "Grace time         {}{}\nDeleted manifests  {}, kept for {}; then their chunks stay marked for {}\n\n",
+        "Grace time         {}{}\nDeleted manifests  {} (chunk lists of deleted objects), kept for {}; \
+         then their chunks stay marked as garbage for {} before they are freed\n\n",
         time("grace_ms"),
         if status["pressure"] == true { " (under pressure)" } else { "" },
         dead.map_or("?".to_owned(), |dead| dead.to_string()),

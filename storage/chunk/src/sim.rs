@@ -257,7 +257,7 @@ impl File {
         self.forgotten.extend(dirty);
     }
 
-    /// Evicts the pages that were wrongly marked clean.
+    /// Evicts the pages that a failed fsync marked clean without writing them, so that their changes are lost.
     fn evict(&mut self) {
         for number in std::mem::take(&mut self.forgotten) {
             match self.durable_pages.get(&number) {

@@ -28,7 +28,7 @@ const MAX_CACHED_PATTERNS: usize = 4_096;
 
 /// A scheme, the indexes of the shards that are read, and the index of the data shard to restore.
 type Pattern = (Scheme, Vec<usize>, usize);
-/// The logarithm of each source's weight; `None` for a weight of zero.
+/// The logarithm of the weight of each shard that is read; `None` for a weight of zero.
 type Weights = Vec<Option<u16>>;
 
 static WEIGHTS: LazyLock<Mutex<HashMap<Pattern, Weights>>> = LazyLock::new(Mutex::default);
@@ -93,7 +93,8 @@ fn add(sum: &mut [u8], term: &[u8]) {
     }
 }
 
-/// Finds the weights by decoding one column, in which source `n` has a one in element `n` and zeros elsewhere.
+/// Finds the weights that restore the lost shard of `pattern` by decoding one column, in which source `n` has a one in
+/// element `n` and zeros elsewhere.
 fn weights(pattern: Pattern) -> Result<Weights, Error> {
     if let Some(weights) = WEIGHTS.lock().get(&pattern) {
         return Ok(weights.clone());

@@ -1,5 +1,5 @@
-//! Finds the pieces of chunks on the cluster's disks, and reads a whole chunk from them. For repair and administration
-//! under placement by ranges; the read path of a GET does not look up pieces first.
+//! Finds the pieces (copies and shards) of chunks on the cluster's disks, and reads a whole chunk from them. For repair
+//! and administration under placement by ranges; the read path of a GET does not look up pieces first.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,10 @@ const CONCURRENT_DISKS: usize = 16;
 /// Which disks to query for a chunk's pieces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Search {
-    /// The disks that the chunk's rows name, in the tables of all current and retiring forms.
+    /// The disks that the placement tables list for the chunk, including the tables of retiring erasure schemes.
     Rows,
-    /// All disks, for every piece of those forms. Costly in a large cluster: use it when `Rows` finds too little.
+    /// All disks, for a copy and for every shard of each current or retiring erasure scheme. Costly in a large cluster:
+    /// use it when `Rows` finds too few pieces.
     Everywhere,
 }
 
@@ -34,7 +35,7 @@ pub struct Located {
 }
 
 impl Located {
-    /// Returns the pieces of one form.
+    /// Returns the pieces of one form: the copies, or the shards of one scheme.
     pub fn of(&self, form: Form) -> impl Iterator<Item = &(DiskId, PieceInfo)> {
         self.pieces.iter().filter(move |(_, piece)| piece.id.form() == form)
     }
@@ -44,8 +45,8 @@ impl Located {
         self.pieces.iter().find(|(on, piece)| (*on, piece.id) == (disk, id)).map(|(_, piece)| piece)
     }
 
-    /// Returns the forms that have enough pieces to read the chunk, copies first. Pieces of different forms never add
-    /// up.
+    /// Returns the forms that have enough pieces to read the chunk, copies first. Pieces of different forms cannot be
+    /// combined.
     pub fn readable_forms(&self) -> Vec<Form> {
         let mut ids: Vec<ChunkId> = self.pieces.iter().map(|(_, piece)| piece.id).collect();
         ids.sort_unstable();

@@ -11,7 +11,7 @@ use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, Scheme};
 use crate::codec;
 use crate::parts::{self, Cursor};
 
-/// The padding of data shards. A chunk is padded by less than a page for each of them.
+/// The padding of data shards. A chunk is padded by less than a page for each data shard.
 static ZEROS: [u8; Scheme::MAX_WIDTH * PAGE as usize] = [0; Scheme::MAX_WIDTH * PAGE as usize];
 
 /// Why a chunk cannot be encoded or decoded.
@@ -35,7 +35,7 @@ impl From<reed_solomon_simd::Error> for StripeError {
 pub trait ParityBuffer {
     fn append(&mut self, bytes: &[u8]);
 
-    /// Returns the appended bytes, in parts.
+    /// Returns the appended bytes, in one or more buffers.
     fn finish(self) -> Vec<Bytes>;
 }
 
@@ -49,8 +49,8 @@ impl ParityBuffer for Vec<u8> {
     }
 }
 
-/// Returns all shards of the chunk whose bytes are the concatenation of `data`, in index order, each in parts. The data
-/// shards are slices of `data`.
+/// Returns all shards of the chunk whose bytes are the concatenation of `data`, in index order, each as a list of
+/// buffers. The data shards are slices of `data`.
 pub fn encode(chunk: ChunkId, scheme: Scheme, data: &[Bytes]) -> Result<Vec<Vec<Bytes>>, StripeError> {
     encode_into(chunk, scheme, data, Vec::<u8>::with_capacity)
 }
@@ -123,7 +123,7 @@ pub fn decode(chunk: ChunkId, scheme: Scheme, shards: &[(usize, Vec<Bytes>)]) ->
 
 /// Restores a range of the payload of data shard `wanted` from the same range of the first k `sources`, which are other
 /// shards with their distinct indexes, and verifies each block against `trailer`. The range must consist of whole
-/// blocks, of which the payload's last may be short.
+/// blocks, though the payload's last block may be short.
 pub fn restore_blocks(
     scheme: Scheme,
     trailer: &Trailer,

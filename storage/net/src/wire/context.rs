@@ -1,5 +1,6 @@
-//! The signed context of every internal request: the sender's cluster, its generation (the recoveries that it knows
-//! of), and the incarnations of the disks involved. A sender whose context is out of date is rejected, and told why.
+//! The signed context of every internal request: the sender's cluster, its generation (which `cairn recover` runs it
+//! knows of), and the incarnations of the sending and receiving disks. A disk gets a new incarnation each time it is
+//! opened. A sender whose context is out of date is rejected, and told why.
 
 use cairn_storage_base::types::{ClusterId, DiskId, Generation, Incarnation, Relation, Stamp};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
-//! Keeps a restart from undoing the guards of conversion.
+//! Keeps a restart from undoing the checks that keep a conversion between copies and shards from losing a chunk.
 //!
-//! A crash can lose a disk's latest touches, which are not fsynced, and a node can restart with an older cluster map
-//! than it had. The models in `relocate` lose a chunk to each of these without this module.
+//! A crash can lose a disk's latest touches (renewals of a piece's protection from deletion), which are not fsynced,
+//! and a node can restart with an older cluster map than it had. Without this module, either can lose a chunk, as the
+//! model tests in `relocate` show.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +31,8 @@ impl Default for Fence {
 }
 
 impl Fence {
-    /// Describes a piece. Opening the disk counts as a touch, so a release that was prepared before a crash is refused.
+    /// Describes a piece. Opening the disk counts as a touch, so a deletion based on a lookup from before a crash is
+    /// refused.
     pub fn describe(&self, id: ChunkId, info: ChunkInfo) -> PieceInfo {
         let ChunkInfo { len, stored_ms, touched_ms, condemned_ms } = info;
         PieceInfo { id, len, stored_ms, touched_ms: touched_ms.max(self.opened_ms), is_marked: condemned_ms.is_some() }

@@ -33,7 +33,8 @@ pub struct RangeProgress {
     pub fence: fence::Fence,
 }
 
-/// A [`Notify`] that counts its notifications, so that a disk is unsettled before the notified task wakes.
+/// A [`Notify`] that counts its notifications, so that the disk reports pending work even before the notified task
+/// wakes.
 #[derive(Default)]
 struct Signal {
     notify: Notify,

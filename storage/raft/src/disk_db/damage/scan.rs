@@ -42,7 +42,11 @@ impl DiskDb {
             Some(Err(_)) if fatal.is_some() => Ok(Vec::new()),
             failed => {
                 let cause = failed.and_then(Result::err).map_or("the disk is full".to_owned(), String::from);
-                tracing::warn!(disk = %self.disk(), cause, "failed to checkpoint metadata; scanning it through the cache");
+                tracing::warn!(
+                    disk = %self.disk(),
+                    cause,
+                    "failed to checkpoint metadata; scanning the live database, whose cached blocks may hide damage"
+                );
                 scan(self.database())
             }
         };

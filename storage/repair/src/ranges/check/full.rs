@@ -1,5 +1,5 @@
-//! The full scan, which checks every piece of a disk. It finds what the worklists miss, such as garbage whose hint was
-//! lost. Its progress is a note in the index, so a restart neither causes nor repeats it.
+//! The full scan, which checks every piece of a disk. It finds what the worklists miss, such as garbage of which the
+//! disk was never notified. Its progress is saved in the chunk index, so a restart neither causes nor repeats it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub struct Note {
     layout: Option<Epoch>,
     /// When the last scan began.
     started_ms: UnixMillis,
-    /// Whether space pressure was active when last seen.
+    /// Whether the disk was under space pressure at the last check.
     pressure: bool,
     running: Option<Running>,
 }
@@ -44,15 +44,15 @@ pub struct Note {
 struct Running {
     layout: Epoch,
     is_paced: bool,
-    /// The piece up to which all are checked, as text.
+    /// The id, as text, up to which all pieces are checked.
     after: Option<String>,
-    /// The number of those pieces, and the total size in bytes of the marked ones.
+    /// The number of checked pieces, and the total size in bytes of those marked as garbage.
     checked: usize,
     condemned_bytes: u64,
 }
 
 impl Note {
-    /// Reads the note. One that is missing or malformed causes a scan. Blocking.
+    /// Reads the saved state. If it is missing or malformed, a new scan becomes due. Blocking.
     pub fn load(store: &ChunkStore) -> Result<Self, DiskError> {
         Ok(store.note(NOTE)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
     }
@@ -173,7 +173,7 @@ struct Scan<'a, 'd> {
     /// The runs of ids to resume because their group did not respond: the `group` field of their ids, which includes a
     /// shard's tag, and the piece after which to resume.
     skipped: Vec<(GroupId, Option<ChunkId>)>,
-    /// Whether any run was skipped. The saved position then stays before it.
+    /// Whether any run of ids was skipped. The saved position then stays before that run, so a restart checks it.
     has_skipped: bool,
     /// The groups that did not respond in this attempt.
     silent: HashSet<GroupId>,

@@ -13,8 +13,9 @@ use super::step::is_young;
 use super::{CHANGE_WINDOW, Checker, MIN_PAUSE, POLL_INTERVAL, RETRY_PAUSE, STEP, poll_pause};
 use crate::sweep::{MAP_PROPAGATION, StepError};
 
-/// After a segment was lost, the garbage list is read at intervals that grow from the first to the last of these. That
-/// finds uploads that commit pieces of the segment late, and ends the report of the loss once all are repaired.
+/// After a segment file was deleted or truncated, the garbage list is read at intervals that grow from the first to the
+/// last of these. That finds uploads that commit pieces of the segment late, and ends the report of the loss once all
+/// are repaired.
 const FIRST_LOSS_RECHECK: Duration = Duration::from_secs(1);
 const LAST_LOSS_RECHECK: Duration = Duration::from_secs(30);
 /// The most corrupt pieces that join the garbage list before one pass.
@@ -25,9 +26,9 @@ const MAX_CORRUPT: usize = 8_192;
 struct Pass {
     /// Whether the list had any item.
     had_items: bool,
-    /// Whether a group did not respond.
+    /// Whether a metadata group did not respond.
     is_incomplete: bool,
-    /// Whether a piece that may have been written under the previous assignments is still unchecked.
+    /// Whether a piece that may have been written under the previous assignment of chunks to disks is still unchecked.
     has_unchecked: bool,
     condemned_bytes: u64,
     lost_segments: BTreeSet<u64>,

@@ -1,4 +1,4 @@
-//! Checks a disk's pieces for references and placement. Three loops share one `step`:
+//! Checks a disk's pieces for garbage and for wrong placement. Three loops share one `step`:
 //!
 //! | Loop | Pieces | When |
 //! | --- | --- | --- |
@@ -48,9 +48,9 @@ const CHANGE_WINDOW: Duration = Duration::from_secs(10);
 /// What the task has checked so far.
 #[derive(Default)]
 pub struct Progress {
-    /// The `DataLayout::epoch` of the last full scan; `None` while lost segments need another.
+    /// The `DataLayout::epoch` of the last full scan; `None` while the loss of a segment file requires another scan.
     scanned: Mutex<Option<Epoch>>,
-    /// The last change of assignments around which all new pieces have been checked.
+    /// The epoch of the last reassignment of chunks for which all pieces written around that time have been checked.
     checked: Mutex<Option<Epoch>>,
 }
 
@@ -70,7 +70,7 @@ struct Change {
     /// See [`last_assignment`].
     assignment: Epoch,
     assignment_ms: UnixMillis,
-    /// From when all gateways write under these assignments.
+    /// The time from which all gateways are expected to write under the current assignments.
     propagated_at: Instant,
 }
 
@@ -93,7 +93,7 @@ impl Change {
 struct Checker<'a> {
     disk: &'a RangeDisk,
     change: Mutex<Change>,
-    /// Held during a step; see `mark_and_sweep`.
+    /// Held during a step, because `mark_and_sweep` is safe only if a disk runs one step at a time.
     turn: tokio::sync::Mutex<()>,
 }
 

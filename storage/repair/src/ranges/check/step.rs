@@ -34,7 +34,7 @@ pub fn is_young(piece: &StoredPiece, delay: Duration) -> bool {
 
 impl Checker<'_> {
     /// Checks `pieces`, whose chunks belong to `group`. `items` are their entries on the list from which they came, or
-    /// empty in a full scan. The caller holds `turn`, and has read the pieces under it.
+    /// empty in a full scan. The caller must hold the `turn` lock, and have read the pieces while holding it.
     pub(super) async fn step(
         &self,
         group: GroupId,

@@ -9,7 +9,7 @@ use crate::Pace;
 
 /// The most piece data in memory, in bytes.
 const MEMORY: u32 = 32 << 20;
-/// One in this many transfers runs alone.
+/// One in this many transfers runs alone, so that its duration can adjust the rate.
 const PROBE_INTERVAL: u64 = 16;
 
 pub struct Budget {
@@ -23,7 +23,8 @@ impl Budget {
         Self { memory: Semaphore::new(MEMORY as usize), requested: AtomicU64::new(0), started: AtomicU64::new(0) }
     }
 
-    /// Runs `work`, which transfers `len` bytes and holds at most `memory` bytes, once both limits allow it.
+    /// Runs `work`, which transfers `len` bytes and holds at most `memory` bytes, once the memory and rate limits allow
+    /// it.
     ///
     /// Only transfers that ran alone adjust the rate. Concurrent ones slow each other down, which `pace` would take for
     /// load from clients.

@@ -16,7 +16,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// The spans must not overlap, and must be ordered by row.
+    /// Starts a listing. The spans must not overlap, and must be ordered by row.
     pub fn new(spans: Vec<(usize, RangeInclusive<ChunkId>)>) -> Self {
         Self { spans: spans.into() }
     }
@@ -35,7 +35,7 @@ impl Listing {
         for piece in pieces {
             let mut spans = self.spans.iter().enumerate().take(requested).skip(passed);
             let Some((at, (row, _))) = spans.find(|(_, (_, span))| span.contains(&piece.id)) else {
-                return Err(DiskError::Refused(format!("the listing has piece {} out of order", piece.id)));
+                return Err(DiskError::Refused(format!("the disk listed copy or shard {} out of order", piece.id)));
             };
             passed = at;
             page.push((*row, piece));

@@ -30,7 +30,7 @@ use self::sources::{Listed, Next, Source};
 use super::RangeDisk;
 use crate::World;
 
-/// The chunk store's note that says that the disk has filled all its rows once.
+/// The name of the chunk store's persistent flag that records that the disk has filled all its rows once.
 const FILLED_NOTE: &str = "filled";
 /// How often the task looks for a new cluster map.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -134,7 +134,7 @@ pub async fn run(disk: &RangeDisk) {
     }
 }
 
-/// Runs one pass, and keeps [`FILLED_NOTE`].
+/// Runs one pass, and stores [`FILLED_NOTE`] once all rows are filled.
 async fn step(disk: &RangeDisk, filler: &Filler<'_>, map: &ClusterMap) -> Result<Outcome, DiskError> {
     let progress = filler.progress;
     if progress.is_refilling() {
@@ -231,7 +231,7 @@ impl<'a> Filler<'a> {
         wanted
     }
 
-    /// Applies `change` to the record of a row's listed sources, and returns the row's next step.
+    /// Applies `change` to a row's set of listed sources, and returns the row's next step.
     fn advance(&self, map: &ClusterMap, slot: &OwnSlot, change: impl FnOnce(&mut Listed)) -> Next {
         let mut rows = self.listed.lock();
         let listed = rows.entry(slot.version).or_default();
@@ -244,7 +244,7 @@ impl<'a> Filler<'a> {
         next
     }
 
-    /// Whether a newer cluster map has changed the disks or this disk's slots, so that the order must be planned again.
+    /// Whether a newer cluster map has changed the disks or this disk's slots, so that the rows must be sorted again.
     fn is_outdated(&self, map: &ClusterMap) -> bool {
         let newest = self.world.client().map();
         let versions = |map| slots(map, self.disk).map(|slot| slot.version);

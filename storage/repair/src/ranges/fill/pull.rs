@@ -30,7 +30,7 @@ const CONCURRENT_PIECES: usize = 16;
 /// Decoding and encoding a chunk holds up to this many times its length.
 const CODING_MEMORY_FACTOR: u32 = 3;
 
-/// Returns a disk that is up.
+/// Returns the repair service of `disk`, or an error if the disk is down.
 pub fn service(world: &dyn World, disk: DiskId) -> Result<Arc<dyn RepairService>, FillError> {
     world.repair_disk(disk).ok_or_else(|| FillError::Disk(disk, DiskError::Unavailable("the disk is down".to_owned())))
 }
@@ -69,7 +69,7 @@ impl Puller<'_> {
         Ok(())
     }
 
-    /// Returns the copies that `source` could not serve.
+    /// Fetches and stores `copies`. Returns those that `source` could not serve.
     async fn pull_copies(&self, source: DiskId, copies: Vec<PieceInfo>) -> Result<Vec<ChunkId>, FillError> {
         let copies = self.without_garbage(copies, |copy| copy.is_marked.then_some(copy.id)).await?;
         let mut transfers = Vec::new();
@@ -115,7 +115,8 @@ impl Puller<'_> {
         Ok(left)
     }
 
-    /// Obtains each piece from whichever disks have a part of its chunk, and queues those that cannot be obtained.
+    /// Obtains each piece from whichever disks have a part of its chunk, and queues a repair for those that cannot be
+    /// obtained.
     async fn pull_singly(&self, ids: Vec<ChunkId>) -> Result<(), FillError> {
         if ids.is_empty() {
             return Ok(());
@@ -134,7 +135,7 @@ impl Puller<'_> {
         self.queue_repairs(by_group(lost)).await
     }
 
-    /// Returns false if the piece cannot be obtained.
+    /// Obtains and stores one piece. Returns false if the piece cannot be obtained.
     async fn pull_piece(&self, id: ChunkId, located: &Located) -> Result<bool, FillError> {
         let (client, pace) = (self.world.client(), self.world.pace());
         // `None` tells the budget that a transfer was incomplete, so that its duration does not count.
@@ -187,7 +188,7 @@ impl Puller<'_> {
     }
 
     /// Removes each item for which `doubt` returns a piece, unless a manifest references that piece's chunk. Storing
-    /// garbage would restart its grace time.
+    /// garbage would delay its deletion.
     async fn without_garbage<T>(
         &self,
         mut items: Vec<T>,
@@ -269,13 +270,13 @@ fn by_group(pieces: impl Iterator<Item = ChunkId>) -> BTreeMap<GroupId, Vec<[u8;
     groups
 }
 
-/// Whether `id` is a copy that conversion has released since it was listed.
+/// Whether `id` is a copy that was replaced by shards and deleted since it was listed.
 fn is_converted(id: ChunkId, located: &Located) -> bool {
     id.shard().is_none() && located.of(Form::Copies).next().is_none() && !located.readable_forms().is_empty()
 }
 
-/// Whether the pieces of the form of `id` are all marked, or are too few to read, as after a failed upload or in the
-/// middle of a sweep.
+/// Whether the pieces of the form of `id` are all marked as garbage, or are too few to read, as after a failed upload
+/// or in the middle of a sweep.
 fn may_be_garbage(id: ChunkId, located: &Located) -> bool {
     !located.readable_forms().contains(&id.form()) || located.of(id.form()).all(|(_, piece)| piece.is_marked)
 }

@@ -3,10 +3,11 @@
 //! A row is filled once enough complete slots were listed to have seen every acknowledged chunk, or else every holder
 //! that is not out or removed. For copies one complete slot is enough, because any chunk that it lacks is in the repair
 //! queue or on a worklist. An acknowledged chunk has at least k+1 shards, so one of any m slots has a shard of it.
-//! Leavers never count, because they may have lost their slots while filling, or have released pieces.
+//! Disks that are leaving the row never count, because they may have lost their slots while filling, or have deleted
+//! pieces.
 //!
 //! A row whose chunks cannot be read without absent disks stays unfilled until those return or are removed. Otherwise
-//! they would count as unneeded.
+//! those disks would count as unneeded.
 
 use cairn_storage_api::status::RowVersion;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, Row};
@@ -19,6 +20,18 @@ pub struct Source {
     pub position: usize,
     /// Whether the disk has the slot, and the slot is not filling.
     is_complete: bool,
+}
+
+/// Returns the disks that have all pieces of a slot: those of complete slots, and the oldest leaver for each filling
+/// slot. A later leaver lost its slot before it had filled it.
+fn full_holders(row: &Row, form: Form) -> Vec<DiskId> {
+    let mut leavers = row.leaving.iter();
+    let holders = row.slots.iter().enumerate().filter_map(|(position, slot)| match form {
+        _ if !slot.filling => Some(slot.disk),
+        Form::Copies => Some(leavers.next()?.disk),
+        Form::Shards(_) => Some(row.leaving.iter().find(|leaver| usize::from(leaver.position) == position)?.disk),
+    });
+    holders.collect()
 }
 
 /// The next step for a row.
@@ -34,7 +47,7 @@ pub enum Next {
 #[derive(Debug, Default)]
 pub struct Listed {
     sources: Vec<(DiskId, usize)>,
-    /// How many of them had complete slots and credible listings.
+    /// How many listed holders had complete slots and credible listings; see `record`.
     witnesses: usize,
     failures: usize,
 }
@@ -67,9 +80,8 @@ impl Listed {
         let state = |disk| map.disk(disk).map_or(DiskState::Removed, |entry| entry.state);
         // A draining disk is never marked as out, however long it is down.
         let is_present = |disk| state(disk) == DiskState::Active || state(disk) == DiskState::Draining && is_up(disk);
-        let complete = row.slots.iter().filter(|slot| !slot.filling).map(|slot| slot.disk);
         let (present, absent): (Vec<_>, Vec<_>) =
-            complete.chain(row.leaving.iter().map(|leaver| leaver.disk)).partition(|disk| is_present(*disk));
+            full_holders(row, version.form).into_iter().partition(|disk| is_present(*disk));
         let is_stranded = present.len() < to_read && absent.iter().any(|disk| state(*disk) != DiskState::Removed);
         let done = if is_stranded { Next::Wait } else { Next::Done };
         // A disk that has lost its pieces lists all holders, since the others may have lost theirs in the same way.

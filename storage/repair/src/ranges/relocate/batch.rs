@@ -34,16 +34,17 @@ pub enum Outcome {
     Done,
     /// The piece is left to garbage collection.
     Garbage,
-    /// Another disk goes first.
+    /// Another disk is expected to relocate the chunk, so this one waits.
     Deferred,
     /// The piece must be tried again.
     Blocked,
 }
 
-/// How a source treats its pieces.
+/// How the pieces of one `Source` are relocated.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
-    /// Whether the pieces' scheme is about to be forgotten, so that unreferenced chunks are converted too.
+    /// Whether the pieces' scheme is about to be removed from the cluster map, so that unreferenced chunks are
+    /// converted too.
     pub is_retiring: bool,
     pub may_defer: bool,
 }
@@ -155,7 +156,7 @@ impl Batch<'_> {
         referenced
     }
 
-    /// Returns the length of the piece's chunk, or an upper bound that gives the same form.
+    /// Returns the length of the piece's chunk, or an upper bound that leads to the same choice of copies or shards.
     async fn chunk_len(&self, piece: &PieceInfo, located: &Located) -> Option<u32> {
         let layout = &self.map.layout;
         let others = || located.pieces.iter().map(|(_, other)| other);
@@ -213,7 +214,7 @@ impl Batch<'_> {
         Transfer { client: self.disk.world.client(), map: self.map, disk: self.disk.id, piece: job.piece }
     }
 
-    /// Returns the jobs whose whole target was confirmed.
+    /// Touches and verifies the pieces that each job's chunk should have. Returns the jobs for which all are confirmed.
     async fn confirm(&self, mut jobs: Vec<Job>) -> Vec<Job> {
         let places: Vec<Place> = jobs.iter().flat_map(|job| job.plan.target.iter().copied()).collect();
         let requests = places.iter().map(|(disk, id)| (*disk, *id, (*id, self.map.layout.assignment_epoch(id))));
@@ -248,7 +249,7 @@ impl Batch<'_> {
         trials.buffer_unordered(width).collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// Returns the old pieces that were deleted.
+    /// Asks the disks to delete the jobs' old pieces, and returns those that were deleted.
     async fn release(&self, jobs: &[Job]) -> HashSet<Place> {
         let mut requests = Vec::new();
         for (disk, PieceInfo { id, touched_ms, .. }) in jobs.iter().flat_map(|job| job.plan.old.iter().copied()) {
@@ -311,7 +312,7 @@ impl Batch<'_> {
         }
     }
 
-    /// If the command is lost, the next pass repeats it.
+    /// Adds `chunk` to its group's repair queue. If the command is lost, the next pass repeats it.
     async fn queue_repair(&self, chunk: ChunkId) {
         let command = Command::QueueRepair { hashes: vec![chunk.hash], known: Vec::new() };
         if let Err(error) = self.disk.world.client().command(chunk.group, command).await {

@@ -1,4 +1,4 @@
-//! Pure decisions: what to store, confirm and release for one piece, and which disk does it.
+//! Pure decisions: what to store, confirm and release (delete) for one piece, and which disk does it.
 
 use cairn_storage_api::status::{PieceInfo, RowVersion};
 use cairn_storage_base::layout::PAGE;
@@ -24,7 +24,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether the plan releases pieces against a target of another form.
+    /// Whether the plan replaces pieces with those of another form, such as copies with shards.
     pub fn converts(&self) -> bool {
         let differs = |(_, new): &Place| self.old.iter().any(|(_, old)| old.id.form() != new.form());
         self.target.first().is_some_and(differs)
@@ -37,7 +37,7 @@ pub struct Facts<'a> {
     /// The deciding disk, which has `piece`.
     pub disk: DiskId,
     pub piece: PieceInfo,
-    /// The chunk's length in bytes, or an upper bound that gives the same form.
+    /// The chunk's length in bytes, or an upper bound that leads to the same choice of copies or shards.
     pub chunk_len: u32,
     pub located: &'a Located,
     pub is_up: &'a (dyn Fn(DiskId) -> bool + Sync),
@@ -160,7 +160,8 @@ pub fn max_chunk_len(piece: &PieceInfo) -> u32 {
     piece.id.shard().map_or(piece.len, |shard| trailer_offset(piece.len).saturating_mul(shard.scheme().data() as u32))
 }
 
-/// Whether [`max_chunk_len`] gives the chunk's form. If not, the padding of a shard hides it.
+/// Whether [`max_chunk_len`] is precise enough to choose between copies and shards. It may not be, because shards are
+/// padded.
 pub fn bound_gives_form(layout: &DataLayout, piece: &PieceInfo) -> bool {
     let Some(shard) = piece.id.shard().filter(|shard| layout.scheme() != Some(shard.scheme())) else { return true };
     let most = max_chunk_len(piece);

@@ -64,7 +64,7 @@ struct State {
     retired: Vec<(Scheme, Epoch)>,
     /// The count of `placement_work` signals before the last pass over the worklist, if that pass left nothing.
     emptied_at: Option<u64>,
-    /// The pieces left in each source. That of the rows is an estimate until they are listed.
+    /// The number of pieces left in each source. The number for the rows is an estimate until they are listed.
     in_rows: u64,
     in_worklist: u64,
     in_retiring: u64,
@@ -84,7 +84,8 @@ impl Progress {
         state.in_rows + state.in_worklist + state.in_retiring
     }
 
-    /// `signals` is the current count of `placement_work` signals.
+    /// Whether the disk has nothing left to relocate under `map`. `signals` is the current count of `placement_work`
+    /// signals.
     pub fn is_settled(&self, map: &ClusterMap, disk: DiskId, signals: u64) -> bool {
         let is_draining = map.disk(disk).is_some_and(|entry| !entry.accepts_chunks());
         let state = self.0.lock();
@@ -96,14 +97,14 @@ impl Progress {
 }
 
 impl State {
-    /// Returns the retiring schemes that the disk has yet to report under `map`.
+    /// Returns the retiring schemes that the disk has yet to report as converted under `map`.
     fn unretired(&self, map: &ClusterMap) -> Vec<Scheme> {
         let schemes = map.layout.retiring.iter().map(|shards| shards.scheme);
         schemes.filter(|scheme| !self.retired.contains(&(*scheme, map.layout.epoch))).collect()
     }
 }
 
-/// Works on the three sources of pieces until cancelled.
+/// Relocates pieces from the rows that the disk is leaving, its worklist and retiring schemes, until cancelled.
 pub async fn run(disk: &RangeDisk) {
     let worker = Worker::new(disk);
     tokio::join!(Box::pin(leave_rows(&worker)), Box::pin(empty_worklist(&worker)), Box::pin(retire_schemes(&worker)));
@@ -113,7 +114,7 @@ async fn tick() {
     tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
 }
 
-/// Counts a pass that this disk failed as blocked, so that it is repeated.
+/// Counts a pass that ended in an error as blocked, so that it is repeated.
 fn or_blocked(disk: &RangeDisk, result: Result<Tally, DiskError>) -> Tally {
     result.unwrap_or_else(|error| {
         tracing::debug!(disk = %disk.id, %error, "a pass over misplaced pieces failed; will retry");

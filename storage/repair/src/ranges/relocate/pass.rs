@@ -24,9 +24,9 @@ const BATCH_BYTES: u64 = 32 << 20;
 const COUNT_PAGE: usize = 4096;
 /// The shortest time between two counts of a pass's remaining pieces. Counting takes at most a twentieth of the time.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a disk waits for others to make progress on the pieces that it deferred.
+/// How long a disk waits for others to make progress on the pieces that it left to them.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
-/// The shortest and the longest pause before pieces that were left are tried again.
+/// The shortest and the longest pause before unfinished pieces are tried again.
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(16);
 
@@ -46,7 +46,7 @@ struct Page {
 }
 
 impl Source {
-    /// Blocking.
+    /// Reads up to `limit` of the pieces that follow `after`. Blocking.
     fn page(&self, store: &ChunkStore, after: Option<ChunkId>, limit: usize) -> Result<Page, DiskError> {
         let mut pieces = Vec::new();
         match self {
@@ -73,7 +73,7 @@ impl Source {
     }
 }
 
-/// The numbers of pieces that a pass finished and left.
+/// The numbers of pieces that a pass finished and left unfinished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
     pub finished: u64,
@@ -106,8 +106,8 @@ impl<'a> Worker<'a> {
         Self { disk, turn: Mutex::default() }
     }
 
-    /// Relocates the pieces of `source`. Calls `on_left` for each piece that is left, and `on_count`, if given, with
-    /// the number of remaining pieces from time to time.
+    /// Relocates the pieces of `source`. Calls `on_left` for each piece that is left unfinished, and `on_count`, if
+    /// given, with the number of remaining pieces from time to time.
     pub async fn pass(
         &self,
         source: &Source,
@@ -213,7 +213,7 @@ pub struct Schedule {
     /// The `World::generation` under which the last pass started.
     generation: u64,
     retry_at: Option<Instant>,
-    /// The earliest time of a pass for new pieces, which has to step over those that were left.
+    /// The earliest time of a pass for new pieces, which has to step over the unfinished ones.
     rested_at: Option<Instant>,
     backoff: Duration,
     /// The fewest deferred pieces that a pass has left, and since when.

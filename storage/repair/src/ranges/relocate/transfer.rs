@@ -1,4 +1,4 @@
-//! Moves the bytes of one chunk: reads it, encodes it, stores its missing pieces, and decodes new shards on trial.
+//! Moves the bytes of one chunk: reads it, encodes it, stores its missing pieces, and checks that new shards decode.
 
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
