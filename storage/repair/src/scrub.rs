@@ -206,7 +206,7 @@ pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: 
             false
         }
         Err(DiskError::Corrupt) => {
-            tracing::error!(%disk, %chunk, %scheme, "scrub found shards that do not decode to their chunk; run `cairn fsck --verify`");
+            tracing::error!(%disk, %chunk, %scheme, "scrub found shards that do not decode to their chunk; its parity cannot be relied on");
             metrics::counter!("cairn_scrub_stripe_mismatches_total", "disk" => disk.to_string()).increment(1);
             report(world, chunk).await;
             true

@@ -106,6 +106,10 @@ fn changed(map: &ClusterMap, setting: Setting) -> Result<ClusterMap, String> {
             )?;
             let mut new = map.clone();
             new.layout.failures = failures;
+            if let Some(scheme) = layout.scheme().filter(|_| failures > layout.failures) {
+                let refused = |why| format!("With {failures} failures, {why}.");
+                cairn_storage_balance::check_scheme(&new, scheme).map_err(refused)?;
+            }
             Ok(new)
         }
         Setting::Placement { uses_ranges } if uses_ranges == layout.uses_ranges() => Ok(map.clone()),
@@ -199,6 +203,16 @@ mod tests {
         let mut weak = coded_map();
         weak.layout.redundancy = "4+1".parse().unwrap();
         assert!(attempt(&weak, "failures", "2").unwrap_err().contains("4+1 has only 1"));
+    }
+
+    #[test]
+    fn two_failures_are_refused_if_two_nodes_could_destroy_a_stripe() {
+        for (nodes, fits) in [(5, false), (6, true)] {
+            let mut map = coded_map();
+            map.disks.iter_mut().zip(0..).for_each(|(disk, number)| disk.node.0 = number % nodes);
+            let result = attempt(&map, "failures", "2");
+            assert_eq!(result.err().map(|why| why.contains("cannot hold 4+2")), (!fits).then_some(true));
+        }
     }
 
     #[test]

@@ -162,11 +162,13 @@ async fn a_shard_is_copied_from_a_leaver_or_else_encoded() {
 fn a_row_waits_for_absent_disks_only_if_no_other_disk_has_its_data() {
     let version = RowVersion { form: Form::Copies, rows: 1, number: 0, epoch: Epoch(1) };
     let stranded = row(&[1, 2], &[1, 2], &[(4, 0)]);
+    let with_empty_leaver = row(&[1], &[1], &[(4, 0), (5, 0)]);
     let served = row(&[1, 2], &[1], &[(4, 0)]);
     for (row, state, expected) in [
         (&stranded, DiskState::Out, Next::Wait),
         (&stranded, DiskState::Draining, Next::Wait),
         (&stranded, DiskState::Removed, Next::Done),
+        (&with_empty_leaver, DiskState::Out, Next::Wait),
         (&served, DiskState::Out, Next::Done),
         (&served, DiskState::Draining, Next::Done),
     ] {
