@@ -51,7 +51,9 @@ async fn stalled_chunk_uploads_leave_a_node_up_and_trigger_no_scan() {
     let disk = first.map().disks[0].id;
     let is_quiet = || async {
         let (map, other) = (first.map(), second.map());
-        map.copies() == 2 && map == other && map.groups.iter().all(|group| group.replicas.len() == 2)
+        let mut rows = map.layout.tables().flat_map(|(_, table)| table.rows());
+        let is_filled = rows.all(|row| row.slots.len() == 2 && row.slots.iter().all(|slot| !slot.filling));
+        is_filled && map.copies() == 2 && map == other && map.groups.iter().all(|group| group.replicas.len() == 2)
     };
     eventually("the nodes know each other", || async { is_quiet().await && Disks::is_up(&**inner, disk) }).await;
     let generation = World::generation(&*second.view);
