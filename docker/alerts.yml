@@ -92,3 +92,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} dropped audit lines for its {{ $labels.sink }}."
+
+      # Every gateway exports the backlog of the whole cluster.
+      - alert: CairnReplicationLagging
+        expr: max by (target) (cairn_replication_lag_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replication to {{ $labels.target }} is more than 15 minutes behind."
+
+      - alert: CairnReplicationFailing
+        expr: sum by (target) (max by (group, target) (cairn_replication_failed_entries)) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} versions could not be replicated to {{ $labels.target }}."

@@ -167,3 +167,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, sink: file}
             exp_annotations: {summary: "a dropped audit lines for its file."}
+
+  - name: one target falls behind, as two gateways report, and another recovers
+    interval: 1m
+    input_series:
+      - {series: 'cairn_replication_lag_seconds{instance="a",group="1",target="far"}', values: 0+60x30}
+      - {series: 'cairn_replication_lag_seconds{instance="a",group="1",target="near"}', values: 0+60x5 0x25}
+      - {series: 'cairn_replication_failed_entries{instance="a",group="1",target="far"}', values: 3x30}
+      - {series: 'cairn_replication_failed_entries{instance="b",group="1",target="far"}', values: 3x30}
+      - {series: 'cairn_replication_failed_entries{instance="a",group="1",target="near"}', values: 2x5 0x25}
+    alert_rule_test:
+      - {alertname: CairnReplicationLagging, eval_time: 15m}
+      - alertname: CairnReplicationLagging
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, target: far}
+            exp_annotations: {summary: "Replication to far is more than 15 minutes behind."}
+      - alertname: CairnReplicationFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, target: far}
+            exp_annotations: {summary: "3 versions could not be replicated to far."}

@@ -87,6 +87,12 @@ pub enum Command {
     Grants(Grants),
     /// Import buckets from another S3 store, such as MinIO, while it stays online.
     Import(Box<Import>),
+    #[command(flatten)]
+    History(Box<cairn_cli_admin::history::Command>),
+    /// Back up the whole cluster while it serves, or list, verify and prune backups.
+    Backup(Box<cairn_cli_backup::Backup>),
+    /// Form a new cluster from a backup, or restore a bucket or damaged objects into a running one.
+    Restore(Box<cairn_cli_restore::Restore>),
     /// Show the cluster's health: nodes, disks, metadata groups and work in progress.
     Status {
         #[command(flatten)]
@@ -237,11 +243,13 @@ pub enum Config {
     ///
     /// A change that moves data first prints how much will move, and on a terminal asks for confirmation.
     Set {
-        /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace` or `out-after`.
+        /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window` or
+        /// `out-after`.
         #[arg(value_name = "NAME")]
         name: String,
         /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
-        /// `gc-pressure`, a disk usage threshold such as 90%, or off. Otherwise a duration such as 12h.
+        /// `gc-pressure`, a disk usage threshold such as 90%, or off. Otherwise a duration such as 12h;
+        /// `history-window` may also be off.
         value: String,
         #[command(flatten)]
         confirmation: Confirmation,

@@ -5,7 +5,7 @@
 use std::io::{ErrorKind, Write};
 
 use anyhow::{Result, anyhow};
-use cairn_cli_admin::cluster;
+use cairn_cli_admin::{cluster, history};
 use cairn_storage::text_file;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory};
@@ -18,7 +18,7 @@ use crate::options::{Role, SettingArgs, Settings};
 const HIDDEN: &str = "(hidden)";
 
 /// Environment variables that hold secrets, and therefore have no flag.
-pub const SECRETS: [&str; 8] = [
+pub const SECRETS: [&str; 9] = [
     "CAIRN_ROOT_ACCESS_KEY",
     "CAIRN_ROOT_SECRET_KEY",
     "CAIRN_CLUSTER_SECRET",
@@ -27,6 +27,7 @@ pub const SECRETS: [&str; 8] = [
     "CAIRN_OIDC_CLIENT_SECRET",
     "CAIRN_VAULT_TOKEN",
     "CAIRN_EVENT_TOKENS",
+    "CAIRN_REPLICATION_KEYS",
 ];
 
 /// Runs `cairn config ...`.
@@ -38,6 +39,9 @@ pub async fn run(command: Config) -> Result<()> {
         Config::Check(server) => check(server).await,
         Config::Show { of: Some(of), .. } => show(of),
         Config::Show { of: None, endpoint } => cluster::show_config(endpoint).await,
+        Config::Set { name, value, confirmation, endpoint } if name == history::DEFAULT_WINDOW => {
+            history::set_default_window(endpoint, value, *confirmation).await
+        }
         Config::Set { name, value, confirmation, endpoint } => {
             cluster::set_config_with(endpoint, name, value, *confirmation).await
         }

@@ -1,12 +1,35 @@
-//! Offline commands on data directories: `cairn rebuild-index` and `cairn recover`.
+//! Offline commands on data directories: `cairn rebuild-index`, `cairn recover` and `cairn restore`.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use cairn_cli_restore::{NewNode, Restore};
 use cairn_storage::node::{Plan, Recovering};
 use cairn_storage::types::{UnixMillis, now_ms};
+
+use crate::{credentials, directories, logging, master_key};
+
+/// Runs `cairn restore`. A new cluster takes its secrets from the environment, as a server does.
+///
+/// # Errors
+/// See [`cairn_cli_restore::new_cluster`] and [`cairn_cli_restore::into_running_cluster`].
+pub async fn restore(arguments: Restore) -> Result<()> {
+    if arguments.directories.is_empty() {
+        return cairn_cli_restore::into_running_cluster(&arguments).await;
+    }
+    logging::start_for_warnings();
+    let master_keys =
+        master_key::Source { file: arguments.master_key_file.clone(), command: arguments.master_key_command.clone() };
+    let node = NewNode {
+        directories: directories::expand(&arguments.directories)?,
+        master_keys: master_keys.load().await?,
+        secret: credentials::cluster_secret()?,
+        has_root_keys: credentials::root()?.is_some(),
+    };
+    cairn_cli_restore::new_cluster(&arguments, node).await
+}
 
 /// Rebuilds a disk's chunk index from its segments.
 ///
@@ -34,7 +57,7 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
 /// # Errors
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
 pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
-    let recovering = Recovering::plan_with_secret(directories, crate::credentials::cluster_secret()?).await?;
+    let recovering = Recovering::plan_with_secret(directories, credentials::cluster_secret()?).await?;
     explain(recovering.what());
     if let Err(error) = confirm_or_abort(yes) {
         recovering.close().await;

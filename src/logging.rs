@@ -59,10 +59,19 @@ fn with_moved_targets(directives: &str) -> String {
 /// Starts logging. `RUST_LOG` chooses what is logged; by default, `info` and above. One line per request is at `debug`:
 /// `RUST_LOG=info,cairn_gateway_server::middleware=debug`.
 pub fn start(format: LogFormat) {
+    // openraft logs every step of every election. Cairn logs the parts that an operator needs itself.
+    start_with(format, "info,openraft=error");
+}
+
+/// Starts logging for a command that runs a node only briefly. By default, it logs `warn` and above.
+pub fn start_for_warnings() {
+    start_with(LogFormat::Human, "warn,openraft=error");
+}
+
+fn start_with(format: LogFormat, default: &str) {
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok();
     let configured = directives.and_then(|directives| EnvFilter::try_new(with_moved_targets(&directives)).ok());
-    // openraft logs every step of every election. Cairn logs the parts that an operator needs itself.
-    let filter = configured.unwrap_or_else(|| EnvFilter::new("info,openraft=error"));
+    let filter = configured.unwrap_or_else(|| EnvFilter::new(default));
     // Silence h2 below `error`: any anonymous client can trigger its warnings, and its lower levels log signed URLs.
     let filter = "h2=error".parse().into_iter().fold(filter, EnvFilter::add_directive);
     // Silence the broker clients: they repeat failures that are already logged with the event, and their traces include

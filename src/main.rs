@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_admin::{check, cluster, fault, gc, grants, identities, upgrade};
+use cairn_cli_admin::{check, cluster, fault, gc, grants, history, identities, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{endpoint, shutdown};
 use cairn_cli_tools::{bench, declare, import};
@@ -135,6 +135,9 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Revoke(revoke) => runtime.block_on(grants::revoke(revoke)),
         Command::Grants(grants) => runtime.block_on(grants::list(grants)),
         Command::Import(args) => runtime.block_on(import::run(*args)),
+        Command::History(command) => runtime.block_on(history::run(*command)),
+        Command::Backup(arguments) => runtime.block_on(cairn_cli_backup::run(*arguments)),
+        Command::Restore(arguments) => runtime.block_on(Box::pin(disks::restore(*arguments))),
         Command::RebuildIndex(rebuild) => disks::rebuild_index(&rebuild.directory),
         Command::Recover(recover) => {
             runtime.block_on(disks::recover(directories::expand(&recover.directories)?, recover.yes))

@@ -12,6 +12,7 @@ use cairn_gateway::audit::{Audit, Destinations};
 use cairn_gateway::data::{DataPath, DataSettings};
 use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
+use cairn_gateway::replication::{self, Link, Sender};
 use cairn_gateway::server::tls::Tls;
 use cairn_gateway::server::{Hooks, Limits};
 use cairn_gateway::sse::NamedKeys;
@@ -44,6 +45,9 @@ const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long shutdown waits for the audit log, and for the access logs, to be flushed.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long shutdown waits for replication transfers that are in flight.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long shutdown waits for the storage node to stop. Unfinished work is then abandoned, as if the process were
 /// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +70,7 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let given = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
-    let named_keys = settings.kms.load()?;
+    let (named_keys, links) = (settings.kms.load()?, settings.replication.load()?);
     let own_directories = directories.clone();
     let Some(options) = shutdown.unless(node_options(directories.clone(), &settings)).await else { return Ok(()) };
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
@@ -91,7 +95,8 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         _ => (None, given),
     };
     endpoints.certificate = self_signed.as_ref().map(|own| own.files.certificate.clone());
-    let gateway = build_gateway(node.client(), node.keyring(), &settings, (audit.clone(), events, named_keys))?;
+    let (gateway, sender) =
+        build_gateway(node.client(), node.keyring(), &settings, (audit.clone(), events, named_keys, links))?;
     // Report ready only after the banner is printed, because a script that waits for the health check and then reads
     // the output must find the credentials in it.
     let announced = Arc::new(AtomicBool::new(false));
@@ -134,6 +139,7 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     };
     let served = serve_after(started, serving, &shutdown).await;
     drop(ready_file);
+    sender.finish(REPLICATION_TIMEOUT).await;
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
     end(node).await;
@@ -207,7 +213,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let tls = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
-    let named_keys = settings.kms.load()?;
+    let (named_keys, links) = (settings.kms.load()?, settings.replication.load()?);
     let (listener, endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
     let Some(master_keys) = shutdown.unless(settings.master_keys.load()).await else { return Ok(()) };
@@ -216,7 +222,8 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let connecting = remote::connect(&settings.join, credentials, settings.calls.protocol, CONNECT_TIMEOUT);
     let Some(client) = shutdown.unless(connecting).await else { return Ok(()) };
     let client = client?;
-    let gateway = build_gateway(client.clone(), keyring, &settings, (audit.clone(), events, named_keys))?;
+    let (gateway, sender) =
+        build_gateway(client.clone(), keyring, &settings, (audit.clone(), events, named_keys, links))?;
     let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
     let hooks = Hooks {
         ready: {
@@ -254,6 +261,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     };
     let served = serve_after(started, serving, &shutdown).await;
     drop(ready_file);
+    sender.finish(REPLICATION_TIMEOUT).await;
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
     served
@@ -269,6 +277,7 @@ pub async fn check(settings: &Settings) -> Result<()> {
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     settings.events.load()?;
+    settings.replication.load()?;
     settings.kms.load()?;
     check_audit(&settings.audit).context("failed to open the audit log")?;
     node_options(Vec::new(), settings).await.map(drop)
@@ -300,8 +309,8 @@ fn build_gateway(
     client: Client,
     keyring: Keyring,
     settings: &Settings,
-    (audit, events, named_keys): (Audit, Events, NamedKeys),
-) -> Result<Gateway> {
+    (audit, events, named_keys, links): (Audit, Events, NamedKeys, Vec<Link>),
+) -> Result<(Gateway, Sender)> {
     let data = DataSettings {
         chunk_size: settings.chunk_size,
         pool_bytes: settings.body_pool / 2,
@@ -337,9 +346,10 @@ fn build_gateway(
         audit,
         access_log_every: settings.access_log_every,
         events,
+        replication: replication::targets(&links),
     };
     let client = client.with_cache(settings.reads.cache_bytes);
-    let gateway = Gateway::new(client.clone(), DataPath::new(client, data), s3);
+    let gateway = Gateway::new(client.clone(), DataPath::new(client.clone(), data), s3);
     if settings.startup.allow_faults {
         tracing::warn!("fault injection is enabled: the root user can make S3 requests fail; use it only for tests");
         gateway.allow_faults();
@@ -348,7 +358,7 @@ fn build_gateway(
     let known = gateway.clone();
     tokio::spawn(async move { known.forget_users().await });
     tokio::spawn(cairn_gateway::inventory::run(gateway.clone(), settings.lifecycle_day));
-    Ok(gateway)
+    Ok((gateway.clone(), Sender::start(gateway, client, links)))
 }
 
 /// Loads the configured certificates or sets up ACME. An invalid file fails startup before any other work begins.

@@ -205,6 +205,13 @@ pub mod policy {
     }
 }
 
+/// Replication to other stores.
+pub mod replication {
+    pub use cairn_gateway_core::replication::{Target, Targets};
+    pub use cairn_gateway_remote::Store;
+    pub use cairn_gateway_replication::{Link, Sender, targets};
+}
+
 /// Authenticated requests.
 pub mod request {
     pub use cairn_gateway_core::request::{Content, Reply, Request, SignatureFacts, Unread};

@@ -1,7 +1,6 @@
 //! Examples in the help and the man pages. A command shows its own examples and those of its subcommands.
 
-/// The examples, as (description, command line). The tests split a line at spaces, so a quoted argument must not
-/// contain one.
+/// The examples, as (description, command line). The tests understand single quotes, and no other shell syntax.
 pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Serve one directory at http://127.0.0.1:9000", "cairn server ./data"),
     (
@@ -40,6 +39,38 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Preview an import without changing either store", "cairn import minio https://old.example.com --dry-run"),
     ("Import two buckets from another S3 store", "cairn import s3 https://old.example.com photos logs"),
     ("Import all buckets, users and policies from MinIO", "cairn import minio https://old.example.com"),
+    ("Take a snapshot", "cairn snapshot create photos before-cleanup"),
+    ("Keep the state of an hour ago, from the history window", "cairn snapshot create photos good --at '1 hour ago'"),
+    ("List the snapshots of a bucket", "cairn snapshot list photos"),
+    ("Show what has changed since a snapshot", "cairn snapshot diff photos before-cleanup"),
+    ("Preview the restore of one folder", "cairn snapshot restore photos/2025/ before-cleanup --dry-run"),
+    ("Restore the whole bucket", "cairn snapshot restore photos before-cleanup"),
+    ("Delete a snapshot", "cairn snapshot delete photos before-cleanup"),
+    ("Take a snapshot every day, and keep two weeks", "cairn snapshot schedule photos daily --every 1d --keep 14"),
+    ("Stop taking those snapshots", "cairn snapshot unschedule photos daily"),
+    ("List the contents of a snapshot", "cairn ls -r s3://photos_at_before-cleanup"),
+    ("Download a folder as it was in a snapshot", "cairn sync s3://photos_at_before-cleanup/2025 ./photos"),
+    ("Show a bucket's window, snapshots and the space that they hold", "cairn history show photos"),
+    ("Allow rewinds of up to a week", "cairn history window photos 7d"),
+    ("Remove a deleted object from all snapshots", "cairn history purge s3://photos/passport.jpg"),
+    ("Preview a rewind of one folder", "cairn rewind s3://photos/2025/ --to '10 minutes ago' --dry-run"),
+    ("Rewind a bucket to an exact second", "cairn rewind s3://photos --to 2030-01-31T10:15:00+01:00"),
+    ("Create a writable copy of a bucket", "cairn fork photos photos-test"),
+    ("Create it from a snapshot", "cairn fork photos@before-cleanup photos-test"),
+    ("Delete a fork that was interrupted", "cairn fork --abort photos-test"),
+    ("Back up the cluster to a directory", "cairn backup /mnt/backup --key-file backup.key"),
+    ("List the backups", "cairn backup list /mnt/backup --key-file backup.key"),
+    ("Read and check the data of the backups", "cairn backup verify /mnt/backup --read-data --key-file backup.key"),
+    ("Delete all but the last seven backups", "cairn backup prune /mnt/backup --keep-last 7 --key-file backup.key"),
+    (
+        "Form a new cluster from the newest backup",
+        "cairn restore /mnt/backup /srv/disk1 /srv/disk2 --key-file backup.key",
+    ),
+    (
+        "Restore one bucket under another name",
+        "cairn restore /mnt/backup --bucket photos --as old --key-file backup.key",
+    ),
+    ("Put back the data that fsck reports as lost", "cairn restore /mnt/backup --damaged --key-file backup.key"),
     ("Create a user and print their keys", "cairn user add alice"),
     ("Let a user read and write all buckets", "cairn user attach alice --policy readwrite"),
     ("Create a policy from a file", "cairn policy set uploads uploads.json"),
@@ -59,6 +90,7 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Show the health of a remote cluster as JSON", "cairn status --endpoint https://s3.example.com --json"),
     ("Validate a configuration file", "cairn config check --config /etc/cairn/cairn.toml"),
     ("Reclaim the space of deleted data within 12 hours", "cairn config set gc-grace 12h"),
+    ("Allow rewinds of up to a day in every bucket", "cairn config set history-window 1d"),
     ("Show how much data a change to erasure coding would move", "cairn config set redundancy 4+2 --dry-run"),
     ("Convert all data to four data and two parity shards", "cairn config set redundancy 4+2 --yes"),
     ("Survive the loss of any two of five or more nodes", "cairn config set failures 2"),

@@ -46,7 +46,10 @@ fn the_help_lists_each_command_with_its_summary_under_its_heading() {
 #[test]
 fn every_example_parses_and_is_in_the_help_of_its_command() {
     for (_, line) in EXAMPLES {
-        let words = line.split(' ').map(|word| word.trim_matches('\''));
+        // Every second piece is inside quotes, and so is one word.
+        let pieces = line.split('\'').enumerate();
+        let words = pieces
+            .flat_map(|(index, piece)| if index % 2 == 1 { vec![piece] } else { piece.split_whitespace().collect() });
         let matches = command().try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
         let settings = match Arguments::from_arg_matches(&matches).unwrap().command {
             Command::Server(server) => Some(server.settings),

@@ -14,6 +14,7 @@ mod limits;
 mod read;
 #[cfg(test)]
 mod reference_test;
+mod replication;
 mod rpc;
 pub mod section;
 mod services;
@@ -404,6 +405,10 @@ pub struct SettingArgs {
     /// CA certificates (PEM) for verifying webhooks and brokers [default: system trust store]
     #[arg(long, env = "CAIRN_EVENT_CA", value_name = "FILE", help_heading = section::EVENTS)]
     pub event_ca: Option<PathBuf>,
+
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub replication: replication::ReplicationArgs,
 
     /// Append the audit log to this file, one line of JSON per request
     #[arg(long, env = "CAIRN_AUDIT_FILE", value_name = "FILE", help_heading = section::AUDIT)]

@@ -14,6 +14,7 @@ pub const LIMITS: &str = "Limits and timeouts (server, gateway)";
 pub const MASTER_KEY: &str = "Master key (server, storage, gateway)";
 pub const ENCRYPTION: &str = "Object encryption (server, gateway)";
 pub const EVENTS: &str = "Events (server, gateway)";
+pub const REPLICATION: &str = "Replication (server, gateway)";
 pub const AUDIT: &str = "Audit and access logs (server, gateway)";
 pub const CONSOLE: &str = "Console (server, gateway)";
 pub const OIDC: &str = "OpenID Connect (server, gateway)";

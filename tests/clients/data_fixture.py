@@ -18,10 +18,11 @@ import tempfile
 from conftest import BINARY, Keys, Process, Service
 from ports import free_port
 
-LEVELS = [1, 2, 3]
+LEVELS = [1, 2, 3, 4]
 # Long enough to be erasure-coded, and no multiple of a page.
 CODED_LEN = 140_001
 ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")
+BACKUP_KEY = "the backup key of the data fixtures, long enough\n"
 KMS_KEYS = "archive: a named key of the data fixtures\n"
 SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
 RETAIN_UNTIL = datetime.datetime(2120, 1, 1, tzinfo=datetime.UTC)
@@ -40,7 +41,7 @@ def body(name, length=70_000):
 class Store:
     """A server in `directory`: with one disk up to level 2, then with three, erasure-coded."""
 
-    def __init__(self, directory, level=LEVELS[-1]):
+    def __init__(self, directory, level=LEVELS[-1], restored_from=None):
         self.directory = directory
         self.disks = ["disk", "disk-2", "disk-3"] if level >= 3 else ["disk"]
         (directory / "kms-keys").write_text(KMS_KEYS)
@@ -56,6 +57,21 @@ class Store:
         }
         if level >= 3:
             self.environment |= {"CAIRN_CHUNK_SIZE": "192KiB", "CAIRN_REDUNDANCY": "2+1"}
+        if level >= 4:
+            (directory / "backup-key").write_text(BACKUP_KEY)
+            (directory / "backup-key").chmod(0o600)
+            # Nothing listens at the target, so the replication queue keeps its entries.
+            self.environment |= {
+                "CAIRN_BACKUP_KEY_FILE": str(directory / "backup-key"),
+                "CAIRN_REPLICATION_TARGET": f"standby=http://127.0.0.1:{free_port()}",
+                "CAIRN_REPLICATION_ALLOW": "standby=replicated",
+                "CAIRN_REPLICATION_KEYS": "standby=unused:an-unused-secret",
+                "AWS_ACCESS_KEY_ID": ROOT.access_key,
+                "AWS_SECRET_ACCESS_KEY": ROOT.secret_key,
+            }
+        if restored_from:
+            command = [BINARY, "restore", restored_from, *(directory / disk for disk in self.disks)]
+            subprocess.run(command, env=os.environ | self.environment, check=True)
         self.start()
 
     def start(self):
@@ -118,12 +134,42 @@ def fill(store):
     return {"upload": upload, "versions": versions, "marker": marker, "users": users}
 
 
+def fill_level_4(store):
+    """Adds history, a fork and a replication queue, and then writes a backup of everything."""
+    s3 = store.s3()
+    s3.create_bucket(Bucket="past")
+    s3.put_object(Bucket="past", Key="inline", Body=body("inline then", 100))
+    s3.put_object(Bucket="past", Key="deleted", Body=body("deleted"), ServerSideEncryption="AES256")
+    store.cairn("history", "window", "past", "3650d")
+    store.cairn("snapshot", "create", "past", "then")
+    store.cairn("snapshot", "schedule", "past", "yearly", "--every", "365d", "--keep", "2")
+    s3.put_object(Bucket="past", Key="inline", Body=body("inline now", 100))
+    s3.put_object(Bucket="past", Key="added", Body=body("added", 100))
+    s3.delete_object(Bucket="past", Key="deleted")
+    store.cairn("fork", "past@then", "forked")
+
+    s3.create_bucket(Bucket="replicated")
+    s3.put_bucket_versioning(Bucket="replicated", VersioningConfiguration={"Status": "Enabled"})
+    rule = {
+        "Status": "Enabled",
+        "Priority": 1,
+        "Filter": {},
+        "DeleteMarkerReplication": {"Status": "Enabled"},
+        "Destination": {"Bucket": "arn:cairn:replication::standby:copy"},
+    }
+    s3.put_bucket_replication(Bucket="replicated", ReplicationConfiguration={"Role": "", "Rules": [rule]})
+    s3.put_object(Bucket="replicated", Key="queued", Body=body("queued", 100))
+    s3.delete_object(Bucket="replicated", Key="marked")
+    store.cairn("backup", store.directory / "backup")
+
+
 def write(archive):
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
         store = Store(directory)
         try:
             (directory / "ids.json").write_text(json.dumps(fill(store)))
+            fill_level_4(store)
         finally:
             assert store.process.stop() == 0
 
@@ -132,7 +178,7 @@ def write(archive):
             return None if name.startswith(("LOG", "OPTIONS-", "ballast")) else entry
 
         with tarfile.open(archive, "x:gz") as tar:
-            for member in (*store.disks, "ids.json"):
+            for member in (*store.disks, "backup", "ids.json"):
                 tar.add(directory / member, member, filter=without_logs_and_ballast)
 
 

@@ -58,7 +58,27 @@ def check_users(store, ids):
     assert refusal(clients["disabled"].list_buckets) == "InvalidAccessKeyId"
 
 
-def check(store, ids):
+def check_history(s3):
+    then = {"deleted": body("deleted"), "inline": body("inline then", 100)}
+    now = {"added": body("added", 100), "inline": body("inline now", 100)}
+    for bucket, expected in [("past", now), ("past_at_then", then), ("forked", then)]:
+        keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]]
+        assert {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys} == expected, bucket
+
+
+def check_level_4(store):
+    check_history(store.s3())
+    history = json.loads(store.cairn("history", "show", "past", "--json"))
+    assert history["window_ms"] == 3650 * 86_400_000
+    assert [(schedule["name"], schedule["keep"]) for schedule in history["schedules"]] == [("yearly", 2)]
+    assert store.s3().head_object(Bucket="replicated", Key="queued")["ReplicationStatus"] in ("PENDING", "FAILED")
+    backlogs = json.loads(store.cairn("status", "--json"))["replication"]
+    assert [(backlog["bucket"], backlog["entries"]) for backlog in backlogs] == [("replicated", 2)]
+
+
+def check(store, ids, level):
+    if level >= 4:
+        check_level_4(store)
     check_objects(store.s3())
     check_versions_and_locks(store.s3(), ids)
     check_users(store, ids)
@@ -84,7 +104,7 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
     newest = status["newest_level"]
     assert list(range(1, newest + 1)) == LEVELS, "each level needs a fixture"
     assert (status["level"], status["blockers"]) == (level, [])
-    check(store, ids)
+    check(store, ids, level)
     assert stored_format(store) == (2 if level == 1 else 3)
     for command in (["status"], ["upgrade", "status"]):
         assert ("run `cairn upgrade finish`" in store.cairn(*command)) == (level < newest)
@@ -94,7 +114,7 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
     store.start()
     assert json.loads(store.cairn("upgrade", "finish", "--json"))["level"] == newest
     assert stored_format(store) == 3
-    check(store, ids)
+    check(store, ids, level)
 
     s3, upload = store.s3(), {"Bucket": "plain", "Key": "open", "UploadId": ids["upload"]}
     s3.upload_part(**upload, PartNumber=2, Body=b"end")
@@ -113,5 +133,17 @@ def test_the_shards_of_level_3_decode_without_any_one_disk(tmp_path, lost):
         for key in ("coded", "coded-sse"):
             assert store.s3().get_object(Bucket="plain", Key=key)["Body"].read() == body(key, CODED_LEN)
             assert "2+1" in store.cairn("explain", f"s3://plain/{key}")
+    finally:
+        store.process.kill()
+
+
+def test_the_backup_of_level_4_restores(tmp_path):
+    with tarfile.open(FIXTURES / "level-4.tar.gz") as tar:
+        tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
+    store = Store(tmp_path, 4, restored_from=tmp_path / "backup")
+    try:
+        ids = json.loads((tmp_path / "ids.json").read_text())
+        check(store, ids, 3)
+        check_history(store.s3())
     finally:
         store.process.kill()

@@ -55,6 +55,8 @@ def test_all_that_alerts_and_dashboard_name_is_exported(store, refusing, tmp_pat
     metrics, ca = f"127.0.0.1:{free_port()}", store.disks[0] / "tls-certificate.pem"
     flags = ["--rpc", f"127.0.0.1:{free_port()}", "--metrics", metrics, "--tls-self-signed", "--audit-webhook", refusing]
     flags += ["--chunk-size", "64KiB", "--gc-grace", "60s", "--metadata-groups", "1"]
+    flags += ["--replication-target", f"far={refusing}", "--replication-allow", "far=watched"]
+    store.environment["CAIRN_REPLICATION_KEYS"] = "far=access:secret"
     service = store.run("server", lambda *given: Process(*given, ca=ca), *store.disks, tmp_path / "disk4", *flags)
     for name in ("AWS_CA_BUNDLE", "CAIRN_CA"):
         monkeypatch.setenv(name, str(ca))

@@ -36,6 +36,8 @@ def test_a_bucket_holds_what_it_may_and_no_more(s3, bucket, quota):
         "used_bytes": 40_000,
         "used_objects": 1,
         "counted": True,
+        "history_bytes": 0,
+        "history_objects": 0,
     }
     s3.put_object(Bucket=bucket, Key="a", Body=b"x" * 60_000)
     with error("QuotaExceeded", 403):

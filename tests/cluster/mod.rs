@@ -24,6 +24,7 @@ mod rounds;
 mod segments;
 mod servers;
 mod shape;
+mod snapshots;
 mod status;
 mod transports;
 mod two_failures;

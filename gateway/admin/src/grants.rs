@@ -230,6 +230,8 @@ async fn list_all(gateway: &Gateway, request: &Request) -> Reply {
                 rooms.push(room);
             }
             Err(error) if matches!(error.code, Code::AccessDenied | Code::NoSuchBucket) => {}
+            // An unfinished fork has no grants.
+            Err(error) if error.code == Code::InvalidBucketState => {}
             Err(error) => return Err(error),
         }
         last = Some(name);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use cairn_gateway_admin::sts::Login;
-use cairn_gateway_admin::{api, grants, iam};
+use cairn_gateway_admin::{api, grants, history, iam};
 use cairn_gateway_core::audit::{End, Trail};
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
@@ -326,6 +326,12 @@ impl<'a> ConsoleRequest<'a> {
     pub async fn grants(&self, call: Call) -> Result<Value, S3Error> {
         let request = self.own_request("Grants", format!("grants/{}", call.target.bucket), call);
         self.json(Box::pin(grants::handle(self.gateway, request)).await).await
+    }
+
+    /// Calls the history API for the call's bucket. The call's `key` is used as the path below the bucket.
+    pub async fn history(&self, call: Call) -> Result<Value, S3Error> {
+        let request = self.own_request("History", format!("history/{}/{}", call.target.bucket, call.target.key), call);
+        self.json(Box::pin(history::handle(self.gateway, request)).await).await
     }
 
     fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {

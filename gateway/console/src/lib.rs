@@ -25,6 +25,7 @@ mod page;
 mod quick_start;
 mod selection;
 mod settings;
+mod timeline;
 mod transfer;
 mod usage;
 
@@ -71,6 +72,7 @@ async fn content(visit: &ConsoleRequest<'_>, path: &str) -> Result<Page, S3Error
         "object" => Box::pin(object::show(visit, None)).await,
         "compare" => Box::pin(history::compare(visit)).await,
         "usage" => Box::pin(usage::show(visit)).await,
+        "history" => Box::pin(timeline::show(visit)).await,
         // These pages need a posted form, which is lost after a language switch or a login.
         "copy" | "move" | "delete" if visit.form.0.is_empty() => buckets::show(visit).await,
         "copy" | "move" => copy::show(visit, path).await,
@@ -111,6 +113,7 @@ async fn post(visit: &mut ConsoleRequest<'_>, head: &request::Parts, path: &str,
         "object" => Box::pin(object::act(visit)).await,
         "usage" => Box::pin(usage::show(visit)).await.map(Done::Show),
         "copy" | "move" => copy::act(visit, path).await,
+        "history" => Box::pin(timeline::act(visit)).await,
         "delete" => delete::act(visit).await,
         _ => Box::pin(administration::act(visit, path)).await,
     };

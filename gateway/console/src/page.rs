@@ -6,6 +6,9 @@ use maud::Markup;
 /// The URL prefix of all pages.
 pub(crate) const HOME: &str = "/_cairn/console";
 
+/// Separates a bucket's name from a point of its history, in the name of the read-only view.
+pub(crate) const VIEW_SEPARATOR: &str = "_at_";
+
 /// The maximum size of a posted form, in bytes. It is enough for a full page of selected, percent-encoded object keys.
 pub const MAX_FORM_LEN: usize = 1 << 20;
 

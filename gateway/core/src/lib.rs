@@ -15,6 +15,7 @@ pub mod identity;
 mod listeners;
 mod providers;
 pub mod rates;
+pub mod replication;
 pub mod request;
 pub mod settings;
 pub mod shares;

@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::audit::Audit;
 use crate::encryption::NamedKeys;
+use crate::replication::Targets;
 
 /// The operator's settings for the S3 gateway.
 #[derive(Debug, Clone)]
@@ -62,6 +63,8 @@ pub struct Settings {
     pub access_log_every: Duration,
     /// Event notification targets. None by default.
     pub events: Events,
+    /// The stores to which buckets may replicate. None by default.
+    pub replication: Targets,
 }
 
 impl Default for Settings {
@@ -90,6 +93,7 @@ impl Default for Settings {
             audit: Audit::default(),
             access_log_every: Duration::from_secs(300),
             events: Events::default(),
+            replication: Targets::default(),
         }
     }
 }

@@ -40,7 +40,7 @@ const INLINE: &[u8] = b"inline";
 const APART: &[u8] = b"apart";
 
 /// Returns the encrypted length of `text` plaintext bytes.
-pub(crate) fn sealed_len(text: usize) -> usize {
+pub fn sealed_len(text: usize) -> usize {
     text + text.div_ceil(PLAINTEXT_PER_SEGMENT) * OVERHEAD
 }
 

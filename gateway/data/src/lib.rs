@@ -20,6 +20,7 @@ mod read_plan;
 mod recent;
 mod repair_reports;
 mod response_budget;
+mod restore;
 mod settings;
 mod shared;
 mod since;
@@ -37,11 +38,11 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{GroupId, Level};
+use cairn_storage_base::types::{ChunkId, GroupId, Level};
 use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
-pub use self::cipher::{DataKey, Seal};
+pub use self::cipher::{DataKey, Seal, sealed_len};
 pub use self::error::ReadError;
 use self::hash::HashPermits;
 pub use self::intake::Intake;
@@ -110,6 +111,19 @@ impl DataPath {
     ) -> Result<Stored, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
         store::store(&self.0, group, Source::Stream(stream.boxed()), spec).await
+    }
+
+    /// Stores the `len` bytes of a chunk from a backup unchanged, as copies or shards, and replaces damaged pieces of
+    /// it. On success the chunk is fsynced on a quorum of disks. Returns whether all of its assigned disks have it.
+    ///
+    /// Fails with `BadDigest` if the bytes do not have the hash in `id`, and otherwise as [`Self::store`] does.
+    pub async fn restore_chunk(
+        &self,
+        id: ChunkId,
+        len: usize,
+        bytes: impl Stream<Item = Result<Bytes, S3Error>>,
+    ) -> Result<bool, S3Error> {
+        Box::pin(restore::restore_chunk(&self.0, id, len, bytes)).await
     }
 
     /// Streams the byte range that `plan` describes, with read-ahead, for a server-side copy. The source disk verifies

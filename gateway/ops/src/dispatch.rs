@@ -102,6 +102,9 @@ fn handler(operation: Operation) -> Handler {
         O::UntagResource => bucket!(bucket::resource_tags::untag),
         O::GetBucketNotificationConfiguration => bucket!(bucket::notification::get),
         O::PutBucketNotificationConfiguration => bucket!(bucket::notification::put),
+        O::GetBucketReplication => bucket!(bucket::replication::get),
+        O::PutBucketReplication => bucket!(bucket::replication::put),
+        O::DeleteBucketReplication => bucket!(bucket::replication::delete),
         O::ListenBucketNotification => bucket!(bucket::listen::to_bucket),
         O::ListenNotification => service!(bucket::listen::handle),
         O::DeleteObjects => bucket!(object::delete_objects::handle),
@@ -155,7 +158,6 @@ fn handler(operation: Operation) -> Handler {
         }
         O::GetBucketAccelerateConfiguration => not_there!(|access| empty(access, "AccelerateConfiguration")),
         O::GetBucketRequestPayment => not_there!(|access| owner_pays(access)),
-        O::GetBucketReplication => not_there!(|access| missing(access, Code::ReplicationConfigurationNotFoundError)),
         O::GetBucketIntelligentTieringConfiguration => not_there!(|access| missing(access, Code::NoSuchConfiguration)),
         O::ListBucketIntelligentTieringConfigurations => {
             not_there!(|access| empty_list(access, "ListBucketIntelligentTieringConfigurationsOutput"))
@@ -173,8 +175,6 @@ fn handler(operation: Operation) -> Handler {
         | O::DeleteBucketMetadataTableConfiguration
         | O::GetBucketMetadataTableConfiguration
         | O::CreateBucketMetadataTableConfiguration
-        | O::DeleteBucketReplication
-        | O::PutBucketReplication
         | O::CreateSession => Handler::NotBuilt,
     }
 }

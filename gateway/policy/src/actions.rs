@@ -70,6 +70,23 @@ pub(crate) const BUCKET_ACTIONS: &[&str] = &[
     "s3:UntagResource",
 ];
 
+/// Cairn's own actions on a bucket, for its snapshots and history. They reach data that has been deleted, so an Allow
+/// for everyone (`"Principal": "*"`) never gives them.
+pub(crate) const HISTORY_ACTIONS: &[&str] = &[
+    "s3:ConfigureHistory",
+    "s3:CreateSnapshot",
+    "s3:DeleteSnapshot",
+    "s3:ForkBucket",
+    "s3:ListSnapshots",
+    "s3:PurgeHistory",
+    "s3:ReadSnapshot",
+    "s3:RewindBucket",
+];
+
+pub(crate) fn is_history_action(action: &str) -> bool {
+    HISTORY_ACTIONS.iter().any(|known| known.eq_ignore_ascii_case(action))
+}
+
 /// Actions on an object: `arn:aws:s3:::bucket/key`.
 pub(crate) const OBJECT_ACTIONS: &[&str] = &[
     "s3:AbortMultipartUpload",

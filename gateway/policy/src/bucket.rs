@@ -1,7 +1,7 @@
 //! Semantic checks of a bucket policy: its resources must be in the bucket, and its actions must apply to them. S3
 //! rejects anything else with `MalformedPolicy`.
 
-use super::actions::{BUCKET_ACTIONS, OBJECT_ACTIONS};
+use super::actions::{BUCKET_ACTIONS, HISTORY_ACTIONS, OBJECT_ACTIONS};
 use super::arn::ArnPattern;
 use super::principal::Named;
 use super::statement::Statement;
@@ -90,7 +90,7 @@ fn check(statement: &Statement, bucket: &str) -> Result<(), Fault> {
     }
     for action in &statement.actions.any_of {
         let among = |actions: &[&str]| actions.iter().any(|known| action.matches(known));
-        let (bucket_action, key_action) = (among(BUCKET_ACTIONS), among(OBJECT_ACTIONS));
+        let (bucket_action, key_action) = (among(BUCKET_ACTIONS) || among(HISTORY_ACTIONS), among(OBJECT_ACTIONS));
         if !bucket_action && !key_action {
             return fault("Action", "Policy has invalid action");
         }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::actions::is_history_action;
 use crate::context::Asked;
 use crate::effect::Effect;
 use crate::kind::Kind;
@@ -85,7 +86,7 @@ impl Policy {
     }
 
     /// Evaluates this policy alone. Returns the first applicable Deny, or else the Allow that matches the principal
-    /// most specifically.
+    /// most specifically. An Allow for everyone does not cover the actions on a bucket's history.
     pub fn evaluate(&self, asked: &Asked) -> Verdict<'_> {
         let mut allow: Option<StatementRef> = None;
         for (index, statement) in self.statements.iter().enumerate() {
@@ -93,6 +94,7 @@ impl Policy {
             let found = StatementRef { index, sid: statement.sid.as_deref(), grantee };
             match statement.effect {
                 Effect::Deny => return Verdict::Deny(found),
+                Effect::Allow if grantee == Grantee::Everyone && is_history_action(asked.action) => {}
                 Effect::Allow if allow.is_none_or(|best| grantee < best.grantee) => allow = Some(found),
                 Effect::Allow => {}
             }

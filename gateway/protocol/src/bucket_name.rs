@@ -1,8 +1,15 @@
-//! S3's bucket naming rules.
+//! S3's bucket naming rules, and the names of Cairn's views of a bucket's past.
 //!
 //! Source: Amazon S3 User Guide, "General purpose bucket naming rules".
 
 use std::net::Ipv4Addr;
+
+use cairn_storage_api::meta::history::{self, Point};
+use cairn_storage_base::types::UnixMillis;
+use time::{Date, Month};
+
+/// Separates the bucket from the moment in the name of a view. No bucket's name contains an underscore.
+const VIEW_SEPARATOR: &str = "_at_";
 
 const PREFIXES: &[&str] = &["xn--", "sthree-", "amzn-s3-demo-"];
 const SUFFIXES: &[&str] = &["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
@@ -24,10 +31,84 @@ pub fn is_valid(name: &str) -> bool {
         && !SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
+/// Returns the name of the read-only bucket that shows `bucket` at a snapshot or a time.
+pub fn of_view(bucket: &str, moment: &str) -> String {
+    [bucket, VIEW_SEPARATOR, moment].concat()
+}
+
+/// Splits `BUCKET_at_SNAPSHOT` or `BUCKET_at_20261227T101500Z` into the bucket and the moment. Returns `None` for any
+/// other name.
+#[inline]
+pub fn parse_view(name: &str) -> Option<(&str, Point)> {
+    if !name.as_bytes().contains(&b'_') {
+        return None;
+    }
+    let (bucket, moment) = name.split_once(VIEW_SEPARATOR)?;
+    Some((bucket, parse_point(moment).filter(|point| *point != Point::Now && is_valid(bucket))?))
+}
+
+/// Returns the bucket that the view `name` shows, or `name` itself if it is not a view.
+pub fn without_view(name: &str) -> &str {
+    parse_view(name).map_or(name, |(bucket, _)| bucket)
+}
+
+/// Parses `now`, a time in UTC such as `20261227T101500Z`, or the name of a snapshot. A time may be in lower case, as
+/// it is in a host name.
+pub fn parse_point(text: &str) -> Option<Point> {
+    match parse_time(text) {
+        Some(time) => Some(Point::Time(time)),
+        None if text == "now" => Some(Point::Now),
+        None => history::is_valid_name(text).then(|| Point::Snapshot(text.to_owned())),
+    }
+}
+
+fn parse_time(text: &str) -> Option<UnixMillis> {
+    let (date, time) = text.strip_suffix(['Z', 'z'])?.split_once(['T', 't'])?;
+    if (date.len(), time.len()) != (8, 6) || !date.bytes().chain(time.bytes()).all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let pair = |digits: &str, at: usize| digits.get(at..at + 2)?.parse::<u8>().ok();
+    let month = Month::try_from(pair(date, 4)?).ok()?;
+    let date = Date::from_calendar_date(date.get(..4)?.parse().ok()?, month, pair(date, 6)?).ok()?;
+    let seconds = date.with_hms(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?).ok()?.assume_utc().unix_timestamp();
+    u64::try_from(seconds).ok()?.checked_mul(1000)
+}
+
 #[cfg(test)]
 mod tests {
 
-    use super::is_valid;
+    use super::*;
+
+    #[test]
+    fn a_view_names_a_bucket_and_a_snapshot_or_a_time() {
+        let time = Point::Time(1_798_366_500_000);
+        assert_eq!(parse_view("my.bucket_at_v-1"), Some(("my.bucket", Point::Snapshot("v-1".to_owned()))));
+        assert_eq!(parse_view("abc_at_20261227T101500Z"), Some(("abc", time.clone())));
+        assert_eq!(parse_view("abc_at_20261227t101500z"), Some(("abc", time)));
+        assert!(!is_valid(&of_view("abc", "v-1")));
+        assert_eq!([without_view("abc_at_v-1"), without_view("abc")], ["abc"; 2]);
+    }
+
+    #[test]
+    fn other_names_are_not_views() {
+        for name in [
+            "abc",
+            "abc_",
+            "abc_at_",
+            "_at_abc",
+            "_cairn_at_abc",
+            "abc_at_now",
+            "abc_at_Upper",
+            "abc_at_a_at_b",
+            "abc_at_20261327T101500Z",
+            "abc_at_20261227T251500Z",
+            "abc_at_19691231T235959Z",
+            "abc_at_+0261227T101500Z",
+            "abc_at_202612éT101500Z",
+        ] {
+            assert_eq!(parse_view(name), None, "{name}");
+        }
+    }
 
     #[test]
     fn names_follow_the_rules_of_s3() {

@@ -124,6 +124,10 @@ codes! {
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist";
     NoSuchObjectLockConfiguration 404 "The specified object does not have a ObjectLock configuration";
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found";
+    /// Specific to Cairn: the bucket has no snapshot schedule of this name.
+    NoSuchSchedule 404 "The specified snapshot schedule does not exist.";
+    /// Specific to Cairn: the bucket has no snapshot of this name.
+    NoSuchSnapshot 404 "The specified snapshot does not exist.";
     NoSuchTagSet 404 "The TagSet does not exist";
     NoSuchUpload 404 "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
     NoSuchVersion 404 "The specified version does not exist.";
@@ -132,6 +136,8 @@ codes! {
     NotModified 304 "Not Modified";
     ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket";
     OperationAborted 409 "A conflicting conditional operation is currently in progress against this resource. Please try again.";
+    /// Specific to Cairn: the bucket's history does not reach the requested time.
+    OutsideHistoryWindow 400 "The time is outside the bucket's history window.";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found";
     PreconditionFailed 412 "At least one of the pre-conditions you specified did not hold";
     /// Specific to Cairn: a write would exceed a quota that an administrator has set.
@@ -144,6 +150,8 @@ codes! {
     ServiceUnavailable 503 "Service is unable to handle request.";
     SignatureDoesNotMatch 403 "The request signature we calculated does not match the signature you provided. Check your key and signing method.";
     SlowDown 503 "Please reduce your request rate.";
+    /// Specific to Cairn: the name of a new snapshot is taken.
+    SnapshotAlreadyExists 409 "The bucket already has a snapshot with this name.";
     /// Specific to Cairn: the disks are full. The status is 503 so that clients retry.
     StorageFull 503 "There is not enough free space for new data. Delete objects or add a disk.";
     TooManyConfigurations 400 "A bucket can have at most 1,000 configurations of each kind, with a total size of 256 KiB.";

@@ -22,6 +22,7 @@ pub mod origin;
 pub mod params;
 pub mod post;
 pub mod public_access;
+pub mod replica;
 pub mod router;
 pub mod sealed;
 pub mod table;

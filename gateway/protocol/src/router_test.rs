@@ -98,7 +98,7 @@ fn unimplemented_operations_are_reported_and_never_misrouted() {
             );
         }
     }
-    assert_eq!(ask("PUT /b?replication"), Err(Code::NotImplemented));
+    assert_eq!(ask("PUT /b?intelligent-tiering"), Err(Code::NotImplemented));
 }
 
 /// Whether the request routes to its subresource, and that is implemented for the method.

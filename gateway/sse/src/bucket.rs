@@ -12,8 +12,12 @@ use cairn_storage_base::types::BucketId;
 use rand::RngCore;
 use zeroize::Zeroizing;
 
-/// Maximum number of encryption keys per bucket. A bucket has more than one only if a master key was lost.
-const MAX_KEYS: usize = 16;
+/// Maximum number of encryption keys per bucket. A bucket has more than one only if a master key was lost, or if it is
+/// a fork or was restored from a backup.
+const MAX_KEYS: usize = 64;
+
+/// Maximum number of keys that a bucket takes over from another. The rest is left for replacing lost keys.
+const MAX_INHERITED_KEYS: usize = 48;
 
 /// The format version, which is the first byte of the setting.
 const VERSION: u8 = 1;
@@ -95,6 +99,60 @@ pub fn reseal(keyring: &Keyring, bucket: BucketId, kept: &Bytes, replaces_lost: 
     Ok(Resealed { value: (value != *kept).then_some(value), is_locked })
 }
 
+/// Why a bucket's encryption keys cannot be given to another bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InheritError {
+    /// The source's current key cannot be decrypted, or encrypting with the master key failed.
+    Seal(SealError),
+    /// The source has too many keys, because it is the last of a long chain of forks.
+    TooManyKeys,
+}
+
+impl From<InheritError> for S3Error {
+    fn from(error: InheritError) -> Self {
+        match error {
+            InheritError::Seal(error) => locked(error),
+            InheritError::TooManyKeys => S3Error::with(
+                Code::LimitExceeded,
+                format!(
+                    "The bucket has more than {MAX_INHERITED_KEYS} encryption keys, one for each bucket that it was \
+                     forked or restored from. Copy its objects to a new bucket instead."
+                ),
+            ),
+        }
+    }
+}
+
+/// Returns the value of `Setting::Keys` for the bucket `to`, which takes over encrypted objects of the bucket `from`.
+/// `kept` is that setting of `from`, which `opening` decrypts. The result is encrypted with `sealing`, and starts with
+/// a new key, so that the two buckets never share a key for new objects.
+///
+/// An older key of `from` whose master key is lost is left out: its objects are unreadable in both buckets.
+///
+/// # Errors
+/// See [`InheritError`].
+pub fn inherit_keys(
+    (opening, from): (&Keyring, BucketId),
+    kept: &Bytes,
+    (sealing, to): (&Keyring, BucketId),
+) -> Result<Bytes, InheritError> {
+    let stored = decode(kept);
+    if stored.len() > MAX_INHERITED_KEYS {
+        return Err(InheritError::TooManyKeys);
+    }
+    let mut keys = vec![seal(sealing, to, &new_key()).map_err(InheritError::Seal)?];
+    for (place, sealed) in stored.iter().enumerate() {
+        match opening.open(&purpose(from), sealed) {
+            Ok(key) => keys.push(seal(sealing, to, &key).map_err(InheritError::Seal)?),
+            Err(error) if place == 0 => return Err(InheritError::Seal(error)),
+            Err(error) => {
+                tracing::warn!(bucket = %from, %error, "failed to unseal an older bucket key; leaving it out")
+            }
+        }
+    }
+    Ok(encode(&keys))
+}
+
 fn new_key() -> Zeroizing<Vec<u8>> {
     let mut key = Zeroizing::new(vec![0; 32]);
     rand::rng().fill_bytes(&mut key);
@@ -160,5 +218,22 @@ mod tests {
         assert!(reseal(&ring(&[new]), BUCKET, &kept, true).unwrap().value.is_none());
         let other = reseal(&ring(&[old]), BucketId(2), &first, false).unwrap();
         assert!(other.is_locked, "the key belongs to another bucket");
+    }
+
+    #[test]
+    fn inherited_keys_open_the_sources_objects_but_seal_under_a_new_key() {
+        let (old, new, source) = (ring(&["the old master key"]), ring(&["the new master key"]), BucketId(2));
+        let key = new_key();
+        let of_source = Keyring::of_secrets([&key[..]]).unwrap();
+        let kept = encode(&[seal(&old, source, &key).unwrap()]);
+
+        let inherited = inherit_keys((&old, source), &kept, (&new, BUCKET)).unwrap();
+        let keys = opened(&new, &inherited).unwrap();
+        assert_eq!(*keys.open("", &of_source.seal("", b"x").unwrap()).unwrap(), b"x");
+        assert!(of_source.open("", &keys.seal("", b"y").unwrap()).is_err());
+
+        assert_eq!(inherit_keys((&new, source), &kept, (&new, BUCKET)), Err(InheritError::Seal(SealError::OtherKey)));
+        let many = encode(&vec![seal(&old, source, &key).unwrap(); MAX_INHERITED_KEYS + 1]);
+        assert_eq!(inherit_keys((&old, source), &many, (&new, BUCKET)), Err(InheritError::TooManyKeys));
     }
 }

@@ -29,7 +29,7 @@ use cairn_storage_base::types::BucketId;
 use http::{HeaderMap, HeaderName};
 
 pub use self::annotated::{Annotated, insert_of_annotation};
-pub use self::bucket::{Resealed, reseal};
+pub use self::bucket::{InheritError, Resealed, inherit_keys, reseal};
 use self::data_key::{GENERATE_DATA_KEY, not_applicable};
 
 /// How a new object is encrypted.

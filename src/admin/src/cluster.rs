@@ -202,6 +202,9 @@ fn print_config(config: &Value, json: bool) {
         println!("gc-grace           {}", time("gc_grace_ms"));
         println!("gc-pressure        {percent}");
         println!("gc-pressure-grace  {}", time("gc_pressure_grace_ms"));
+        if let Some(window) = crate::history::describe_default_window(config) {
+            println!("history-window     {window}");
+        }
         println!("out-after          {}", time("out_after_ms"));
         // An older server does not have these.
         for name in redundancy::SETTINGS.into_iter().filter(|name| !config[name].is_null()) {
@@ -309,6 +312,7 @@ fn render(status: &Value) -> String {
             out += &format!("\n{waiting} events are queued for {}; {lost} were lost\n", text(events, "target"));
         }
     }
+    out += &replication(status);
     for refused in array(status, "refused") {
         let node = refused["node"].to_string();
         out += &format!("\nNode {node} at {} is refused: {}\n", text(refused, "address"), text(refused, "why"));
@@ -319,6 +323,30 @@ fn render(status: &Value) -> String {
         hints.iter().for_each(|hint| out += &format!("- {hint}\n"));
     }
     out
+}
+
+/// Describes the backlog of each replicated bucket, one line for each destination.
+fn replication(status: &Value) -> String {
+    let mut out = String::new();
+    for queue in array(status, "replication") {
+        let [bucket, target, destination] = ["bucket", "target", "destination"].map(|field| text(queue, field));
+        let [entries, bytes, failed, lag_ms] =
+            ["entries", "bytes", "failed", "lag_ms"].map(|field| queue[field].as_u64().unwrap_or(0));
+        let mut facts = Vec::new();
+        if entries > 0 {
+            let lag = humantime::format_duration(std::time::Duration::from_secs(lag_ms / 1000));
+            facts.push(format!("{entries} queued ({}), {failed} failed, {lag} behind", ByteSize(bytes)));
+        }
+        if queue["scanning"] == true {
+            facts.push("scanning".to_owned());
+        }
+        let state = if facts.is_empty() { "up to date".to_owned() } else { facts.join(", ") };
+        out += &format!("Replication of {bucket} to {target}/{destination}: {state}\n");
+        if let Some(error) = queue["last_error"].as_str() {
+            out += &format!("  Last error: {error}\n");
+        }
+    }
+    if out.is_empty() { out } else { format!("\n{out}") }
 }
 
 fn figure(value: &Value) -> String {

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod fault;
 pub mod gc;
 pub mod grants;
+pub mod history;
 pub mod identities;
 pub mod redundancy;
 pub mod upgrade;

@@ -22,7 +22,7 @@ pub struct Confirmation {
     /// Check a change of `failures`, `placement` or `redundancy` and show how much would move, without making it.
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask for confirmation before data is moved.
+    /// Do not ask for confirmation before data is moved or history is discarded.
     #[arg(long)]
     pub yes: bool,
 }

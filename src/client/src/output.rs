@@ -11,6 +11,7 @@ use anyhow::{Error, Result};
 use bytesize::ByteSize;
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::shutdown::{self, Shutdown};
+pub use cairn_cli_common::terminal::printable;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -197,19 +198,6 @@ impl Output {
     fn render(&self, text: &str, json: &Value) -> String {
         (if self.json { printable(&json.to_string()) } else { printable(text) }) + "\n"
     }
-}
-
-/// Escapes control and bidirectional formatting characters as `\uNNNN`. Escaped JSON keeps its meaning.
-pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            shown += &format!("\\u{:04x}", u32::from(character));
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
 }
 
 pub fn size(bytes: u64) -> String {

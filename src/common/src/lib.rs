@@ -7,3 +7,4 @@ pub mod json;
 pub mod minio_root;
 pub mod secret_file;
 pub mod shutdown;
+pub mod terminal;

@@ -3,4 +3,4 @@
 pub mod bench;
 pub mod declare;
 pub mod import;
-mod store;
+pub mod store;

@@ -4,6 +4,7 @@
 //! chunk stores, HTTP or S3's error codes.
 
 mod apply;
+pub mod archive;
 #[cfg(test)]
 mod check;
 mod due;
@@ -11,6 +12,7 @@ mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod history;
 mod list;
 mod manifest;
 #[cfg(test)]
@@ -19,6 +21,7 @@ mod needed;
 mod overlay;
 mod queries;
 mod read;
+mod replication;
 mod schema;
 mod snapshot;
 mod store;

@@ -25,6 +25,10 @@ pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 /// A generous estimate of a write batch's overhead per record, in bytes: tag, column family and lengths.
 const RECORD_OVERHEAD: usize = 16;
 
+/// The tables that every write reads.
+const CACHED: [Table; 6] =
+    [Table::Bucket, Table::Usage, Table::VersionBase, Table::History, Table::DefaultWindow, Table::Replicated];
+
 /// A value waiting to be written to the database.
 enum Value {
     Encoded(Vec<u8>),
@@ -55,7 +59,7 @@ pub(crate) struct Overlay<'a> {
     /// Ranges to delete before all puts. Earlier pending writes in them are discarded; later ones are kept. Scans
     /// ignore these deletions, so the ranges must not be scanned.
     dropped: Vec<KeyRange>,
-    /// Cached database reads of bucket and usage records, which each write reads several times.
+    /// Cached database reads of the tables in [`CACHED`].
     seen: RefCell<BTreeMap<Key, Option<Vec<u8>>>>,
 }
 
@@ -101,8 +105,8 @@ impl<'a> Overlay<'a> {
             return Ok(value.clone());
         }
         let value = self.db.get_cf(&handle(self.db, key.cf)?, &key.bytes)?;
-        let is_of = |table: Table| key.cf == Cf::General && key.bytes.get(PREFIX_LEN) == Some(&(table as u8));
-        if is_of(Table::Bucket) || is_of(Table::Usage) {
+        let is_of = |table: &Table| key.cf == Cf::General && key.bytes.get(PREFIX_LEN) == Some(&(*table as u8));
+        if CACHED.iter().any(is_of) {
             self.seen.borrow_mut().insert(key.clone(), value.clone());
         }
         Ok(value)

@@ -286,6 +286,8 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
             }
             None => Answer::Invalid,
         }),
+        Query::History(query) => crate::history::evaluate(view, query),
+        Query::Replication(query) => crate::replication::evaluate(view, query),
         Query::Needed { hashes } => crate::needed::needed(view, hashes),
         Query::DueGarbage { now_ms, grace_ms, limit } => crate::due::due(view, *now_ms, *grace_ms, bounded(*limit)),
         Query::References { after, limit } => references(view, after.as_ref(), bounded(*limit)),

@@ -1,6 +1,8 @@
 //! Locates an object's bytes: resolves ranges and parts to the chunks of a one- or two-level manifest.
 
-use cairn_storage_api::meta::query::{Answer, ObjectAnswer, ObjectPart, PartOfObject, Wanted, WantedBytes};
+use cairn_storage_api::meta::query::{
+    Answer, DeleteMarker, ObjectAnswer, ObjectPart, PartOfObject, Wanted, WantedBytes,
+};
 use cairn_storage_api::meta::record::{AnnotationSet, Body, ChunkSpan, VersionRecord, VersionSelector};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
@@ -39,9 +41,18 @@ pub(crate) fn object(
     wanted: Wanted,
     limit: usize,
 ) -> Result<Option<Box<ObjectAnswer>>, MetaError> {
-    let Some(record) = version(view, place, which)? else { return Ok(None) };
+    version(view, place, which)?.map(|record| object_of(view, record, wanted, limit)).transpose()
+}
+
+/// Returns `record` with the location of its requested bytes.
+pub(crate) fn object_of(
+    view: &View<'_>,
+    record: VersionRecord,
+    wanted: Wanted,
+    limit: usize,
+) -> Result<Box<ObjectAnswer>, MetaError> {
     let bytes = wanted_bytes(view, &record, wanted, limit)?;
-    Ok(Some(Box::new(ObjectAnswer { record, bytes })))
+    Ok(Box::new(ObjectAnswer { record, bytes }))
 }
 
 /// Evaluates `Query::Annotations`: lists a version's annotations.
@@ -54,6 +65,17 @@ pub(crate) fn annotations(
 ) -> Result<Answer, MetaError> {
     let (settings, record) = (view.settings(place.0)?, version(view, place, which)?);
     let marker = if record.is_none() { versions::marker(view, place, which)? } else { None };
+    annotations_of(view, settings, (record, marker), (prefix, after), (wanted, limit))
+}
+
+/// Lists the annotations of `record`.
+pub(crate) fn annotations_of(
+    view: &View<'_>,
+    settings: Option<u64>,
+    (record, marker): (Option<VersionRecord>, Option<DeleteMarker>),
+    (prefix, after): (&str, &str),
+    (wanted, limit): (Wanted, usize),
+) -> Result<Answer, MetaError> {
     let (mut entries, mut more) = (Vec::new(), false);
     if let Some(set) = record.as_ref().and_then(|record| AnnotationSet::of(&record.attributes)) {
         let name_at = view.keys.annotation(set.id, "").bytes.len();
@@ -162,6 +184,17 @@ pub(crate) fn object_parts(
         Some(_) => version(view, place, which)?,
         None => None,
     };
+    parts_of(view, settings, record, after, limit)
+}
+
+/// Lists the parts of `record`.
+pub(crate) fn parts_of(
+    view: &View<'_>,
+    settings: Option<u64>,
+    record: Option<VersionRecord>,
+    after: u16,
+    limit: usize,
+) -> Result<Answer, MetaError> {
     let composite = match &record {
         Some(record) => composite(view, &record.body)?,
         None => None,

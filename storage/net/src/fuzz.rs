@@ -19,6 +19,7 @@ use cairn_storage_base::types::{
 };
 use cairn_storage_testing::holds;
 use cairn_storage_testing::inputs::edit;
+use cairn_storage_testing::level4;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
@@ -287,9 +288,9 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     ];
     seeds.extend(map_updates().iter().map(|update| seed(21, update)));
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
-    seeds.extend(samples::results().iter().map(|result| seed(11, result)));
-    seeds.extend(queries().iter().map(|query| seed(12, query)));
-    seeds.extend(answers().iter().map(|answer| seed(13, answer)));
+    seeds.extend(samples::results().iter().chain(&level4::results()).map(|result| seed(11, result)));
+    seeds.extend(queries().iter().chain(&level4::queries()).map(|query| seed(12, query)));
+    seeds.extend(answers().iter().chain(&level4::answers()).map(|answer| seed(13, answer)));
     seeds
 }
 

@@ -1,5 +1,5 @@
-//! Pauses a state machine, so that a replica with damaged metadata can read this replica's state as of one exact log
-//! entry.
+//! Pauses a state machine at one exact log entry: so that a replica with damaged metadata can read this replica's
+//! state, or so that a backup can capture all groups at one moment. Each purpose has its own pause.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub(crate) struct ApplyGate {
 struct State {
     /// The index of the last entry that was allowed to be applied.
     admitted: u64,
-    pause: Option<Pause>,
+    repair: Option<Pause>,
+    export: Option<Pause>,
 }
 
 struct Pause {
@@ -35,13 +36,12 @@ impl ApplyGate {
     /// Allows the entry at `index` to be applied, or returns the expiry time of the pause that blocks it.
     pub(crate) fn try_admit(&self, index: u64) -> Result<(), Instant> {
         let mut state = self.state.lock();
-        match &state.pause {
-            Some(pause) if index > pause.limit && Instant::now() < pause.until => Err(pause.until),
-            _ => {
-                state.admitted = index;
-                Ok(())
-            }
+        let mut pauses = state.repair.iter().chain(&state.export);
+        if let Some(pause) = pauses.find(|pause| index > pause.limit && Instant::now() < pause.until) {
+            return Err(pause.until);
         }
+        state.admitted = index;
+        Ok(())
     }
 
     /// Waits until the entry may be applied.
@@ -58,19 +58,42 @@ impl ApplyGate {
     /// another holder has a pause.
     pub(super) fn pause_after(&self, holder: u64, limit: u64) -> Option<u64> {
         let mut state = self.state.lock();
-        let now = Instant::now();
-        if state.pause.as_ref().is_some_and(|pause| pause.holder != holder && now < pause.until) {
+        let limit = limit.max(state.admitted);
+        self.start(&mut state.repair, Pause { holder, limit, until: Instant::now() + PAUSE_TIMEOUT })
+    }
+
+    /// Starts or renews the pause of an export, as [`Self::pause_after`] does that of a repair.
+    pub(crate) fn pause_for_export(&self, holder: u64, limit: u64, timeout: Duration) -> Option<u64> {
+        let mut state = self.state.lock();
+        let limit = limit.max(state.admitted);
+        self.start(&mut state.export, Pause { holder, limit, until: Instant::now() + timeout })
+    }
+
+    fn start(&self, slot: &mut Option<Pause>, new: Pause) -> Option<u64> {
+        if slot.as_ref().is_some_and(|pause| pause.holder != new.holder && Instant::now() < pause.until) {
             return None;
         }
-        let limit = limit.max(state.admitted);
-        state.pause = Some(Pause { holder, limit, until: now + PAUSE_TIMEOUT });
+        let limit = slot.insert(new).limit;
         self.changed.notify_waiters();
         Some(limit)
     }
 
+    /// Whether an entry after `index` was allowed to be applied.
+    pub(crate) fn has_passed(&self, index: u64) -> bool {
+        self.state.lock().admitted > index
+    }
+
+    /// Ends the pause that the export `holder` started.
+    pub(crate) fn resume_after_export(&self, holder: u64) {
+        self.state.lock().export.take_if(|pause| holder == pause.holder);
+        self.changed.notify_waiters();
+    }
+
     /// Ends the pause that the repair `holder` started, or any pause if `holder` is `None`.
     pub(crate) fn resume(&self, holder: Option<u64>) {
-        self.state.lock().pause.take_if(|pause| holder.is_none_or(|holder| holder == pause.holder));
+        let mut state = self.state.lock();
+        state.repair.take_if(|pause| holder.is_none_or(|holder| holder == pause.holder));
+        state.export.take_if(|_| holder.is_none());
         self.changed.notify_waiters();
     }
 }
@@ -94,5 +117,22 @@ mod tests {
         assert_eq!(gate.pause_after(2, 0), Some(7));
         gate.resume(Some(2));
         assert!(gate.try_admit(8).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pauses_of_a_repair_and_an_export_neither_refuse_nor_end_each_other() {
+        let (gate, timeout) = (ApplyGate::default(), Duration::from_secs(1));
+        gate.admit(5).await;
+        assert_eq!((gate.pause_after(1, 6), gate.pause_for_export(1, 0, timeout)), (Some(6), Some(5)));
+        assert_eq!(gate.pause_for_export(2, 0, timeout), None);
+        gate.resume(Some(1));
+        gate.resume_after_export(2);
+        assert!(gate.try_admit(6).is_err() && !gate.has_passed(5));
+        assert_eq!(gate.pause_after(1, 6), Some(6));
+        gate.resume_after_export(1);
+        assert!(gate.try_admit(6).is_ok() && gate.try_admit(7).is_err() && gate.has_passed(5));
+        assert_eq!(gate.pause_for_export(2, 0, timeout), Some(6));
+        gate.resume(None);
+        assert!(gate.try_admit(7).is_ok());
     }
 }

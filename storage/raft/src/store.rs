@@ -51,6 +51,11 @@ pub trait StateMachineStore: Send + Sync + 'static {
     /// Returns a point-in-time view of the whole state and its marker. The view costs nothing until it is read.
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError>;
 
+    /// Returns a point-in-time view of the state as the frames of a backup, by default those of a snapshot.
+    fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+        self.snapshot()
+    }
+
     /// Durably and atomically replaces the state and the marker with a snapshot's contents: a crash leaves either the
     /// old state or the new one. May block for minutes.
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError>;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::MetaService;
+use cairn_storage_api::meta::backup::{BackupStatus, Hold};
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Outcome, Query, StoreError};
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, OperationId, ReplicaId, now_ms};
@@ -24,7 +25,8 @@ pub(crate) const BREAKS: u64 = 0xbbbb_0001;
 pub(crate) const PANICS: u64 = 0xbbbb_0002;
 
 /// A toy state machine that records the operations that it has applied. `Query::Referenced` looks up single operations,
-/// and `Query::Statistics` counts them. It fails on `Query::Users` and panics on `Query::Map`.
+/// and `Query::Statistics` counts them. It fails on `Query::Users` and panics on `Query::Map`. Each
+/// operation also counts as the hold of the backup with its number.
 pub(crate) struct Toy {
     db: Arc<DB>,
     group: GroupId,
@@ -94,6 +96,11 @@ impl StateMachineStore for Toy {
             Query::Statistics => {
                 let objects = self.operations().len() as u64;
                 Ok(Answer::Statistics(GroupStatistics { objects, ..Default::default() }))
+            }
+            Query::Backup => {
+                let hold = |id: Vec<u8>| Hold { id: u64::from_be_bytes(id.try_into().unwrap()), until_ms: u64::MAX };
+                let holds = self.operations().into_iter().map(hold).collect();
+                Ok(Answer::Backup(Box::new(BackupStatus { holds, last_completed: None })))
             }
             Query::Users => Err(StoreError::State("a corrupt toy".to_owned())),
             Query::Map => panic!("a toy that panics"),

@@ -99,8 +99,8 @@ async fn expire(
         };
         let versioning = of(Setting::Versioning).and_then(|value| Versioning::named(value)).unwrap_or_default();
         let Answer::Bucket(Some((record, _))) = client.query(group, Query::Bucket { bucket }).await? else { continue };
-        let emits_events = of(Setting::Notification).or(of(Setting::Listened)).is_some();
-        let pass = Pass { world, group, bucket, owner: record.owner, epoch, emits_events, rules: &rules, calendar };
+        let names_author = [Setting::Notification, Setting::Listened, Setting::Replication].map(of) != [None; 3];
+        let pass = Pass { world, group, bucket, owner: record.owner, epoch, names_author, rules: &rules, calendar };
         let walk = async { Ok::<_, ServiceError>(pass.versions(versioning, today).await? && pass.uploads().await?) };
         match walk.await {
             Ok(true) => drop(done.insert(bucket, today)),
@@ -126,8 +126,9 @@ struct Pass<'a> {
     /// The owner of new delete markers.
     owner: UserId,
     epoch: u64,
-    /// Whether the bucket has notification rules or listeners.
-    emits_events: bool,
+    /// Whether commands say that a lifecycle sent them. Events report that, and in a replicated bucket the state machine
+    /// then spares versions that are not sent yet, and does not replicate the new delete markers.
+    names_author: bool,
     rules: &'a [Rule],
     calendar: Calendar,
 }
@@ -296,7 +297,7 @@ impl Pass<'_> {
         // The principal that S3 reports for its own actions.
         let itself = || "s3.amazonaws.com".to_owned();
         let author = || Author { way: Origin::Lifecycle, user: itself(), address: itself(), request: String::new() };
-        let author = self.emits_events.then(|| Box::new(author()));
+        let author = self.names_author.then(|| Box::new(author()));
         let answer = self.world.client().command_of(author, judged, self.group, command).await?;
         if let Ok(Outcome::Deletions(deletions)) = &answer {
             let count = deletions.iter().filter(|deletion| deletion.is_ok()).count();

@@ -15,6 +15,7 @@ mod options;
 mod recover;
 mod replace;
 mod report;
+mod restoring;
 mod root_leader;
 mod space;
 mod status;
@@ -52,6 +53,7 @@ use tokio_util::task::TaskTracker;
 pub use offline::{OfflineError, rebuild_index};
 pub use options::NodeOptions;
 pub use recover::{Plan, Recovering, SoleVoter, Survivor};
+pub use restoring::RESTORING_FILE;
 pub use status::{DiskStatus, NodeStatus};
 
 #[deprecated(note = "renamed to `SoleVoter`")]
@@ -96,7 +98,8 @@ impl Node {
     pub async fn start(mut options: NodeOptions) -> Result<Self, StartError> {
         options.validate()?;
         let checked = options.clone();
-        blocking(move || form::check_redundancy(&checked)).await??;
+        blocking(move || restoring::refuse_unfinished(&checked).and_then(|()| form::check_redundancy(&checked)))
+            .await??;
         let sockets = Sockets::bind(&options.rpc, options.protocol).await?;
         let address = sockets.address;
         let reached_at = match &options.advertise {
@@ -110,9 +113,13 @@ impl Node {
             return Err(StartError::Directory { path, message });
         }
         let (founding, known) = introduce(&options, &sockets).await?;
-        let (paths, failures) = (options.directories.clone(), options.layout().failures);
-        let Claim { present, absent, forming } =
-            blocking(move || claim_for_failures(&paths, founding, failures)).await??;
+        let claimed = options.clone();
+        let claim = move || {
+            // A restore may have begun while the node waited for its cluster.
+            restoring::refuse_unfinished(&claimed)?;
+            claim_for_failures(&claimed.directories, founding, claimed.layout().failures)
+        };
+        let Claim { present, absent, forming } = blocking(claim).await??;
         for absent in &absent {
             tracing::warn!(path = %absent.path.display(), reason = absent.reason, "a disk is missing");
         }
@@ -195,8 +202,10 @@ impl Node {
         self.spawn(root_leader::run(view.clone()));
         self.spawn(control::spread_leaders(view.clone()));
         self.spawn(replace::follow(view.clone()));
-        let world: Arc<dyn World> = view.clone();
-        repair::start(&world, &view.inner.options.repair, &self.stop);
+        if !view.inner.options.is_restoring {
+            let world: Arc<dyn World> = view.clone();
+            repair::start(&world, &view.inner.options.repair, &self.stop);
+        }
         Ok(self)
     }
 
@@ -369,13 +378,14 @@ struct Secrets {
 
 impl Secrets {
     /// Loads the cluster secret and the root user's credentials. The credentials are generated only when a cluster is
-    /// formed; a joining node need not know them.
+    /// formed; a joining node need not know them, and a restored cluster gets its root user from the backup.
     async fn load(present: &[Directory], options: &NodeOptions, forming: bool) -> Result<Self, StartError> {
         let paths: Vec<PathBuf> = present.iter().map(|directory| directory.path.clone()).collect();
         let (secret, root) = (options.secret.clone(), options.root.clone());
+        let generates_root = forming && !options.is_restoring;
         blocking(move || {
             let cluster = secret::cluster_secret(&paths, secret)?;
-            let (root, root_made) = secret::root_credentials(&paths, root, forming)?;
+            let (root, root_made) = secret::root_credentials(&paths, root, generates_root)?;
             Ok(Self { cluster, root, root_made })
         })
         .await?

@@ -58,6 +58,9 @@ pub struct NodeOptions {
     pub cache_bytes: usize,
     /// The part of `cache_bytes` that write buffers may use before they are flushed.
     pub write_buffer_bytes: usize,
+    /// Whether `cairn restore` runs this node to load a backup. It then accepts directories with an unfinished restore,
+    /// creates no root user, and neither collects metadata nor applies lifecycle rules.
+    pub is_restoring: bool,
     pub raft: raft::Settings,
     pub repair: repair::RepairOptions,
 }
@@ -86,6 +89,7 @@ impl Default for NodeOptions {
             reserve_bytes,
             cache_bytes: 256 << 20,
             write_buffer_bytes: 128 << 20,
+            is_restoring: false,
             raft: raft::Settings::default(),
             repair: repair::RepairOptions::default(),
         }

@@ -1,10 +1,10 @@
 //! Connects the state machine of `cairn-storage-meta` to `cairn-storage-raft`; neither crate knows the other.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use cairn_storage_api::meta::{Answer, Batch, Query, StoreError};
-use cairn_storage_base::types::GroupId;
+use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
+use cairn_storage_base::types::{GroupId, ROOT_GROUP};
 use cairn_storage_meta::{GroupStore, MetaError};
 use cairn_storage_raft::{Applied, Hole, SnapshotFrames, StateMachineStore};
 use rocksdb::DB;
@@ -14,7 +14,21 @@ struct Store(Arc<GroupStore>);
 
 /// Opens the state of a group in a disk's database. Blocks the thread.
 pub fn open(db: Arc<DB>, group: GroupId) -> Result<Arc<dyn StateMachineStore>, StoreError> {
-    Ok(Arc::new(Store(Arc::new(GroupStore::open(db, group)?))))
+    let store = Store(Arc::new(GroupStore::open(db, group)?));
+    store.report_last_backup();
+    Ok(Arc::new(store))
+}
+
+impl Store {
+    /// Sets the metric of the last completed backup, on every replica of the root group.
+    fn report_last_backup(&self) {
+        if self.0.group() == ROOT_GROUP
+            && let Ok(Answer::Backup(status)) = self.0.query(&Query::Backup)
+            && let Some(last) = status.last_completed
+        {
+            metrics::gauge!("cairn_backup_last_completed_timestamp_seconds").set((last.time_ms / 1000) as f64);
+        }
+    }
 }
 
 impl StateMachineStore for Store {
@@ -23,7 +37,12 @@ impl StateMachineStore for Store {
     }
 
     fn apply(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
-        Ok(self.0.apply(entries, marker)?)
+        let results = self.0.apply(entries, marker)?;
+        let mut commands = entries.iter().flat_map(|(_, batch)| &batch.envelopes).map(|envelope| &envelope.command);
+        if self.0.group() == ROOT_GROUP && commands.any(|command| matches!(command, Command::Backup(_))) {
+            self.report_last_backup();
+        }
+        Ok(results)
     }
 
     fn apply_around_damage(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
@@ -56,12 +75,23 @@ impl StateMachineStore for Store {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
-        Ok(Box::new(Frames::start(self.0.clone())?))
+        let store = self.0.clone();
+        Frames::start(move |sender| match store.snapshot_reader() {
+            Ok(reader) => sender.send(reader.marker().map(<[u8]>::to_vec), reader),
+            Err(error) => drop(sender.opened.send(Err(error))),
+        })
+    }
+
+    fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+        let store = self.0.clone();
+        Frames::start(move |sender| sender.send(None, store.export_reader()))
     }
 
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError> {
         let frames = std::iter::from_fn(|| frames.next_frame().map_err(std::io::Error::other).transpose());
-        Ok(self.0.install(frames, marker)?)
+        self.0.install(frames, marker)?;
+        self.report_last_backup();
+        Ok(())
     }
 
     fn wipe(&self) -> Result<(), StoreError> {
@@ -69,40 +99,44 @@ impl StateMachineStore for Store {
     }
 }
 
-/// The frames of an outgoing snapshot. The snapshot reader borrows the database, so a dedicated thread owns both. The
+/// The frames of an outgoing snapshot or an export. Their reader borrows the database, so a dedicated thread owns both. The
 /// thread exits when this value is dropped.
 struct Frames {
     marker: Option<Vec<u8>>,
     frames: Receiver<Result<Vec<u8>, MetaError>>,
 }
 
-impl Frames {
-    fn start(store: Arc<GroupStore>) -> Result<Self, StoreError> {
-        let (opened, open) = sync_channel(1);
-        let (sender, frames) = sync_channel(1);
-        let read = move || {
-            let reader = match store.snapshot_reader() {
-                Ok(reader) => reader,
-                Err(error) => {
-                    let _ = opened.send(Err(error));
-                    return;
-                }
-            };
-            // A closed channel means that the snapshot was abandoned.
-            if opened.send(Ok(reader.marker().map(<[u8]>::to_vec))).is_err() {
+/// The reading thread's ends of the channels to a [`Frames`].
+struct FrameSender {
+    opened: SyncSender<Result<Option<Vec<u8>>, MetaError>>,
+    frames: SyncSender<Result<Vec<u8>, MetaError>>,
+}
+
+impl FrameSender {
+    fn send(self, marker: Option<Vec<u8>>, reader: impl Iterator<Item = Result<Vec<u8>, MetaError>>) {
+        // A closed channel means that the frames were abandoned.
+        if self.opened.send(Ok(marker)).is_err() {
+            return;
+        }
+        for frame in reader {
+            let failed = frame.is_err();
+            if self.frames.send(frame).is_err() || failed {
                 return;
             }
-            for frame in reader {
-                let failed = frame.is_err();
-                if sender.send(frame).is_err() || failed {
-                    return;
-                }
-            }
-        };
+        }
+    }
+}
+
+impl Frames {
+    /// Runs `read` on a new thread, and returns once it has opened its view of the state.
+    fn start(read: impl FnOnce(FrameSender) + Send + 'static) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+        let (opened, open) = sync_channel(1);
+        let (sender, frames) = sync_channel(1);
         let failed = |error: &dyn std::fmt::Display| StoreError::Disk(format!("failed to read a snapshot: {error}"));
-        std::thread::Builder::new().name("meta-snapshot".to_owned()).spawn(read).map_err(|error| failed(&error))?;
+        let thread = std::thread::Builder::new().name("meta-snapshot".to_owned());
+        thread.spawn(move || read(FrameSender { opened, frames: sender })).map_err(|error| failed(&error))?;
         let marker = open.recv().map_err(|error| failed(&error))??;
-        Ok(Self { marker, frames })
+        Ok(Box::new(Self { marker, frames }))
     }
 }
 
@@ -116,3 +150,7 @@ impl SnapshotFrames for Frames {
         self.marker.as_deref()
     }
 }
+
+#[cfg(test)]
+#[path = "backup_test.rs"]
+mod backup_tests;

@@ -6,6 +6,7 @@
 
 pub mod fixtures;
 pub mod inputs;
+pub mod level4;
 pub mod samples;
 
 use std::fmt::Debug;

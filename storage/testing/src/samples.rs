@@ -392,7 +392,7 @@ pub fn envelopes() -> Vec<Envelope> {
     let operation = OperationId { issued_ms: 1_700_000_000_000, random: u64::MAX };
     let envelope =
         |command| Envelope { operation, command, judged: vec![(BucketId(1), 300)], author: Some(Box::new(author())) };
-    commands().into_iter().map(envelope).collect()
+    commands().into_iter().chain(crate::level4::commands()).map(envelope).collect()
 }
 
 pub fn author() -> Author {

@@ -2,14 +2,19 @@
 //! "gc_pressure_grace_ms", "out_after_ms"}`. `POST .../config/gc-grace`, `.../gc-pressure-grace` and `.../out-after`
 //! with `?ms=N`, and `.../gc-pressure` with `?percent=N` or `?percent=off`, change one setting and return the same JSON
 //! as `GET`. That JSON also has `"failures"`, `"placement"` and `"redundancy"`, which the `redundancy` module changes.
+//!
+//! `POST .../config/history-window?ms=N` sets the default history window of buckets, and 0 turns it off. Each metadata
+//! group stores a copy. `"history_window_ms"` is the longest of them, and `"history_window_consistent"` says whether
+//! all groups responded with the same. Both are `null` below cluster level 4.
 
 use std::time::Duration;
 
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_storage_api::meta::history::{HistoryAnswer, HistoryCommand, HistoryQuery, MAX_WINDOW_MS};
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Pressure, PressureChange};
+use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Level, Pressure, PressureChange};
 use serde_json::{Value, json};
 
 /// The maximum number of attempts to change the cluster map when concurrent changes conflict.
@@ -21,10 +26,13 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 const BOUNDS_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
 
 pub async fn show(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
-    Ok(render(&newest(gateway, pass).await?, &pressure(gateway, pass).await?))
+    Ok(render(gateway, pass, &newest(gateway, pass).await?, &pressure(gateway, pass).await?).await)
 }
 
 pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>) -> Result<Value, S3Error> {
+    if name == "history-window" {
+        return set_history_window(gateway, pass, value).await;
+    }
     if name == "gc-pressure" {
         let rule = "The value of gc-pressure must be from 0% to 100%, or off.";
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
@@ -32,8 +40,8 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         return change_pressure(gateway, pass, PressureChange::Percent(percent), rule).await;
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
-        let message = "There is no such setting; choose failures, gc-grace, gc-pressure, gc-pressure-grace, out-after, \
-                       placement or redundancy.";
+        let message = "There is no such setting; choose failures, gc-grace, gc-pressure, gc-pressure-grace, \
+                       history-window, out-after, placement or redundancy.";
         return Err(S3Error::with(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
@@ -55,13 +63,53 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
                 tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
                 let pressure = pressure(gateway, pass).await?;
                 notify_groups(gateway, pass, &map, Grace::of(&map.settings, &pressure)).await;
-                return Ok(render(&map, &pressure));
+                return Ok(render(gateway, pass, &map, &pressure).await);
             }
             Err(Rejection::MapChanged) => {}
             _ => return Err(unexpected("ReplaceMap")),
         }
     }
     Err(Code::OperationAborted.into())
+}
+
+/// Sends the default history window to every metadata group. Fails unless all of them have stored it.
+async fn set_history_window(gateway: &Gateway, pass: Pass, value: Option<&str>) -> Result<Value, S3Error> {
+    let available = gateway.level().require(Level::V4, "The setting history-window");
+    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let rule = "The history window must be from a second to ten years, or off.";
+    let window_ms = if value == Some("off") { Some(0) } else { value.and_then(|value| value.parse().ok()) };
+    let window_ms = window_ms.filter(|ms| *ms == 0 || (1000..=MAX_WINDOW_MS).contains(ms));
+    let window_ms = window_ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, rule))?;
+    let map = newest(gateway, pass).await?;
+    let sent = map.metadata_groups().map(|group| async move {
+        let command = Command::History(Box::new(HistoryCommand::SetDefaultWindow { window_ms }));
+        (!matches!(gateway.client(pass).command(group, command).await, Ok(Ok(_)))).then(|| group.to_string())
+    });
+    let failed: Vec<_> = futures::future::join_all(sent).await.into_iter().flatten().collect();
+    if !failed.is_empty() {
+        let problem = format!(
+            "The history window may be unchanged in these metadata groups: {}. See `cairn status`, and set it again.",
+            failed.join(", ")
+        );
+        return Err(S3Error::with(Code::ServiceUnavailable, problem));
+    }
+    tracing::info!(name = "history-window", ms = window_ms, "changed a cluster setting");
+    show(gateway, pass).await
+}
+
+/// Returns the longest default history window among the metadata groups that respond, and whether every group has it.
+async fn history_window(gateway: &Gateway, pass: Pass, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
+    if gateway.level() < Level::V4 {
+        return (None, None);
+    }
+    let asked = map.metadata_groups().map(|group| async move {
+        let asked = gateway.client(pass).query(group, Query::History(Box::new(HistoryQuery::DefaultWindow)));
+        let Ok(Ok(Answer::History(answer))) = tokio::time::timeout(GROUP_TIMEOUT, asked).await else { return None };
+        if let HistoryAnswer::DefaultWindow(window_ms) = *answer { Some(window_ms) } else { None }
+    });
+    let windows = futures::future::join_all(asked).await;
+    let longest = windows.iter().flatten().max().copied();
+    (longest, Some(longest.is_some() && windows.iter().all(|window| *window == longest)))
 }
 
 /// Changes a setting that makes garbage collection run sooner when disks are nearly full. `rule` is the error message
@@ -118,7 +166,8 @@ pub fn placement_name(layout: &DataLayout) -> &'static str {
     if layout.uses_ranges() { "ranges" } else { "rendezvous" }
 }
 
-pub fn render(map: &ClusterMap, pressure: &Pressure) -> Value {
+pub async fn render(gateway: &Gateway, pass: Pass, map: &ClusterMap, pressure: &Pressure) -> Value {
+    let (history_window_ms, history_window_consistent) = history_window(gateway, pass, map).await;
     json!({
         "failures": map.layout.failures,
         "placement": placement_name(&map.layout),
@@ -126,6 +175,8 @@ pub fn render(map: &ClusterMap, pressure: &Pressure) -> Value {
         "gc_grace_ms": map.settings.gc_grace_ms(),
         "gc_pressure_percent": pressure.percent,
         "gc_pressure_grace_ms": pressure.grace_ms,
+        "history_window_ms": history_window_ms,
+        "history_window_consistent": history_window_consistent,
         "out_after_ms": map.settings.out_after_ms(),
     })
 }

@@ -111,7 +111,7 @@ async fn recheck(client: &Client, group: GroupId, bad: Vec<Copies>) -> Result<Ve
 
 /// Returns a chunk's most severe problem, if it has any. A disk that is down is not a problem while the other disks
 /// can serve the chunk.
-fn problem(copies: &Copies) -> Option<&'static str> {
+pub(super) fn problem(copies: &Copies) -> Option<&'static str> {
     let at_home = |copy: Copy| copies.homes.iter().any(|piece| piece.state == copy);
     match copies.is_recoverable() {
         false if copies.has(Copy::Unreachable) => Some("unreachable"),

@@ -9,10 +9,11 @@
 //!
 //! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config` and
 //! `redundancy` (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities`
-//! (permissions), `rotate` (the master key), and `faults` (fault injection).
+//! (permissions), `rotate` (the master key), `backup`, `restore`, `replication`, and `faults` (fault injection).
 
 mod access;
 mod affected;
+pub mod backup;
 mod clock;
 mod cluster;
 mod config;
@@ -27,6 +28,8 @@ pub(crate) mod identities;
 pub mod quota;
 mod redundancy;
 mod repairs;
+pub mod replication;
+pub mod restore;
 mod rotate;
 #[cfg(test)]
 mod samples;
@@ -95,6 +98,9 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
             let value = request.query.get(if name == "gc-pressure" { "percent" } else { "ms" });
             config::set(gateway, pass, name, value).await.map(json_response)
         }
+        (_, ("backup", rest)) => Box::pin(backup::handle(gateway, pass, request, rest)).await,
+        (_, ("restore", rest)) => Box::pin(restore::handle(gateway, pass, request, rest)).await,
+        ("GET", ("replication", "")) => replication::status(gateway, pass).await.map(json_response),
         (_, ("quota", bucket)) => quota::handle(gateway, pass, &request, bucket).await.map(json_response),
         (_, ("user-quota", name)) => quota::of_user(gateway, pass, &request, name).await.map(json_response),
         (_, ("faults", id)) => faults::handle(gateway, request, id).await.map(json_response),

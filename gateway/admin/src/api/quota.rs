@@ -1,7 +1,8 @@
 //! Bucket and user quotas. `GET /_cairn/admin/v1/quota/BUCKET` returns `{"bucket", "bytes", "objects", "used_bytes",
 //! "used_objects", "counted"}`; without a quota, all but the first are `null`. `POST` with `?bytes=N&objects=N` sets
 //! the quota (an omitted limit is unlimited) and `DELETE` removes it; both return the same as `GET`. A quota is not
-//! enforced until the existing objects have been counted.
+//! enforced until the existing objects have been counted. `"history_bytes"` and `"history_objects"` are the past
+//! versions that snapshots and the history window hold, with or without a quota; they are `null` below cluster level 4.
 //!
 //! `/_cairn/admin/v1/user-quota/NAME` does the same for all buckets that a user owns, with `"user"` for `"bucket"`.
 
@@ -10,8 +11,10 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::shares;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_storage_api::meta::history::{HistoryAnswer, HistoryQuery, Overview};
 use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Quota, Usage};
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
+use cairn_storage_base::types::Level;
 use serde_json::{Value, json};
 
 /// Sets or removes a bucket's quota if the request asks for that, and returns the quota and usage.
@@ -23,6 +26,7 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: &Request, bucket: &s
         set(gateway, pass, bucket, quota).await?;
     }
     let usage = usage(gateway, pass, bucket).await?;
+    let history = history(gateway, pass, bucket).await?;
     let of = |field: fn(&Usage) -> Option<u64>| usage.as_ref().and_then(field);
     Ok(json!({
         "bucket": bucket,
@@ -31,7 +35,26 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: &Request, bucket: &s
         "used_bytes": of(|usage| Some(usage.bytes)),
         "used_objects": of(|usage| Some(usage.objects)),
         "counted": usage.as_ref().map(|usage| usage.counts_from.is_none()),
+        "history_bytes": history.as_ref().map(|history| history.bytes),
+        "history_objects": history.as_ref().map(|history| history.objects),
     }))
+}
+
+/// Fetches the overview of a bucket's history. Returns `None` if the cluster level has no history.
+async fn history(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Option<Overview>, S3Error> {
+    if gateway.level() < Level::V4 {
+        return Ok(None);
+    }
+    let entry = entry(gateway, pass, bucket).await?;
+    let query = Query::History(Box::new(HistoryQuery::Overview { bucket: entry.id }));
+    let Answer::History(answer) = gateway.client(pass).query(entry.group, query).await? else {
+        return Err(unexpected("Overview"));
+    };
+    match *answer {
+        HistoryAnswer::Overview { settings: Some(_), overview } => Ok(Some(overview)),
+        answer if answer.settings() == Some(None) => Err(no_such_bucket(bucket)),
+        _ => Err(unexpected("Overview")),
+    }
 }
 
 /// Sets or removes a user's quota if the request asks for that, and returns the quota and usage.

@@ -66,7 +66,7 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, is_dry_
                 _ => return Err(unexpected("ReplaceMap")),
             }
         };
-        let mut response = config::render(&current, &pressure);
+        let mut response = config::render(gateway, pass, &current, &pressure).await;
         response["change"] = json!({
             "applied": !is_dry_run && !is_unchanged,
             "unchanged": is_unchanged,

@@ -46,6 +46,7 @@ fn page(status: Option<&Value>, allowed: Allowed) -> Markup {
         div id="traffic" data-live { (plots::show()) }
         div id="nodes" data-live { @if let Some(status) = status { (racks(status, allowed)) } }
         div id="groups" data-live { @if let Some(status) = status { (groups(status)) } }
+        p.pages { a.button href=(crate::link("protection", &[])) { (t("Backup and replication")) } }
     }
 }
 

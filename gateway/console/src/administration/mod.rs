@@ -11,6 +11,7 @@ mod overview;
 mod plots;
 mod policies;
 mod policy_cards;
+mod protection;
 mod summary;
 mod users;
 
@@ -40,6 +41,7 @@ pub(crate) async fn page(visit: &ConsoleRequest<'_>, path: &str) -> Result<Page,
     match path {
         "overview" => Box::pin(overview::show(visit)).await,
         "cluster" => cluster::show(visit).await,
+        "protection" => Box::pin(protection::show(visit)).await,
         "change" => change::show(visit).await,
         "explain" => explain::show(visit).await,
         "audit" => audit::show(visit).await,
@@ -80,7 +82,7 @@ pub(crate) fn menu(visit: &ConsoleRequest<'_>, path: &str) -> Markup {
         (&["users", "user"], t("Users"), lists("iam:ListUsers", "user")),
         (&["groups", "group"], t("Groups"), lists("iam:ListGroups", "group")),
         (&["policies", "managed-policy"], t("Policies"), lists("iam:ListPolicies", "policy")),
-        (&["cluster", "change"], t("Cluster"), is_allowed(visit, SERVER_INFO)),
+        (&["cluster", "change", "protection"], t("Cluster"), is_allowed(visit, SERVER_INFO)),
         (&["audit"], t("Audit log"), is_allowed(visit, AUDIT_LOG)),
     ];
     let is_elsewhere = path == "overview" || places.iter().any(|(pages, ..)| pages.contains(&path));

@@ -12,6 +12,7 @@ use super::formatting::time;
 use super::icons::{self, Icon};
 use super::language::{t, tf};
 use super::listing::{list, versions};
+use super::page::VIEW_SEPARATOR;
 use super::{ConsoleRequest, HOME, Page, form, link};
 
 /// The number of entries per page. It is small enough that selecting all of them fits into one form.
@@ -58,12 +59,13 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         }
     };
     let here = [("bucket", bucket), ("folder", folder)];
+    let is_writable = !is_deleted && !bucket.contains(VIEW_SEPARATOR);
     let content = html! {
         (tabs(bucket, folder, if is_deleted { "deleted" } else { "objects" }))
         div.head {
             h1 { (folder.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(bucket)) }
-            @if !is_deleted {
-                a.button href=(link("zip", &here)) { (t("Download as zip")) }
+            @if !is_deleted { a.button href=(link("zip", &here)) { (t("Download as zip")) } }
+            @if is_writable {
                 details.new {
                     summary.button { (t("New folder")) }
                     form.card method="get" action=(link("objects", &[])) {
@@ -76,7 +78,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                 }
             }
         }
-        @if !is_deleted { (uploads(visit, Location { bucket, folder, view })) }
+        @if is_writable { (uploads(visit, Location { bucket, folder, view })) }
         form.filter method="get" action=(link("objects", &[])) role="search" {
             @for (name, value) in here { input type="hidden" name=(name) value=(value); }
             @if is_deleted { input type="hidden" name="deleted" value="1"; } @else { (form::hidden("view", view)) }
@@ -134,10 +136,14 @@ pub(crate) fn undelete_button(bucket: &str, key: &str) -> Markup {
 
 /// Renders the breadcrumbs and tabs of a bucket's pages. `at` is the current tab.
 pub(crate) fn tabs(bucket: &str, folder: &str, at: &str) -> Markup {
+    if bucket.contains(VIEW_SEPARATOR) {
+        return crumbs(bucket, folder, None);
+    }
     let here = [("bucket", bucket), ("folder", folder), ("deleted", "1")];
     let tabs = [
         ("objects", t("Objects"), link("objects", &here[..2])),
         ("deleted", t("Deleted"), link("objects", &here)),
+        ("history", t("History"), link("history", &here[..1])),
         ("usage", t("Usage"), link("usage", &here[..1])),
         ("settings", t("Settings"), link("settings", &here[..1])),
     ];
@@ -147,7 +153,7 @@ pub(crate) fn tabs(bucket: &str, folder: &str, at: &str) -> Markup {
     }
 }
 
-/// Renders the breadcrumbs. On an object's page, they end with its key.
+/// Renders the breadcrumbs. On an object's page, they end with its key. A snapshot's are followed by a notice.
 pub(crate) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
     let ends = folder.match_indices('/').map(|(at, _)| at + 1);
     let starts = std::iter::once(0).chain(ends.clone());
@@ -163,6 +169,12 @@ pub(crate) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
                 a href=(link("objects", &[("bucket", bucket), ("folder", folder)])) { (named(name)) }
             }
             @if let Some(key) = key { span aria-current="page" { (named(key.strip_prefix(folder).unwrap_or(key))) } }
+        }
+        @if let Some((real, point)) = bucket.split_once(VIEW_SEPARATOR) {
+            p.notice.caution {
+                (tf("This is a read-only view of {bucket} at {point}.", &[("bucket", &real), ("point", &point)])) " "
+                a href=(link("history", &[("bucket", real)])) { (t("History")) }
+            }
         }
     }
 }

@@ -103,6 +103,24 @@ pub(super) const SETTINGS: &[Setting] = &[
         ],
     },
     Setting {
+        name: "replication", root: "ReplicationConfiguration", kept: SettingKind::Deletable, title: msg("Replication"),
+        help: msg("Sends new versions to a bucket in another store. Requires versioning, and a target that the operator allows for this bucket."),
+        fields: &[
+            Field("Role", msg("Role"), Shown),
+            Field("Rule", msg("Rule"), Rows(&[
+                Field("ID", msg("Name"), Text("")),
+                Field("Priority", msg("Priority"), Number),
+                Field("Filter/Prefix", msg("Key prefix"), Always),
+                TAGGED,
+                Field("Destination/Bucket", msg("Bucket ARN"), Text("arn:cairn:replication::TARGET:BUCKET")),
+                Field("Destination/StorageClass", msg("Storage class"), Text("")),
+                Field("DeleteMarkerReplication/Status", msg("Replicate delete markers"), Flag("Enabled", Some("Disabled"))),
+                Field("ExistingObjectReplication/Status", msg("Replicate existing objects"), Flag("Enabled", None)),
+                Field("Status", msg("Paused"), Flag("Disabled", Some("Enabled"))),
+            ])),
+        ],
+    },
+    Setting {
         name: "encryption", root: "ServerSideEncryptionConfiguration", kept: SettingKind::Deletable, title: msg("Encryption"),
         help: msg("Encrypts new objects: AES256 with the cluster's key, aws:kms with a named key. Existing objects stay as they are."),
         fields: &[

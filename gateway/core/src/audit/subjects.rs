@@ -1,5 +1,5 @@
-//! The users, IAM groups, roles, policies and access keys that a request acts on, as the `target_` fields of its audit
-//! line.
+//! The users, IAM groups, roles, policies, access keys and snapshots that a request acts on, as the `target_` fields of
+//! its audit line.
 
 use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::meta::RootCommand;
@@ -23,11 +23,27 @@ pub enum Subject {
     /// An access key. It is recorded only if it exists or is being created, because an unknown value may be a secret
     /// that the client sent by mistake.
     AccessKey,
+    /// A snapshot, or a time in a bucket's history window.
+    Snapshot,
+    /// A snapshot schedule.
+    Schedule,
+    /// The bucket that a fork creates.
+    Bucket,
 }
 
 impl Subject {
-    pub const ALL: [Self; 7] =
-        [Self::User, Self::Group, Self::Role, Self::Session, Self::Policy, Self::Provider, Self::AccessKey];
+    pub const ALL: [Self; 10] = [
+        Self::User,
+        Self::Group,
+        Self::Role,
+        Self::Session,
+        Self::Policy,
+        Self::Provider,
+        Self::AccessKey,
+        Self::Snapshot,
+        Self::Schedule,
+        Self::Bucket,
+    ];
 
     /// Returns the name of the audit line's JSON field for this kind of subject.
     pub fn field(self) -> &'static str {
@@ -39,6 +55,9 @@ impl Subject {
             Self::Provider => "target_provider",
             Self::Session => "target_session",
             Self::AccessKey => "target_access_key",
+            Self::Snapshot => "target_snapshot",
+            Self::Schedule => "target_schedule",
+            Self::Bucket => "target_bucket",
         }
     }
 }

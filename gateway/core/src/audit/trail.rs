@@ -136,6 +136,11 @@ impl Trail {
         });
     }
 
+    /// Records the bucket and the object key or prefix of a request whose path does not name them as S3's paths do.
+    pub fn place(&self, bucket: &str, key: &str) {
+        self.note(|entry| (entry.bucket, entry.key) = (start(bucket).to_owned(), start(key).to_owned()));
+    }
+
     /// Adds something that the request acts on, unless `name` is empty. A list that gets too long ends with `,...`.
     pub fn subject(&self, subject: Subject, name: &str) {
         const MORE: &str = ",...";

@@ -67,6 +67,10 @@ pub struct Bucket {
     pub tags: Tags,
     /// Whether the bucket's tags are available to policy conditions.
     pub abac: bool,
+    /// Whether the bucket has a replication configuration.
+    pub replicates: bool,
+    /// The stored progress of the fork that is still filling this bucket. While it is set, S3 requests are refused.
+    pub fork: Option<Bytes>,
     /// When the last query that loaded or confirmed this snapshot was sent.
     pub(crate) asked: Mutex<Instant>,
     /// The cluster generation when the snapshot was loaded. A disaster recovery starts a new generation, in which the
@@ -148,6 +152,8 @@ impl Bucket {
             tells,
             tags,
             abac,
+            replicates: of(Setting::Replication).is_some(),
+            fork: of(Setting::Fork).cloned(),
             asked,
             generation,
         }

@@ -21,7 +21,9 @@ fn of_route(method: &Method, path: &str) -> Option<&'static str> {
     }
     let (kind, rest) = split_admin_path(path)?;
     Some(match (method.as_str(), kind, &rest[..]) {
-        ("GET", "status" | "upgrade" | "clock" | "config" | "gc" | "scrub", [""]) => "admin:ServerInfo",
+        ("GET", "status" | "upgrade" | "clock" | "config" | "gc" | "scrub" | "replication" | "backup", [""]) => {
+            "admin:ServerInfo"
+        }
         ("POST", "nodes" | "disks", [_, "drain" | "undrain"]) => "admin:Decommission",
         ("POST", "config", [_]) => "admin:ConfigUpdate",
         ("POST", "clock", ["reset"]) => "admin:ResetClock",

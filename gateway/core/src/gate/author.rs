@@ -25,10 +25,15 @@ impl Access {
         let author = (found.tells || enables_events)
             .then(|| Box::new(self.request_context().author(self.caller(), &settings.trusted_proxies)));
         let tells = author.is_some();
+        let replicates =
+            found.replicates || matches!(&command, Command::SetBucketSetting { setting: Setting::Replication, .. });
         let client = self.gateway().client(self.pass());
         let answer = client.send(found.entry.group, Envelope { operation, command, judged, author }).await;
         if tells {
             settings.events.wake();
+        }
+        if replicates {
+            settings.replication.wake(found.entry.group);
         }
         answer
     }

@@ -175,6 +175,20 @@ pub fn of_object<'c>(
     })
 }
 
+/// Whether a statement explicitly denies an action on an object, which may not have been read yet.
+pub fn is_denied<'c>(
+    caller: &Identity,
+    action: &str,
+    found: &Bucket,
+    (key, object): (&str, Option<Of<'_>>),
+    context: impl FnOnce() -> &'c Context<'c>,
+) -> bool {
+    let on = (key, object.map_or(Object::Unseen, Object::Seen), None);
+    evaluate_on_bucket(caller, action, found, on, context, |decision, _| {
+        matches!(decision.because, Because::Denies(..))
+    })
+}
+
 /// Records the decision in the audit trail, and returns whether it allows the action.
 fn record_decision(trail: Option<&Trail>, action: &str, decision: &Decision<'_>) -> bool {
     if let Some(trail) = trail {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::{Operation, Version};
 use cairn_gateway_protocol::table::ROWS;
 use cairn_storage_api::meta::record::DirectoryEntry;
@@ -24,7 +24,11 @@ pub async fn admit_listener(
 ) -> Result<Arc<DirectoryEntry>, S3Error> {
     let caller = (&request.caller, RequestContext::of(request, Version::Current));
     let expected = request.headers.get(EXPECTED_OWNER);
-    let access = Access::open(gateway, caller, &["s3:ListenBucketNotification"], (bucket, ""), expected).await?;
+    let access = match Access::open(gateway, caller, &["s3:ListenBucketNotification"], (bucket, ""), expected).await {
+        // An unfinished fork must not end the stream of a listener to all buckets.
+        Err(error) if error.code == Code::InvalidBucketState => return Err(no_such_bucket(bucket)),
+        opened => opened?,
+    };
     Ok(access.settings().await?.entry.clone())
 }
 

@@ -13,6 +13,7 @@ mod author;
 mod cluster;
 mod directory;
 mod evaluation;
+pub mod history;
 mod identities;
 mod listener;
 mod load_bucket;
@@ -22,6 +23,7 @@ mod rehearsal;
 mod request_context;
 mod responses;
 pub mod upload;
+mod view;
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -42,6 +44,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 pub use self::access::Access;
+use self::access::{Purpose, View};
 pub use self::admin_routes::{admin_action, split_admin_path};
 pub use self::administration::{
     admit_caller_to_admin_action, admit_to_admin_action, check_admin_not_denied, check_iam_equivalent,
@@ -198,6 +201,9 @@ pub async fn admit(gateway: &Gateway, row: &Row, request: &Request, version: &Ve
     if !row.is_built() {
         return Err(is_not_built(row));
     }
+    if let Some(view) = View::named(&request.bucket) {
+        return Box::pin(view::admit(gateway, row, request, version, view)).await;
+    }
     let expected = request.headers.get(EXPECTED_OWNER);
     let caller = (&request.caller, RequestContext::of_operation(row, request, version.clone()));
     let opened = Access::open(gateway, caller, row.actions(version), (&request.bucket, &request.key), expected).await;
@@ -220,7 +226,7 @@ async fn admit_initiator(gateway: &Gateway, row: &Row, request: &Request) -> Res
     let caller = (&request.caller, RequestContext::of(request, Version::Current));
     let (actions, place) = (row.actions(&Version::Current), (request.bucket.as_str(), request.key.as_str()));
     let expected = request.headers.get(EXPECTED_OWNER);
-    let access = Access::open_of_upload(gateway, caller, actions, place, expected, true.into()).await?;
+    let access = Access::open_for(gateway, caller, actions, place, expected, Purpose::OwnUpload).await?;
     match upload::upload(&access, upload).await?.1 {
         UploadState::Open(upload) if initiator(&upload) == request.caller.id => Ok(access),
         UploadState::Open(_) => Err(Code::AccessDenied.into()),
@@ -260,6 +266,9 @@ pub async fn admit_to_source(target: &Access, source: &CopySource, request: &Req
     let actions = read_actions(&source.version);
     let expected = request.headers.get(EXPECTED_SOURCE_OWNER);
     let caller = (target.caller(), target.request_context().of_source(source.version.clone()));
+    if let Some(view) = View::named(&source.bucket) {
+        return Box::pin(view::open(target.gateway(), caller, actions, (view, &source.key), expected)).await;
+    }
     Access::open(target.gateway(), caller, actions, (&source.bucket, &source.key), expected).await
 }
 
@@ -276,7 +285,11 @@ pub async fn admit_to_entry(list: &Access, key: &str, version: &Version) -> Resu
     {
         return Err(Code::AccessDenied.into());
     }
-    Access::open(list.gateway(), (list.caller(), request_context), actions, (list.bucket(), key), None).await
+    let caller = (list.caller(), request_context);
+    match list.view() {
+        Some(view) => Box::pin(view::open(list.gateway(), caller, actions, (view.clone(), key), None)).await,
+        None => Access::open(list.gateway(), caller, actions, (list.bucket(), key), None).await,
+    }
 }
 
 fn read_actions(version: &Version) -> &'static [&'static str; 1] {

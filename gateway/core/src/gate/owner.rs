@@ -2,11 +2,13 @@
 //! owner.
 
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::operation::Version;
 use cairn_storage_api::meta::record::{BucketRecord, Setting};
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{GroupId, UserId};
 use http::HeaderValue;
 
+use super::access::Purpose;
 use super::request_context::RequestContext;
 use super::{Access, Pass};
 use crate::gateway::Gateway;
@@ -49,6 +51,31 @@ pub async fn admit(
     let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
     let caller = (&caller, RequestContext::from(None));
     Access::open(gateway, caller, actions, (&bucket.name, ""), Some(&expected_owner(bucket.owner)?)).await
+}
+
+/// Authorizes reading one version of an object as its bucket's owner, in order to replicate it. As for GetObject, the
+/// object's tags and ACL are evaluated when [`Access::query`] returns the object.
+///
+/// # Errors
+/// `NoSuchBucket`, or `AccessDenied` if the owner may not read the version, or if a policy denies `s3:GetObject`,
+/// `s3:GetObjectVersion` or `s3:GetObjectVersionForReplication`.
+pub async fn admit_to_version(
+    gateway: &Gateway,
+    bucket: &BucketRecord,
+    key: &str,
+    version: Version,
+) -> Result<Access, S3Error> {
+    let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
+    let request_context = RequestContext::from(None).of_source(version);
+    let open = |actions| {
+        let caller = (&caller, request_context.clone());
+        Box::pin(Access::open_for(gateway, caller, actions, (&bucket.name, key), None, Purpose::Replication(bucket.id)))
+    };
+    let (read, replicate): (&[_], &[_]) = (&["s3:GetObjectVersion"], &["s3:GetObjectVersionForReplication"]);
+    match open(read).await {
+        Err(error) if error.code == Code::AccessDenied => open(replicate).await,
+        opened => opened,
+    }
 }
 
 /// Returns the value of `x-amz-expected-bucket-owner` for `owner`.

@@ -14,7 +14,7 @@ use crate::shares;
 
 /// Maximum attempts to enlarge the metadata group's share of the owner's quota. Competing writes may use up the
 /// enlarged share or move it to another group.
-const MAX_TRIES: usize = 16;
+pub(super) const MAX_TRIES: usize = 16;
 const WIDEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Access {
@@ -27,7 +27,8 @@ impl Access {
         source: Option<(BucketId, u64)>,
         command: impl Fn() -> Result<Command, S3Error>,
     ) -> Result<Result<Outcome, Rejection>, S3Error> {
-        let (gateway, entry) = (self.gateway(), &found.entry);
+        self.check_writable()?;
+        let entry = &found.entry;
         // If the group did not know the bucket, use a value that matches no epoch.
         let own = (entry.id, found.epoch.unwrap_or(u64::MAX));
         for attempt in 0..MAX_TRIES {
@@ -38,14 +39,26 @@ impl Access {
                 Err(Rejection::ShareExceeded(objects, bytes)) => (objects, bytes),
                 result => return Ok(result),
             };
-            let widen = async {
-                let _turn = gateway.0.share_turns.take(entry.owner).await;
-                shares::widen(gateway.client(self.pass()), entry.owner, entry.group, growth, attempt == 0).await
-            };
-            if !Box::pin(tokio::time::timeout(WIDEN_TIMEOUT, widen)).await.map_err(|_| Code::SlowDown)?? {
+            if !Box::pin(self.widen_share(found, growth, attempt == 0)).await? {
                 return Ok(Err(Rejection::QuotaExceeded));
             }
         }
         Err(Code::SlowDown.into())
+    }
+
+    /// Tries to enlarge the share of the owner's quota that the bucket's metadata group has, by this many objects and
+    /// bytes. Returns false if the quota is exhausted.
+    pub(super) async fn widen_share(
+        &self,
+        found: &Bucket,
+        growth: (u64, u64),
+        is_first: bool,
+    ) -> Result<bool, S3Error> {
+        let (gateway, entry) = (self.gateway(), &found.entry);
+        let widen = async {
+            let _turn = gateway.0.share_turns.take(entry.owner).await;
+            shares::widen(gateway.client(self.pass()), entry.owner, entry.group, growth, is_first).await
+        };
+        Ok(tokio::time::timeout(WIDEN_TIMEOUT, widen).await.map_err(|_| Code::SlowDown)??)
     }
 }

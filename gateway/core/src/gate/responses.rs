@@ -46,6 +46,7 @@ pub(super) fn settings(answer: &Answer) -> Option<Option<u64>> {
         | Answer::Upload { settings, .. }
         | Answer::Parts { settings, .. }
         | Answer::Uploads { settings, .. } => Some(*settings),
+        Answer::History(answer) => answer.settings(),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_core::gate::abac::check_bucket_tags;
-use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, policy_allows_creating};
+use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, history, policy_allows_creating};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::settings::Settings;
@@ -101,6 +101,9 @@ async fn taken(
         });
     }
     let values = settings(gateway, pass, &entry).await?;
+    if let Some((_, fork)) = values.iter().flatten().find(|(setting, _)| *setting == Setting::Fork) {
+        return Err(history::unfinished(&entry.name, fork));
+    }
     match gateway.settings().region == "us-east-1"
         && values.is_some_and(|values| requested.is_met_by(&values, entry.owner))
     {
@@ -164,8 +167,8 @@ async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested:
     }
 }
 
-/// Fetches, from the bucket's Raft group, the settings that CreateBucket can set. Returns `None` if the group has no
-/// such bucket.
+/// Fetches, from the bucket's Raft group, the settings that CreateBucket can set, and the one that marks an unfinished
+/// fork. Returns `None` if the group has no such bucket.
 async fn settings(
     gateway: &Gateway,
     pass: Pass,
@@ -175,7 +178,7 @@ async fn settings(
     let Answer::BucketSettings { settings, mut values } = gateway.client(pass).query(entry.group, query).await? else {
         return Err(unexpected("BucketSettings"));
     };
-    values.retain(|(setting, _)| NewBucket::SETTINGS.contains(setting));
+    values.retain(|(setting, _)| NewBucket::SETTINGS.contains(setting) || *setting == Setting::Fork);
     Ok(settings.map(|_| values))
 }
 

@@ -2,7 +2,7 @@
 //! frees the name, and the bucket's group later purges the bucket's remaining metadata.
 
 use axum::body::Body;
-use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::{Access, history};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_storage_api::meta::{Command, Rejection};
@@ -16,6 +16,7 @@ pub async fn handle(access: Access, _: Request) -> Reply {
     match access.command(seal).await {
         Ok((entry, Ok(_))) => free(gateway, access.pass(), &entry).await?,
         Ok((_, Err(Rejection::BucketNotEmpty))) => return Err(Code::BucketNotEmpty.into()),
+        Ok((_, Err(Rejection::History(error)))) => return Err(history::error(error)),
         Ok((_, Err(_))) => return Err(unexpected("SealBucket")),
         Err(error) if error.code == Code::NoSuchBucket => finish(&access, error).await?,
         Err(error) => return Err(error),

@@ -41,6 +41,7 @@ pub mod put_bucket_tagging;
 pub mod put_bucket_versioning;
 pub mod put_object_lock_configuration;
 pub mod put_public_access_block;
+pub mod replication;
 pub mod resource_tags;
 pub mod unsupported;
 pub mod website;

@@ -30,6 +30,11 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
                 "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
             Err(S3Error::with(Code::InvalidBucketState, problem))
         }
+        Versioning::Suspended if found.replicates => {
+            let problem = "A replication configuration is present on this bucket, so versioning cannot be suspended. \
+                           Delete the replication configuration first.";
+            Err(S3Error::with(Code::InvalidBucketState, problem))
+        }
         _ => Ok(()),
     };
     access.set(Setting::Versioning, Some(status.into()), check).await?;

@@ -71,7 +71,7 @@ async fn put_default(
     }
 }
 
-/// Fails with `code`, S3's error for an unset configuration. Serves operations such as GetBucketReplication.
+/// Fails with `code`, S3's error for an unset configuration.
 pub async fn missing(access: Access, code: Code) -> Reply {
     bucket_record(&access).await?;
     Err(code.into())

@@ -4,6 +4,7 @@ use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::lock::{hold_name, mode_name};
 use cairn_storage_api::meta::record::{Label, Lock, VersionRecord};
+use cairn_storage_api::meta::replication::Status;
 use http::HeaderMap;
 
 use self::Cell::{Flag, Number, Text, Time};
@@ -58,12 +59,12 @@ static OPTIONAL: &[Column] = &[
     listed("ETag", Text(|row| Some(row.object()?.etag.to_string()))),
     listed("StorageClass", Text(|row| Some(storage_class::name(&row.object()?.attributes).into()))),
     listed("IsMultipartUploaded", Flag(|row| Some(row.object()?.etag.parts.is_some()))),
-    // Cairn has neither bucket replication nor access tiers.
-    listed("ReplicationStatus", Text(|_| None)),
+    labelled("ReplicationStatus", Text(|row| Some(Status::of(&row.record.attributes)?.name().into()))),
     labelled("EncryptionStatus", Text(|row| Some(row.encryption()?.0.into()))),
     labelled("ObjectLockRetainUntilDate", Time(|row| Some(row.lock().retention?.until_ms))),
     labelled("ObjectLockMode", Text(|row| Some(mode_name(row.lock().retention?.mode).into()))),
     labelled("ObjectLockLegalHoldStatus", Text(|row| Some(hold_name(row.lock().legal_hold?).into()))),
+    // Cairn has no access tiers.
     listed("IntelligentTieringAccessTier", Text(|_| None)),
     labelled("BucketKeyStatus", Text(|row| Some(row.encryption()?.1.into()))),
     listed("ChecksumAlgorithm", Text(|row| Some(checksum::name(row.record.checksum.as_ref()?.algorithm).into()))),

@@ -22,7 +22,7 @@ use http::header::HOST;
 use super::assemble::{self, Expected, MIN_PART_LEN, assemble};
 use super::{recompute, upload_id};
 use crate::object::response::{insert_expiration, write_checksum};
-use crate::object::{check_object_length, conditions, group, version};
+use crate::object::{check_object_length, conditions, group, replica, version};
 
 /// Number of parts fetched per query.
 const PAGE: u32 = 1_000;
@@ -44,6 +44,9 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     match upload::upload(&access, id).await?.1 {
         UploadState::Open(upload) => {
             access.admit_to_upload(&upload)?;
+            if upload.attributes.label(Label::Replication).is_some() {
+                access.also(replica::REPLICATE_OBJECT, access.key()).await?;
+            }
             sse::of_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
         }
         UploadState::Completed(_) => {}
@@ -113,6 +116,10 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
                 encryption::insert(response.headers_mut(), &record.attributes, &request.headers);
                 insert_expiration(response.headers_mut(), &found, &request.key, &record);
                 return Ok(response);
+            }
+            Ok(Outcome::AlreadyReplicated(version)) => {
+                let named = (version.unwrap_or_default(), version.is_none());
+                return Ok(build_response(&request, named, &object.etag, object.checksum.as_ref()));
             }
             Ok(outcome) => return Err(error::unexpected_response(&outcome)),
             Err(Rejection::SettingsChanged) if tries > 0 => group::admit_condition(&access, &condition).await?,

@@ -14,14 +14,15 @@ use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::record::{Attributes, Label};
+use cairn_storage_api::meta::replication::ReplicaOf;
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
 use cairn_storage_base::types::{UploadId, now_ms};
 use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
 
 use super::checksum;
-use crate::object::group;
 use crate::object::response::{insert_abort, kind_name};
+use crate::object::{group, replica};
 
 const CHECKSUM_ALGORITHM: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
 const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type");
@@ -47,6 +48,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if tags.is_some() {
         access.admit_tags().await?;
     }
+    let replica = replica::admit(&access, (&request.headers, request.signature), replica::REPLICATE_OBJECT).await?;
     let checksum = checksum::of_upload(&request.headers)?;
     let upload = UploadId::random();
     let most = access.gateway().settings().open_uploads;
@@ -59,6 +61,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Lock, lock.label_of_upload());
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
+        attributes.set_label(Label::Replication, replica.as_ref().map(ReplicaOf::encode));
         let caller = access.caller().id;
         attributes.set_label(Label::Initiator, (caller != owner).then(|| Bytes::copy_from_slice(&caller.0)));
         Command::CreateUploadBy {

@@ -1,6 +1,6 @@
 //! CopyObject. Within a Raft group, a copy adds a reference to the source's manifest (its list of chunks), so the cost
 //! is independent of the object's size. The bytes are copied instead if the buckets are in different groups, if the
-//! checksum or kind of encryption changes, or if the source is multipart or annotated.
+//! checksum or kind of encryption changes, or if the source is multipart, annotated or in a snapshot.
 //!
 //! A copy is always a single-part object: its ETag is the MD5 of its bytes, and it has a full-object checksum in the
 //! source's algorithm unless the request names another (API Reference, CopyObject). The copy therefore has the same
@@ -98,6 +98,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             (key, sealing) => key.is_none() && sealing.is_none(),
         };
         let shares = same_key
+            && !source.is_view()
             && AnnotationSet::of(&object.record.attributes).is_none()
             && from.group == access.entry().group
             && has_same_digests(&object.record, options.algorithm(&object.record));
@@ -277,6 +278,7 @@ impl Copy<'_> {
         }
         // A self-copy must not undo a concurrent write.
         let is_itself = self.source.version() == &Version::Current
+            && !self.source.is_view()
             && (from.id, self.source.key()) == (access.entry().id, access.key());
         let condition = match &options.condition {
             WriteCondition::Always if is_itself => WriteCondition::ETag(record.etag),

@@ -8,13 +8,14 @@ use cairn_gateway_protocol::error::{self, Code, S3Error};
 use cairn_gateway_protocol::lock::wants_bypass;
 use cairn_storage_api::meta::command::{DeleteTarget, Deletion, WriteCondition};
 use cairn_storage_api::meta::record::VersionSelector;
+use cairn_storage_api::meta::replication::{ReplicaOf, ReplicationCommand};
 use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use cairn_storage_base::types::UnixMillis;
 use http::{HeaderMap, Response, StatusCode};
 
 use super::conditions::delete_condition;
 use super::dates::parse_any_date;
-use super::{group, version};
+use super::{group, replica, version};
 
 /// The IAM action required to delete a version that is locked in `GOVERNANCE` mode.
 pub(crate) const BYPASS: &str = "s3:BypassGovernanceRetention";
@@ -28,6 +29,15 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         modified_ms: header(&request.headers, "x-amz-if-match-last-modified-time", modified_ms)?,
         size: header(&request.headers, "x-amz-if-match-size", |text| text.parse().ok())?,
     };
+    if let Some(replica) =
+        replica::admit(&access, (&request.headers, request.signature), replica::REPLICATE_DELETE).await?
+    {
+        if which != VersionSelector::Current || target.demands() {
+            let problem = "The replica of a delete marker cannot have a version id or a condition.";
+            return Err(S3Error::with(Code::InvalidArgument, problem));
+        }
+        return Box::pin(receive_marker(&access, &replica)).await;
+    }
     if target.demands() {
         access.admit_to_read_version(&target.key, &request.version).await?;
     }
@@ -47,6 +57,26 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if let Deletion::Removed { marker: true, .. } | Deletion::Marked { .. } = deletion {
         version::insert_marker(headers);
     }
+    Ok(response)
+}
+
+/// Adds the replica of a delete marker, unless the object already has it or a later replica.
+async fn receive_marker(access: &Access, replica: &ReplicaOf) -> Reply {
+    let command = |bucket| {
+        let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
+        Command::Replication(Box::new(ReplicationCommand::Mark { bucket, key, owner, replica: replica.clone() }))
+    };
+    let marker = match access.command(command).await?.1.map_err(|rejection| group::rejected(rejection, access.key()))? {
+        Outcome::AlreadyReplicated(version) => version,
+        Outcome::Deletions(results) => match results[..] {
+            [Ok(Deletion::Marked { version, null })] => (!null).then_some(version),
+            _ => return Err(error::unexpected_response(&results)),
+        },
+        outcome => return Err(error::unexpected_response(&outcome)),
+    };
+    let mut response = no_content();
+    version::insert_replica(response.headers_mut(), marker);
+    version::insert_marker(response.headers_mut());
     Ok(response)
 }
 

@@ -13,12 +13,13 @@ use cairn_gateway_protocol::{attributes, checksum};
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::command::WriteCondition;
 use cairn_storage_api::meta::record::{ETag, Label};
+use cairn_storage_api::meta::replication::ReplicaOf;
 use cairn_storage_api::meta::{Command, Outcome};
 use cairn_storage_base::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
 
 use super::response::{insert_checksum, insert_etag, insert_expiration};
-use super::{append, check_put_length, conditions, group, max_put_length, version};
+use super::{append, check_put_length, conditions, group, max_put_length, replica, version};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>
 ///
@@ -26,6 +27,9 @@ use super::{append, check_put_length, conditions, group, max_put_length, version
 /// state machine checks both again at commit.
 pub async fn handle(access: Access, request: Request) -> Reply {
     if cairn_gateway_protocol::append::is_append(&request.headers) {
+        if cairn_gateway_protocol::replica::from_headers(&request.headers)?.is_some() {
+            return Err(S3Error::with(Code::InvalidArgument, "An append cannot be a replica."));
+        }
         return Box::pin(append::handle(access, request)).await;
     }
     put(access, request).await
@@ -36,11 +40,12 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     if request.version != Version::Current {
         return Err(S3Error::with(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
-    let Request { headers, payload, body, .. } = request;
+    let Request { headers, payload, body, signature, .. } = request;
     let attributes = attributes::from_headers(&headers)?;
     cairn_gateway_protocol::limits::check_stored_headers(&attributes)?;
     let acl = Asked::from_headers(&headers)?;
     let lock = group::requested_lock(&access, &headers).await?;
+    let replica = replica::admit(&access, (&headers, signature), replica::REPLICATE_OBJECT).await?;
     let tags = Tags::from_headers(&headers)?.encode();
     let class = storage_class::wanted(&headers, access.gateway().settings())?;
     let condition = conditions::write_condition(&headers)?;
@@ -69,6 +74,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Lock, lock.label(access.found().lock.as_ref(), now_ms()));
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
+        attributes.set_label(Label::Replication, replica.as_ref().map(ReplicaOf::encode));
         let command = Command::PutObject {
             bucket,
             key: access.key().to_owned(),
@@ -93,6 +99,12 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             if let Some(checksum) = &stored.checksum {
                 insert_checksum(checksum, None, response.headers_mut());
             }
+            Ok(response)
+        }
+        Ok(Outcome::AlreadyReplicated(version)) => {
+            let mut response = Response::new(Body::empty());
+            insert_etag(&ETag { md5: stored.md5, parts: None }, response.headers_mut());
+            version::insert_replica(response.headers_mut(), version);
             Ok(response)
         }
         Ok(Outcome::Done) => Err(sse::changed()),

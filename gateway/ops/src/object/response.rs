@@ -9,7 +9,7 @@ use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::url_encoding::url_encode;
 use cairn_gateway_protocol::xml::{Document, MAX_PARTS, http_date};
-use cairn_gateway_protocol::{attributes, checksum, lock};
+use cairn_gateway_protocol::{attributes, checksum, lock, replica};
 use cairn_storage_api::meta::lifecycle::{self, Calendar};
 use cairn_storage_api::meta::query::{PartOfObject, Wanted};
 use cairn_storage_api::meta::record::{Checksum, ChecksumKind, ETag, Label, VersionRecord};
@@ -133,6 +133,7 @@ pub fn build_response(
         insert_expiration(headers, found, &request.key, record);
     }
     storage_class::insert(headers, &record.attributes);
+    replica::insert_status(headers, &record.attributes);
     let length = given.span.map_or(0, |(first, last)| last - first + 1);
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
     insert_requested_checksum(&request.headers, record, asked, given, headers);

@@ -35,6 +35,13 @@ pub fn insert_new(headers: &mut HeaderMap, (version, null): (VersionId, bool)) {
     }
 }
 
+/// Adds the id that a repeated replica got when it first arrived, if that is known.
+pub(crate) fn insert_replica(headers: &mut HeaderMap, version: Option<VersionId>) {
+    if let Some(version) = version {
+        insert_new(headers, (version, false));
+    }
+}
+
 /// Adds the id of the version that is being returned.
 pub fn insert_of(headers: &mut HeaderMap, found: &Bucket, record: &VersionRecord) {
     insert(headers, VERSION_ID, found, (record.version, record.null));

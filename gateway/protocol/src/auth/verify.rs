@@ -416,8 +416,8 @@ fn parse_expires(expires: &str) -> Result<u64, AuthError> {
     Ok(seconds)
 }
 
-/// Checks that all headers that affect the request's meaning are signed: the host and every `x-amz-*` header present.
-/// Returns the list in lower case.
+/// Checks that all headers that affect the request's meaning are signed: the host, and every `x-amz-*` and replica
+/// header present. Returns the list in lower case.
 fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result<String, AuthError> {
     let list = list.to_ascii_lowercase();
     // The list is copied into the canonical request, where a line break could forge further lines. Each listed header
@@ -435,7 +435,8 @@ fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result
     let mut missing: Vec<&str> = headers
         .keys()
         .map(HeaderName::as_str)
-        .filter(|name| name.starts_with("x-amz-") && signed.binary_search(name).is_err())
+        .filter(|name| ["x-amz-", crate::replica::PREFIX].iter().any(|start| name.starts_with(start)))
+        .filter(|name| signed.binary_search(name).is_err())
         .collect();
     if !signed.contains(&"host") {
         missing.push("host");

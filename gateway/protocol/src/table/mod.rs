@@ -248,6 +248,10 @@ pub static ROWS: &[Row] = &[
     Row::new(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs(&["s3:GetBucketNotification"]),
     Row::new(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs(&["s3:PutBucketNotification"])
         .reads(64 << 10),
+    Row::new(O::GetBucketReplication, "GET", Bucket, "replication").needs(&["s3:GetReplicationConfiguration"]),
+    Row::new(O::PutBucketReplication, "PUT", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"])
+        .reads(1 << 20),
+    Row::new(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"]),
     // These two are MinIO's.
     Row::new(O::ListenBucketNotification, "GET", Bucket, "events").needs(&["s3:ListenBucketNotification"]),
     Row::new(O::ListenNotification, "GET", Service, "events").needs(&["s3:ListenNotification"]),
@@ -367,7 +371,6 @@ pub static ROWS: &[Row] = &[
         .needs(&["s3:PutIntelligentTieringConfiguration"]),
     Row::new(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"]),
     Row::new(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"]),
-    Row::new(O::GetBucketReplication, "GET", Bucket, "replication").needs(&["s3:GetReplicationConfiguration"]),
     Row::new(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(Mark::Parameter("id"))
         .needs(&["s3:GetIntelligentTieringConfiguration"]),
     Row::new(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs(&["s3:GetIntelligentTieringConfiguration"]),
@@ -385,8 +388,6 @@ pub static ROWS: &[Row] = &[
     Row::new(O::DeleteBucketMetadataTableConfiguration, "DELETE", Bucket, "metadataTable"),
     Row::new(O::GetBucketMetadataTableConfiguration, "GET", Bucket, "metadataTable"),
     Row::new(O::CreateBucketMetadataTableConfiguration, "POST", Bucket, "metadataTable"),
-    Row::new(O::DeleteBucketReplication, "DELETE", Bucket, "replication"),
-    Row::new(O::PutBucketReplication, "PUT", Bucket, "replication"),
     Row::new(O::CreateSession, "GET", Bucket, "session"),
 ];
 

@@ -11,6 +11,7 @@ use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::gateway::access_logs::PutObject;
 use cairn_gateway_ops::as_owner;
+use cairn_gateway_protocol::bucket_name::without_view;
 use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Operation, Version};
@@ -25,17 +26,17 @@ pub struct Log(Option<Arc<Bucket>>);
 
 impl Log {
     /// Captures the cached settings of `bucket`. Returns `None` if no bucket has logging enabled, or if this bucket is
-    /// known to have it disabled.
+    /// known to have it disabled. Requests on a view of a bucket go to that bucket's log.
     pub fn of(gateway: &Gateway, bucket: &str) -> Option<Self> {
         if !gateway.access_logs().are_wanted() {
             return None;
         }
-        let known = gateway.known_bucket(bucket);
+        let known = gateway.known_bucket(without_view(bucket));
         known.as_ref().is_none_or(|known| known.logging.is_some()).then_some(Self(known))
     }
 
     fn bucket(self, gateway: &Gateway, name: &str) -> Option<Arc<Bucket>> {
-        self.0.or_else(|| gateway.known_bucket(name))
+        self.0.or_else(|| gateway.known_bucket(without_view(name)))
     }
 }
 

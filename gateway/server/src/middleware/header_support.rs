@@ -2,9 +2,9 @@
 //! causes an error and is never silently ignored.
 
 use cairn_gateway_core::{encryption, storage_class};
-use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::table::{HeaderFamily as P, Row};
+use cairn_gateway_protocol::{checksum, replica};
 use http::HeaderMap;
 
 /// Name prefixes of unimplemented headers.
@@ -137,6 +137,10 @@ fn reads(row: &Row, name: &str) -> bool {
         "x-amz-mp-object-size" => takes(P::ObjectSize),
         // MinIO's header for reading inside a ZIP file.
         "x-minio-extract" => false,
+        _ if name.starts_with(replica::PREFIX) => {
+            matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
+                && (name == replica::REPLICA_OF || name == replica::REPLICA_MODIFIED)
+        }
         _ if name.starts_with("x-amz-rename-source") => takes(P::Rename),
         _ if name.starts_with("x-amz-grant-") => takes(P::Acl),
         _ if name.starts_with("x-amz-object-lock-") => takes(P::Lock),
@@ -195,6 +199,8 @@ mod tests {
             ("if-unmodified-since", true, &[O::RenameObject]),
             ("x-amz-rename-source-if-match", false, &[O::RenameObject]),
             ("x-minio-extract", false, &[]),
+            ("x-cairn-replica-of", false, &[O::PutObject, O::CreateMultipartUpload, O::DeleteObject]),
+            ("x-cairn-replica-other", false, &[]),
             ("x-amz-object-if-match", false, &[O::PutObjectAnnotation, O::DeleteObjectAnnotation]),
             ("x-amz-client-token", false, &[O::RenameObject]),
             ("x-amz-write-offset-bytes", false, &[O::PutObject]),

@@ -2,7 +2,7 @@
 //! cannot start with an underscore, so there is no conflict.
 
 use axum::body::Body;
-use cairn_gateway_admin::{api, grants};
+use cairn_gateway_admin::{api, grants, history};
 use cairn_gateway_core::gate;
 use cairn_gateway_core::request::{Reply, Request, Unread};
 use cairn_gateway_protocol::auth::Place;
@@ -20,6 +20,8 @@ pub(super) const PATH_SEGMENT: &str = "_cairn";
 
 /// The path segment of the bucket grants API, under [`PATH_SEGMENT`].
 const GRANTS: &str = "grants";
+/// The path segment of the bucket history API, under [`PATH_SEGMENT`].
+const HISTORY: &str = "history";
 
 /// Responds to a health check on Cairn's or MinIO's path, without authentication. Returns `None` for other requests.
 pub(super) async fn health(service: &Inner, head: &request::Parts, target: &Target) -> Option<Response<Body>> {
@@ -38,7 +40,7 @@ pub(super) async fn health(service: &Inner, head: &request::Parts, target: &Targ
     }
 }
 
-/// Serves health, the console, grants, metrics and the admin API.
+/// Serves health, the console, grants, bucket history, metrics and the admin API.
 pub(super) async fn respond(
     service: &Inner,
     mut head: request::Parts,
@@ -57,12 +59,20 @@ pub(super) async fn respond(
         return Box::pin(console::respond(service, head, target, body, progress)).await;
     }
     let signed = authenticate::authenticate(gateway, rules, &mut head, &target, &progress.trail).await?;
-    // Grants are managed by bucket owners, so these requests are authorized against the bucket.
-    let of_bucket = match target.key.split_once('/') {
-        Some((GRANTS, bucket)) => Some(bucket.to_owned()),
-        None if target.key == GRANTS => Some(String::new()),
+    // Grants and history are managed by bucket owners, so these requests are authorized against the bucket.
+    let (api, path) = target.key.split_once('/').unwrap_or((&target.key, ""));
+    let is_history = api == HISTORY;
+    let of_bucket = match api {
+        GRANTS => Some((path, "")),
+        HISTORY => Some(path.split_once('/').unwrap_or((path, ""))),
         _ => None,
     };
+    let of_bucket = of_bucket.map(|(bucket, rest)| (bucket.to_owned(), rest.to_owned()));
+    if let Some((bucket, rest)) = of_bucket.as_ref().filter(|_| is_history) {
+        progress.operation = history::operation(&head.method, rest);
+        progress.trail.operation(progress.operation);
+        progress.trail.place(bucket, "");
+    }
     let is_admin = of_bucket.is_none();
     if !is_admin && signed.caller.is_anonymous() {
         return Err(Code::AccessDenied.into());
@@ -72,7 +82,7 @@ pub(super) async fn respond(
         authenticate::count(gateway, (&signed.caller, &signed.access_key), &head)?;
     }
     let is_weakly_signed = signed.place == Place::Query || signed.version2;
-    let (bucket, key) = of_bucket.map_or((target.bucket, target.key), |bucket| (bucket, String::new()));
+    let (bucket, key) = of_bucket.unwrap_or((target.bucket, target.key));
     let request = Request {
         id: progress.id.clone(),
         caller: if is_admin { signed.caller.with_signer(signed.signer) } else { signed.caller },
@@ -102,6 +112,9 @@ pub(super) async fn respond(
     }
     if is_admin && request.key == "metrics" && matches!(request.method, Method::GET | Method::HEAD) {
         return metrics(hooks).await;
+    }
+    if is_history {
+        return Box::pin(history::handle(gateway, request)).await;
     }
     progress.operation = if is_admin { "Admin" } else { "Grants" };
     match pass {

@@ -138,6 +138,10 @@ pub(super) fn shape(operation: Operation) -> Shape {
         O::PutBucketNotificationConfiguration => {
             ("PUT", true, "notification", &[], "<NotificationConfiguration></NotificationConfiguration>")
         }
+        O::PutBucketReplication => {
+            let body = "<ReplicationConfiguration><Rule><Status>Enabled</Status><Destination><Bucket>arn:aws:s3:::bbb</Bucket></Destination></Rule></ReplicationConfiguration>";
+            ("PUT", true, "replication", &[], body)
+        }
         // No event name, so that the response ends.
         O::ListenBucketNotification | O::ListenNotification => ("GET", true, "events", &[], ""),
         // Not a form, because a form cannot have a header signature.

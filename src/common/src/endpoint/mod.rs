@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
+use bytes::Bytes;
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, payload_hash, sign_headers};
 use cairn_storage_base::text_file;
@@ -78,6 +79,14 @@ struct ConnectionState {
     bare: AtomicBool,
 }
 
+/// An error response from the endpoint.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct Refusal {
+    status: StatusCode,
+    message: String,
+}
+
 /// Sends a signed request and returns its JSON response.
 ///
 /// # Errors
@@ -100,6 +109,25 @@ pub async fn call_with(endpoint: &Endpoint, method: Method, path: &str, query: &
 /// As [`call`].
 pub async fn call_long(endpoint: &Endpoint, method: Method, path: &str, query: &str, body: Vec<u8>) -> Result<Value> {
     send_request(endpoint, method, path, query, body, LONG_RESPONSE_TIMEOUT).await
+}
+
+/// Like [`call_with`], but returns the status and the body of a successful response, which need not be JSON.
+///
+/// # Errors
+/// As [`call`].
+pub async fn call_bytes(
+    endpoint: &Endpoint,
+    method: Method,
+    path: &str,
+    query: &str,
+    body: Vec<u8>,
+) -> Result<(StatusCode, Bytes)> {
+    exchange(endpoint, method, path, query, body.into(), RESPONSE_TIMEOUT).await
+}
+
+/// Returns the HTTP status with which the endpoint rejected a request; `None` if there was no response.
+pub fn status_of(error: &Error) -> Option<StatusCode> {
+    error.downcast_ref::<Refusal>().map(|refusal| refusal.status)
 }
 
 /// Returns whether `error` is a timeout while waiting for a response, in which case a retry would take just as long.
@@ -131,6 +159,21 @@ async fn send_request(
     body: Vec<u8>,
     within: Duration,
 ) -> Result<Value> {
+    let (_, bytes) = exchange(endpoint, method, path, query, body.into(), within).await?;
+    if bytes.is_empty() {
+        return Ok(Value::Null);
+    }
+    serde_json::from_slice(&bytes).context("the response is not JSON: is the endpoint a Cairn gateway?")
+}
+
+async fn exchange(
+    endpoint: &Endpoint,
+    method: Method,
+    path: &str,
+    query: &str,
+    body: Bytes,
+    within: Duration,
+) -> Result<(StatusCode, Bytes)> {
     let (access_key, secret_key) = credentials()?;
     let credentials = Credentials { access_key: &access_key, secret_key: &secret_key };
     let name = endpoint.endpoint.as_str();
@@ -164,12 +207,8 @@ async fn send_request(
         let status = response.status();
         let elsewhere = response.headers().get(header::LOCATION).cloned().filter(|_| status.is_redirection());
         let bytes = response.bytes().await.map_err(|error| explain_transport_error(error, name, within))?;
-        if status.is_success() && bytes.is_empty() {
-            return Ok(Value::Null);
-        }
         if status.is_success() {
-            return serde_json::from_slice(&bytes)
-                .context("the response is not JSON: is the endpoint a Cairn gateway?");
+            return Ok((status, bytes));
         }
         let refusal: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         let again = match refusal["code"].as_str() {
@@ -278,11 +317,13 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
 
 /// Converts an error response into an error message.
 fn refused(refusal: &Value, status: StatusCode, elsewhere: Option<&HeaderValue>) -> Error {
-    match (refusal["message"].as_str(), refusal["code"].as_str(), elsewhere.and_then(|to| to.to_str().ok())) {
-        (Some(message), Some(code), _) => anyhow!("{message} ({code})"),
-        (_, _, Some(to)) => anyhow!("the endpoint returned {status} and redirects to {to}"),
-        _ => anyhow!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct"),
-    }
+    let elsewhere = elsewhere.and_then(|to| to.to_str().ok());
+    let message = match (refusal["message"].as_str(), refusal["code"].as_str(), elsewhere) {
+        (Some(message), Some(code), _) => format!("{message} ({code})"),
+        (_, _, Some(to)) => format!("the endpoint returned {status} and redirects to {to}"),
+        _ => format!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct"),
+    };
+    Error::new(Refusal { status, message })
 }
 
 #[cfg(test)]

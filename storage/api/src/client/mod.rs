@@ -1,6 +1,7 @@
 //! The cluster client of gateways and background tasks: metadata groups and disks, local or remote. Groups and disks in
 //! the same process are called directly, which is transparent to callers.
 
+pub mod backup;
 pub mod blocks;
 pub mod cache;
 mod ranges;

@@ -188,6 +188,14 @@ pub fn root_credentials(
     Ok((credentials, made))
 }
 
+/// Saves the root credentials in every directory, in place of any that are there.
+///
+/// # Errors
+/// [`StartError::Directory`] where no directory could store them.
+pub fn save_root_credentials(directories: &[PathBuf], credentials: &RootCredentials) -> Result<(), StartError> {
+    save_everywhere(directories, ROOT_FILE, &credentials.to_text())
+}
+
 /// Parses the file `name` in each directory. Returns the first usable value, and the directories whose file may be
 /// overwritten; an unusable file is never overwritten.
 fn first_saved<T>(

@@ -9,12 +9,15 @@ use cairn_storage_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::backup::{BackupStatus, ExportAnswer, ExportRequest};
+use super::history::{HistoryAnswer, HistoryQuery};
 use super::lifecycle::Bookmark;
 use super::record::{
     AccessKey, BucketRecord, ChunkSpan, CompletedUpload, Cursor, DirectoryEntry, Event, EventQueue, Group,
     NamedDetails, NamedPolicy, OidcProvider, PartRecord, RepairEntry, Role, Setting, Share, UploadRecord, Usage,
     UserRecord, UserRights, VersionRecord, VersionSelector,
 };
+use super::replication::{ReplicationAnswer, ReplicationQuery};
 
 /// The bytes of an object that a query requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -247,6 +250,13 @@ pub enum Query {
         grace_ms: u64,
         limit: u32,
     },
+    /// Needs cluster level 4, as does `Replication`.
+    History(Box<HistoryQuery>),
+    Replication(Box<ReplicationQuery>),
+    /// The group's backup holds and the last completed backup. Any group; needs cluster level 4.
+    Backup,
+    /// A step of a backup's export, served by the Raft layer. Any group; needs cluster level 4.
+    Export(Box<ExportRequest>),
 }
 
 /// The fields of `Query::Object`.
@@ -419,6 +429,10 @@ pub enum Answer {
         /// A command with this limit removes no reference to any other chunk. At most the query's limit.
         limit: u32,
     },
+    History(Box<HistoryAnswer>),
+    Replication(Box<ReplicationAnswer>),
+    Backup(Box<BackupStatus>),
+    Export(ExportAnswer),
 }
 
 /// A version that marks its key as deleted.

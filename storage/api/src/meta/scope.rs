@@ -44,6 +44,9 @@ impl Command {
             Self::CreateBucket { bucket } | Self::CreateBucketWith { bucket, .. } => vec![Scope::Bucket(bucket.id)],
             Self::SealBucket { bucket } | Self::SetBucketSetting { bucket, .. } => vec![Scope::Bucket(*bucket)],
             Self::Listen { buckets } => buckets.iter().copied().map(Scope::Bucket).collect(),
+            Self::Backup(command) => command.scopes(),
+            Self::History(command) => command.scopes(),
+            Self::Replication(command) => command.scopes(),
             Self::Nothing
             | Self::Root(_)
             | Self::Iam { .. }

@@ -23,9 +23,12 @@ use zeroize::Zeroizing;
 use crate::cluster::Secret;
 
 mod key_file;
+mod portable;
 mod secret_key;
+pub mod transport;
 
 pub use key_file::KeyFileError;
+pub use portable::PortableKey;
 pub use secret_key::is_sealed;
 
 /// The minimum length of a master key, in bytes.
@@ -59,6 +62,10 @@ pub struct Keyring {
     transition: Option<Arc<Transition>>,
     /// A comment line that may be meant as a key; see [`Self::ambiguous_line`].
     ambiguous_line: Option<usize>,
+    /// The keys derived from the cluster secret, if `keys` includes them.
+    portable: Option<PortableKey>,
+    /// The keys of a cluster whose backup is being restored. They only decrypt stored data.
+    restored: Arc<[Arc<MasterKey>]>,
 }
 
 /// The text, such as a comment, that release 0.1.0 would misread as a key and encrypt with. It stays in use until the
@@ -151,7 +158,7 @@ impl Keyring {
 
     fn of_keys(keys: Vec<Arc<MasterKey>>, old: Option<Arc<MasterKey>>) -> Self {
         let transition = old.map(|old| Arc::new(Transition { old, level: OnceLock::new() }));
-        Self { keys: keys.into(), transition, ambiguous_line: None }
+        Self { keys: keys.into(), transition, ..Self::default() }
     }
 
     /// Gives this keyring and all its clones the source of the cluster level. Until then they assume level 1. Only the
@@ -198,7 +205,7 @@ impl Keyring {
     /// Finds the master key with this id, to decrypt stored data. Warns once about each misread key that data still
     /// depends on.
     fn key_of_stored(&self, id: &[u8]) -> Option<&Arc<MasterKey>> {
-        let key = self.keys.iter().find(|key| key.id == id)?;
+        let key = self.keys.iter().chain(self.restored.iter()).find(|key| key.id == id)?;
         if let Some(misreading) = &key.misreading
             && !self.seals_under(key)
             && !misreading.was_reported.swap(true, Ordering::Relaxed)
@@ -250,8 +257,10 @@ impl Keyring {
         let mut keys = vec![Arc::new(MasterKey::new(&*derive(bare))?)];
         keys.extend(old.clone());
         // The BOM may have been removed since data was sealed.
-        keys.push(misread(&Zeroizing::new([BOM.to_string().as_bytes(), bare].concat()))?);
-        Ok(Self::of_keys(keys, old))
+        let with_bom = Zeroizing::new([BOM.to_string().as_bytes(), bare].concat());
+        keys.push(misread(&with_bom)?);
+        let portable = PortableKey::new([bare, secret.as_bytes(), with_bom.as_slice()].map(derive).into());
+        Ok(Self { portable: Some(portable), ..Self::of_keys(keys, old) })
     }
 
     /// Appends the keys derived from the cluster secret, so that data encrypted before master keys were set can still
@@ -269,7 +278,7 @@ impl Keyring {
         let of_cluster = Self::of_cluster(secret)?;
         let transition = if self.keys.is_empty() { of_cluster.transition } else { self.transition.clone() };
         let keys = self.keys.iter().chain(of_cluster.keys.iter()).cloned().collect();
-        Ok(Self { keys, transition, ambiguous_line: self.ambiguous_line })
+        Ok(Self { keys, transition, portable: of_cluster.portable, ..self.clone() })
     }
 
     /// Encrypts `plain` for a purpose, a context string such as `secret key of ACCESS_KEY`. The purpose is not stored,

@@ -38,6 +38,8 @@ impl Applier<'_> {
             self.check_quota_for_part(*bucket, content.size, old.as_ref().map_or(0, |old| old.size))?;
         }
 
+        self.save_before_change(place, &slot)?;
+        set.id = self.unshare_annotations(set.id)?;
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release(&old.body)?;
@@ -74,7 +76,8 @@ impl Applier<'_> {
         }
         self.check_quota_for_version(place, versioning, old.as_ref(), (bytes, 0))?;
 
-        let NewContent { size, etag, checksum, attributes, body } = object.clone();
+        let NewContent { size, etag, checksum, mut attributes, body } = object.clone();
+        attributes.labels.retain(|(label, _)| *label != Label::Replication);
         let content = Content { size, etag, checksum, owner: *owner, attributes };
         let mut outcome = self.put_object(place, condition, content, &body)?;
         if let Outcome::Version(record) = &mut outcome {

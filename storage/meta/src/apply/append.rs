@@ -2,7 +2,7 @@
 //! as chunks.
 
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Body, Checksum, ChecksumKind, ETag, VersionRecord, Versioning};
+use cairn_storage_api::meta::record::{Body, Checksum, ChecksumKind, ETag, Label, VersionRecord, Versioning};
 use cairn_storage_base::types::{ManifestId, VersionId};
 
 use super::objects::Place;
@@ -52,18 +52,16 @@ impl Applier<'_> {
         self.check_touch(body)?;
         require(!self.overlay.contains(&self.keys.manifest(manifest))?)?;
         let grown = record.size.checked_add(size).ok_or(Rejection::Invalid)?;
-        let parts = match &record.body {
-            Body::Manifest(id) => Some((*id, self.manifest(*id)?)).filter(|(_, header)| count(header).is_some()),
-            _ => None,
-        };
-        if parts.as_ref().and_then(|(_, header)| count(header)).unwrap_or(1) >= MAX_PARTS {
+        if self.parts_manifest(&record.body)?.and_then(|(_, header)| count(&header)).unwrap_or(1) >= MAX_PARTS {
             return Err(Rejection::LimitExceeded.into());
         }
         self.check_quota_for_part(place.0, size, 0)?;
 
+        // Save first: the row's reference keeps the manifest from growing in place.
+        self.save_before_change(place, &slot)?;
         let added =
             PartEntry { number: 2, size, body: self.write_body(body, size)?, checksum: append.part_checksum.cloned() };
-        let id = match parts {
+        let id = match self.parts_manifest(&record.body)? {
             Some((id, header)) if header.holders == 1 => {
                 self.add_part(id, header, added)?;
                 id
@@ -97,8 +95,15 @@ impl Applier<'_> {
         (record.version, record.modified_ms) = (self.place, self.timestamp_ms);
         (record.size, record.etag, record.checksum) = (grown, append.etag, append.checksum.cloned());
         record.body = Body::Manifest(id);
+        record.attributes.set_label(Label::Replication, None);
         self.overlay.put(slot, &record)?;
         Ok(Outcome::Version(Box::new(record)))
+    }
+
+    /// Returns the manifest of a body that consists of parts.
+    fn parts_manifest(&self, body: &Body) -> Result<Option<(ManifestId, ManifestHeader)>, MetaError> {
+        let Body::Manifest(id) = body else { return Ok(None) };
+        Ok(Some((*id, self.manifest(*id)?)).filter(|(_, header)| count(header).is_some()))
     }
 
     /// Adds a part in place to a manifest that only one version references.

@@ -110,7 +110,9 @@ impl Applier<'_> {
         match body {
             Body::Empty | Body::DeleteMarker => Ok(()),
             Body::Inline(id) => {
-                self.overlay.delete(self.keys.inline(*id));
+                if !self.remove_holder(|keys| keys.shared_body(*id))? {
+                    self.overlay.delete(self.keys.inline(*id));
+                }
                 Ok(())
             }
             Body::Manifest(id) => self.release_manifest(*id, self.state.time_ms),

@@ -78,6 +78,7 @@ impl Applier<'_> {
         if record.sealed {
             return Err(Rejection::UnknownBucket.into());
         }
+        self.check_no_snapshots(bucket)?;
         let empty = self.overlay.is_empty(&self.keys.current_of(bucket, b""))?
             && self.overlay.is_empty(&self.keys.versions_of(bucket, b""))?;
         if !empty {
@@ -88,13 +89,14 @@ impl Applier<'_> {
         self.put_bucket(bucket, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
         self.overlay.put(self.keys.sealed_bucket(bucket), &Flag)?;
         self.put_usage(bucket, None)?;
+        self.end_history(bucket)?;
         self.overlay.delete(self.keys.bookmark(bucket));
         decrease(&mut self.state.statistics.buckets, 1);
         Ok(Outcome::Bucket(record))
     }
 
     /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed (deleted) bucket. A sealed bucket has
-    /// no versions, so only uploads, settings and its record remain.
+    /// no versions, so only uploads, history, settings and its record remain.
     pub(super) fn purge_bucket(&mut self, bucket: BucketId, limit: u32) -> Applied<Outcome> {
         match self.overlay.load(&self.keys.bucket(bucket))? {
             Some(StoredBucket::Kept { record, .. }) if record.sealed => {}
@@ -123,6 +125,8 @@ impl Applier<'_> {
             self.overlay.delete(self.keys.completed_order(completed.completed_ms, completed.id));
             left = left.saturating_sub(1);
         }
+        self.purge_history(bucket, &mut left)?;
+        self.purge_replication(bucket, &mut left)?;
         for (key, _) in self.overlay.scan(&self.keys.settings_of(bucket), left as usize)? {
             let setting = setting_in(&key).ok_or_else(|| MetaError::corrupt("setting", &key))?;
             self.overlay.delete(self.keys.setting(bucket, setting));

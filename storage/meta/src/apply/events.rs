@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, LockChange, Outcome, Rejection};
+use cairn_storage_api::meta::history::{Copied, CopyKey, HistoryCommand, HistoryOutcome};
 use cairn_storage_api::meta::notification::{self, Rule};
 use cairn_storage_api::meta::record::{
     Author, ChangedAnnotation, Destination, ETag, Event, EventKind, EventQueue, Label, Origin, Setting, VersionRecord,
@@ -52,19 +53,22 @@ fn removals<'c>(
     deletions: &[Result<Deletion, Rejection>],
     way: Origin,
 ) -> Vec<Change<'c>> {
+    let done = targets.zip(deletions).filter_map(|(target, deletion)| Some((target, *deletion.as_ref().ok()?)));
+    done.filter_map(|(target, deletion)| removal(&target.key, deletion, way)).collect()
+}
+
+/// Describes a deletion; `None` if there was nothing to delete.
+fn removal(key: &str, deletion: Deletion, way: Origin) -> Option<Change<'_>> {
     let (removed, marked) = match way {
         Origin::Lifecycle => (EventKind::ExpireDelete, EventKind::ExpireMark),
         _ => (EventKind::Delete, EventKind::Mark),
     };
-    let change = |(target, deletion): (&'c DeleteTarget, &Result<Deletion, Rejection>)| {
-        let (kind, version, null) = match *deletion {
-            Ok(Deletion::Removed { version, null, .. }) => (removed.clone(), version, null),
-            Ok(Deletion::Marked { version, null }) => (marked.clone(), version, null),
-            Ok(Deletion::Nothing) | Err(_) => return None,
-        };
-        Some(Change { key: &target.key, kind, object: None, version: (!null).then_some(version) })
+    let (kind, version, null) = match deletion {
+        Deletion::Removed { version, null, .. } => (removed, version, null),
+        Deletion::Marked { version, null } => (marked, version, null),
+        Deletion::Nothing => return None,
     };
-    targets.zip(deletions).filter_map(change).collect()
+    Some(Change { key, kind, object: None, version: (!null).then_some(version) })
 }
 
 impl Applier<'_> {
@@ -161,6 +165,12 @@ impl Applier<'_> {
             (Command::ExpireVersions { bucket, targets, .. }, Outcome::Deletions(deletions)) => {
                 Some((*bucket, removals(targets.iter().map(|(target, ..)| target), deletions, way)))
             }
+            (Command::History(command), Outcome::History(outcome)) => match (&**command, &**outcome) {
+                (HistoryCommand::Copy { bucket, keys, .. }, HistoryOutcome::Copied(results)) => {
+                    Some((*bucket, self.copies(*bucket, keys, results)?))
+                }
+                _ => None,
+            },
             (Command::SetLabel { bucket, key, version, label, value, .. }, _) => {
                 let kind = match (label, value) {
                     (Label::Tags, Some(_)) => EventKind::PutTags,
@@ -170,7 +180,12 @@ impl Applier<'_> {
                         EventKind::Transition(Destination { class: String::from_utf8_lossy(class).into_owned() })
                     }
                     (
-                        Label::Lock | Label::Initiator | Label::Encryption | Label::StorageClass | Label::Annotations,
+                        Label::Lock
+                        | Label::Initiator
+                        | Label::Encryption
+                        | Label::StorageClass
+                        | Label::Annotations
+                        | Label::Replication,
                         _,
                     ) => return Ok(None),
                 };
@@ -187,6 +202,27 @@ impl Applier<'_> {
             }
             _ => None,
         })
+    }
+
+    /// Returns one change for each key that a restore or a fork wrote or deleted.
+    fn copies<'c>(
+        &self,
+        bucket: BucketId,
+        keys: &'c [CopyKey],
+        results: &[Result<Copied, Rejection>],
+    ) -> Result<Vec<Change<'c>>, MetaError> {
+        let mut changes = Vec::new();
+        for (CopyKey { key, .. }, result) in keys.iter().zip(results) {
+            changes.extend(match result {
+                Ok(Copied::Written { version, .. }) => {
+                    let written = self.load_version((bucket, key), *version)?;
+                    written.map(|(_, record)| Change::of(key, EventKind::Copy, &record))
+                }
+                Ok(Copied::Deleted(deletion)) => removal(key, *deletion, Origin::Request),
+                Err(_) => None,
+            });
+        }
+        Ok(changes)
     }
 
     fn queue_event(&mut self, target: &str, event: &Event) -> Result<(), MetaError> {

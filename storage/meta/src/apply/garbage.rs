@@ -57,9 +57,13 @@ impl Applier<'_> {
     pub(super) fn collect_garbage(&mut self, limit: u32, grace_ms: u64) -> Applied<Outcome> {
         let limit = limit.max(1);
         let mut left = limit;
+        let history = self.collect_history(&mut left)?;
+        let is_held = self.is_held_for_backup()?;
         let annotations = self.collect_annotations(&mut left)?;
         let garbage = match self.state.time_ms.checked_sub(grace_ms) {
-            Some(horizon) if self.state.brought_ms <= horizon => self.collect_manifests(horizon, &mut left)?,
+            Some(horizon) if !is_held && self.state.brought_ms <= horizon => {
+                self.collect_manifests(horizon, &mut left)?
+            }
             _ => false,
         };
         let late = self.redate_future_garbage()?;
@@ -69,7 +73,7 @@ impl Applier<'_> {
         };
         let feeds = self.collect_feeds(&mut left)?;
         let uncounted = self.count_usage(limit)?;
-        let more = annotations || garbage || late || completed || feeds || uncounted;
+        let more = history || annotations || garbage || late || completed || feeds || uncounted;
         Ok(Outcome::Progress { taken: limit - left, more })
     }
 

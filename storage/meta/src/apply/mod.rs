@@ -3,17 +3,20 @@
 
 mod annotations;
 mod append;
+mod backup;
 mod bodies;
 mod buckets;
 mod events;
 mod feeds;
 mod garbage;
+mod history;
 mod identities;
 mod level;
 mod objects;
 mod operations;
 mod quota;
 mod repair;
+mod replication;
 mod root;
 mod settings;
 mod shares;
@@ -28,6 +31,7 @@ use cairn_storage_base::types::{BucketId, GroupId, ROOT_GROUP, UnixMillis, Versi
 use crate::error::MetaError;
 use crate::overlay::{Overlay, Read};
 use crate::schema::Keys;
+use crate::stored::backup::Origin;
 use crate::stored::{GroupState, StoredBucket};
 
 /// The longest object key, in bytes of UTF-8. Source: the S3 user guide, "Naming Amazon S3 objects".
@@ -59,11 +63,12 @@ type Applied<T> = Result<T, Failure>;
 pub(crate) struct Applier<'a> {
     pub(crate) overlay: Overlay<'a>,
     pub(crate) state: GroupState,
+    pub(crate) origin: Origin,
     /// Whether any bucket record was written, which invalidates the cached settings epochs.
     pub(crate) changes_buckets: bool,
     keys: Keys,
     group: GroupId,
-    /// The log position of the command being applied.
+    /// The log position of the command being applied, plus the version base of a restored group.
     pub(crate) place: VersionId,
     /// The positions of commands to reject without running them, because they read damaged records.
     pub(crate) skipped: &'a [VersionId],
@@ -78,6 +83,7 @@ impl<'a> Applier<'a> {
         Self {
             overlay,
             state,
+            origin: Origin::default(),
             changes_buckets: false,
             keys,
             group,
@@ -98,7 +104,7 @@ impl<'a> Applier<'a> {
         self.expire_operations();
         let mut results = Vec::with_capacity(batch.envelopes.len());
         for (position, envelope) in (0..).zip(&batch.envelopes) {
-            self.place = VersionId { log_index, position };
+            self.place = VersionId { log_index: log_index.saturating_add(self.origin.version_base), position };
             results.push(self.envelope(envelope)?);
         }
         Ok(results)
@@ -111,7 +117,8 @@ impl<'a> Applier<'a> {
         if let Some(known) = self.known_result(envelope.operation)? {
             return Ok(known);
         }
-        let result = match self.check_settings_epochs(&envelope.judged).and_then(|()| self.command(&envelope.command)) {
+        let checked = self.check_settings_epochs(&envelope.judged);
+        let result = match checked.and_then(|()| self.command_with_replication(envelope)) {
             Ok(outcome) => {
                 if let Some(author) = &envelope.author {
                     self.emit_events(&envelope.command, &outcome, author)?;
@@ -126,6 +133,7 @@ impl<'a> Applier<'a> {
 
     fn command(&mut self, command: &Command) -> Applied<Outcome> {
         self.check_level(command.level())?;
+        self.check_not_loading(command)?;
         let root = self.group == ROOT_GROUP;
         match command {
             Command::Nothing => Ok(Outcome::Done),
@@ -134,10 +142,13 @@ impl<'a> Applier<'a> {
                 Ok(Outcome::Done)
             }
             Command::SetLevel { level } => self.set_level(*level),
+            Command::Backup(command) => self.backup(command),
             Command::Root(command) if root => self.root(command),
             Command::Iam { judged, command } if root => self.iam(judged.as_deref(), command),
             Command::Root(_) | Command::Iam { .. } => Err(Rejection::Invalid.into()),
             _ if root => Err(Rejection::Invalid.into()),
+            Command::History(command) => self.history(command),
+            Command::Replication(command) => self.replication(command),
             Command::CreateBucket { bucket } => self.create_bucket(bucket),
             Command::SealBucket { bucket } => self.seal_bucket(*bucket),
             Command::PurgeBucket { bucket, limit } => self.purge_bucket(*bucket, *limit),

@@ -5,6 +5,7 @@ use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, Wr
 use cairn_storage_api::meta::record::{
     AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
 };
+use cairn_storage_api::meta::replication::Status;
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
 use super::{Applied, Applier, check_key, decrease, increase, require};
@@ -81,8 +82,10 @@ impl Applier<'_> {
         let old = self.current(place)?;
         condition.judge(old.as_ref().map(|old| &old.etag))?;
 
-        let attributes = source.attributes.unwrap_or(Attributes { labels: source.labels.to_vec(), ..from.attributes });
+        let mut attributes =
+            source.attributes.unwrap_or(Attributes { labels: source.labels.to_vec(), ..from.attributes });
         require(attributes.has_good_labels())?;
+        attributes.set_label(Label::Replication, None);
         self.check_quota_for_version(place, versioning, old.as_ref(), (from.size, 0))?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
         let body = self.share(&from.body, inline_id)?;
@@ -128,7 +131,9 @@ impl Applier<'_> {
         }
 
         self.retire_current(place, versioning, old.as_ref())?;
+        self.save_before_change(source, &slot)?;
         self.overlay.delete(slot);
+        record.attributes.set_label(Label::Replication, None);
         // A new version id lets readers of the key's previous object detect the change.
         record.version = self.place;
         self.overlay.put(self.key_of(place), &record)?;
@@ -165,6 +170,9 @@ impl Applier<'_> {
         }
         record.attributes.set_label(label, value.cloned());
         require(record.attributes.has_good_labels())?;
+        if label != Label::Replication && expected != value {
+            self.save_before_change(place, &slot)?;
+        }
         self.overlay.put(slot, &record)?;
         Ok(Outcome::Done)
     }
@@ -197,16 +205,31 @@ impl Applier<'_> {
         old: Option<VersionHead>,
     ) -> Result<Outcome, MetaError> {
         let Content { size, etag, checksum, owner, mut attributes } = content;
-        // An annotation set is never shared between versions.
+        // The new version holds no reference to the annotation set that a command may name.
         attributes.set_label(Label::Annotations, None);
-        self.retire_current(place, versioning, old.as_ref())?;
+        // A command may declare a replica. Any other status belongs to the version that it was read from.
+        let is_replica = |status: &Bytes| matches!(Status::decode(status), Some(Status::Replica { .. }));
+        attributes.labels.retain(|(label, value)| *label != Label::Replication || is_replica(value));
         let (version, modified_ms, null) = (self.place, self.timestamp_ms, versioning != Versioning::Enabled);
         let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
-        self.overlay.put(self.key_of(place), &record)?;
-        increase(&mut self.state.statistics.objects, 1);
-        increase(&mut self.state.statistics.object_bytes, size);
-        self.adjust_usage(place, increase, (1, size))?;
+        self.replace_current(place, versioning, old.as_ref(), &record, size)?;
         Ok(Outcome::Version(Box::new(record)))
+    }
+
+    /// Stores `record` as the current version in place of `old`. With its annotations it has `bytes` bytes.
+    pub(super) fn replace_current(
+        &mut self,
+        place: Place<'_>,
+        versioning: Versioning,
+        old: Option<&VersionHead>,
+        record: &VersionRecord,
+        bytes: u64,
+    ) -> Result<(), MetaError> {
+        self.retire_current(place, versioning, old)?;
+        self.overlay.put(self.key_of(place), record)?;
+        increase(&mut self.state.statistics.objects, 1);
+        increase(&mut self.state.statistics.object_bytes, record.size);
+        self.adjust_usage(place, increase, (1, bytes))
     }
 
     /// Returns the database key of the current version.

@@ -12,7 +12,9 @@ use super::{Applied, Applier, increase};
 use crate::error::MetaError;
 use crate::list::text;
 use crate::overlay::{Pair, Read};
+use crate::schema::history::row_key;
 use crate::schema::{KeyRange, current_key, sealed_id, upload_key, versioned_key};
+use crate::stored::history::Row;
 use crate::stored::{self, Flag, VersionHead};
 
 /// How many rows (versions, uploads and parts) the command that sets a quota counts toward the bucket's usage;
@@ -100,13 +102,14 @@ impl Applier<'_> {
         self.put_usage(bucket, Some(&usage))
     }
 
-    /// Returns the first object key at or after `from` that has versions or open uploads.
+    /// Returns the first object key at or after `from` that has versions, history or open uploads.
     fn first_key(&self, bucket: BucketId, from: &[u8]) -> Result<Option<String>, MetaError> {
         type KeyOf = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
         let keys = &self.keys;
-        let places: [(KeyRange, Vec<u8>, KeyOf); 3] = [
+        let places: [(KeyRange, Vec<u8>, KeyOf); 4] = [
             (keys.current_of(bucket, b""), keys.current(bucket, from).bytes, current_key),
             (keys.versions_of(bucket, b""), keys.versions_to(bucket, from).from, versioned_key),
+            (keys.rows_of(bucket, b""), keys.rows_to(bucket, from).from, row_key),
             (keys.uploads_of(bucket, b""), keys.uploads_to(bucket, from).from, upload_key),
         ];
         let mut first: Option<String> = None;
@@ -121,7 +124,8 @@ impl Applier<'_> {
         Ok(first)
     }
 
-    /// Returns the usage of an object key's versions and open upload parts. Subtracts the rows read from `left`.
+    /// Returns the usage of an object key's versions, history and open upload parts. Subtracts the rows read from
+    /// `left`.
     fn held_by(&self, place: Place<'_>, left: &mut u32) -> Result<Held, MetaError> {
         let (bucket, key) = (place.0, place.1.as_bytes());
         let (mut objects, mut bytes) = (0, 0);
@@ -136,6 +140,13 @@ impl Applier<'_> {
                 let (count, size) = held(&version);
                 increase(&mut objects, count);
                 increase(&mut bytes, size);
+            }
+        }
+        let mut history = self.keys.rows_to(bucket, key);
+        while let Some(page) = self.next_page(&mut history, left)? {
+            for (raw, value) in page {
+                let Row(saved) = stored::decode::<Row<VersionHead>>(&value, &raw)?;
+                increase(&mut bytes, saved.map_or(0, |saved| held(&saved).1));
             }
         }
         let mut uploads = self.keys.uploads_to(bucket, key);
@@ -207,6 +218,7 @@ impl Applier<'_> {
                 null.as_ref().map_or((0, 0), held)
             }
         };
+        let size = size.saturating_add(self.bytes_to_save(place, old)?);
         self.check_quota(place.0, &usage, (1, size), (objects, bytes.saturating_add(parts)))
     }
 

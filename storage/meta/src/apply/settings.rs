@@ -30,6 +30,12 @@ impl Applier<'_> {
             versioning = value.and_then(|value| Versioning::named(value)).ok_or(Rejection::Invalid)?;
             let is_lockable = self.overlay.contains(&self.keys.setting(bucket, Setting::ObjectLock))?;
             require(versioning == Versioning::Enabled || !is_lockable)?;
+            // Replication needs versioning too: a null version could be overwritten before it is sent.
+            let replicates = self.overlay.contains(&self.keys.setting(bucket, Setting::Replication))?;
+            require(versioning == Versioning::Enabled || !replicates)?;
+        }
+        if setting == Setting::Replication {
+            require(value.is_none() || versioning == Versioning::Enabled)?;
         }
         if setting == Setting::ObjectLock {
             // Object Lock requires versioning: a null version could be overwritten despite its lock.
@@ -42,6 +48,9 @@ impl Applier<'_> {
         }
 
         let epoch = epoch.checked_add(1).ok_or(Rejection::Invalid)?;
+        if setting == Setting::Replication {
+            self.change_replication_rules(bucket, value)?;
+        }
         match value {
             Some(value) => self.overlay.put(slot, &StoredSetting(value.clone()))?,
             None => self.overlay.delete(slot),

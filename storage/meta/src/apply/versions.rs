@@ -101,8 +101,9 @@ impl Applier<'_> {
             self.overlay.delete(self.keys.null_version(bucket, place.1.as_bytes()));
         }
         let was_current = slot.cf == Cf::Current;
+        let is_saved = was_current && self.save_before_replacing(place, true)?;
         self.overlay.delete(slot);
-        self.drop_version(place, &old)?;
+        self.drop_version(place, &old, is_saved)?;
         if versioning != Versioning::Unversioned {
             let known = newest.filter(|(key, _)| *key == place.1).map(|(_, version)| version);
             let left = self.promote(place, if was_current { Some(old.version) } else { known })?;
@@ -134,6 +135,7 @@ impl Applier<'_> {
         }
         record.attributes.set_label(Label::Lock, lock.encode());
         require(record.attributes.has_good_labels())?;
+        self.save_before_change(place, &slot)?;
         self.overlay.put(slot, &record)?;
         Ok(Outcome::Done)
     }
@@ -153,8 +155,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Makes the current version `old` noncurrent or drops it, as versioning requires. The caller then writes or
-    /// deletes the key in `Cf::Current`.
+    /// Makes the current version `old` noncurrent or drops it, as versioning requires, and saves it in the bucket's
+    /// history. The caller then writes or deletes the key in `Cf::Current`.
     pub(super) fn retire_current(
         &mut self,
         place: Place<'_>,
@@ -166,12 +168,16 @@ impl Applier<'_> {
             Versioning::Enabled => true,
             Versioning::Suspended => !old.null,
         };
+        let is_saved = self.save_before_replacing(place, old.is_some())?;
         match old {
             Some(old) if is_kept(old) => {
+                if is_saved {
+                    self.hold_content(&old.body, old.annotations)?;
+                }
                 self.overlay.rename(self.key_of(place), self.version_key(place, old.version))?;
                 self.record_null_version(place, old.version, old.null)?;
             }
-            Some(old) => self.drop_version(place, old)?,
+            Some(old) => self.drop_version(place, old, is_saved)?,
             None => {}
         }
         if versioning == Versioning::Suspended {
@@ -181,7 +187,7 @@ impl Applier<'_> {
     }
 
     /// Hides an object behind a delete marker.
-    fn mark_deleted(
+    pub(super) fn mark_deleted(
         &mut self,
         place: Place<'_>,
         owner: UserId,
@@ -221,6 +227,7 @@ impl Applier<'_> {
         let Some((key, value)) = self.overlay.scan(&rest, 1)?.pop() else { return Ok(None) };
         let newest: VersionHead = stored::decode(&value, &key)?;
         if !newest.is_delete_marker() {
+            self.save_before_replacing(place, false)?;
             if newest.null {
                 self.overlay.delete(self.keys.null_version(place.0, place.1.as_bytes()));
             }
@@ -238,7 +245,7 @@ impl Applier<'_> {
             self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("null version", &slot.bytes))?;
         self.overlay.delete(pointer);
         self.overlay.delete(slot);
-        self.drop_version(place, &old)
+        self.drop_version(place, &old, false)
     }
 
     fn record_null_version(&mut self, place: Place<'_>, version: VersionId, null: bool) -> Result<(), MetaError> {
@@ -248,17 +255,15 @@ impl Applier<'_> {
         }
     }
 
-    /// Updates statistics and usage for a removed version, and releases its body and annotations.
-    fn drop_version(&mut self, place: Place<'_>, old: &VersionHead) -> Result<(), MetaError> {
+    /// Updates statistics and usage for a removed version, and releases its body and annotations. If it `is_saved`,
+    /// they pass to its history row instead.
+    fn drop_version(&mut self, place: Place<'_>, old: &VersionHead, is_saved: bool) -> Result<(), MetaError> {
         if !old.is_delete_marker() {
             decrease(&mut self.state.statistics.objects, 1);
             decrease(&mut self.state.statistics.object_bytes, old.size);
         }
         self.adjust_usage(place, decrease, held(old))?;
-        if let Some(set) = old.annotations {
-            self.overlay.put(self.keys.dead_annotations(set.id), &set.id)?;
-        }
-        self.release(&old.body)
+        if is_saved { Ok(()) } else { self.release_content(&old.body, old.annotations) }
     }
 
     fn version_key(&self, (bucket, key): Place<'_>, version: VersionId) -> Key {

@@ -6,9 +6,13 @@
 //! ensures that no key is a prefix of another.
 
 mod annotations;
+pub(crate) mod backup;
 mod events;
+pub(crate) mod history;
 mod identities;
 mod parts;
+pub(crate) mod replication;
+mod tables;
 mod usage;
 
 use std::borrow::Cow;
@@ -22,6 +26,8 @@ pub(crate) use identities::{HolderId, user_in};
 pub(crate) use parts::{
     bucket_in_setting_key, name_after, page_place, referenced_hash, referring_manifest, sealed_id, setting_in,
 };
+
+pub(crate) use tables::Table;
 
 /// The schema that this release writes, and the newest that it reads.
 pub(crate) const SCHEMA: u32 = 1;
@@ -160,62 +166,6 @@ pub(crate) fn successor(prefix: &[u8]) -> Vec<u8> {
         }
     }
     vec![0xff; 4096]
-}
-
-/// The tables of [`Cf::General`]. Never reuse a tag.
-#[derive(Debug, Clone, Copy)]
-#[repr(u8)]
-pub(crate) enum Table {
-    Pointer = 0x01,
-    State = 0x02,
-    Marker = 0x03,
-    Level = 0x04,
-    Bucket = 0x10,
-    SealedBucket = 0x11,
-    Setting = 0x12,
-    NullVersion = 0x13,
-    Usage = 0x14,
-    Uncounted = 0x15,
-    Share = 0x17,
-    Annotation = 0x18,
-    DeadAnnotations = 0x19,
-    Bookmark = 0x1f,
-    UploadHandle = 0x20,
-    Upload = 0x21,
-    Part = 0x22,
-    Completed = 0x23,
-    CompletedOrder = 0x24,
-    UploadCount = 0x25,
-    UploadUser = 0x26,
-    UserUploadCount = 0x27,
-    Garbage = 0x30,
-    Repair = 0x38,
-    RepairOrder = 0x39,
-    Map = 0x40,
-    Pressure = 0x43,
-    User = 0x48,
-    UserByName = 0x49,
-    UserByAccessKey = 0x4a,
-    RootUser = 0x4b,
-    UserEpoch = 0x4c,
-    Directory = 0x50,
-    DirectoryByOwner = 0x51,
-    DirectoryUnfinished = 0x52,
-    Rights = 0x58,
-    AccessKey = 0x59,
-    AccessKeyByUser = 0x5a,
-    UserGroup = 0x5b,
-    GroupByMember = 0x5c,
-    Policy = 0x5d,
-    Attachment = 0x5e,
-    IdentityTotals = 0x5f,
-    Role = 0x60,
-    Details = 0x61,
-    Provider = 0x62,
-    EventQueue = 0x68,
-    Event = 0x69,
-    Feed = 0x6a,
-    FeedEvent = 0x6b,
 }
 
 /// Where a page of a manifest starts: its first byte, and its first entry (parts may be empty, and share an offset).

@@ -6,6 +6,7 @@ mod salvage;
 use std::borrow::Borrow;
 use std::sync::Arc;
 
+use cairn_storage_api::meta::backup::BackupStatus;
 use cairn_storage_api::meta::command::{Batch, Outcome, Rejection};
 use cairn_storage_api::meta::query::{Answer, Query};
 use cairn_storage_base::types::{GroupId, VersionId};
@@ -14,9 +15,10 @@ use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use crate::apply::Applier;
 use crate::error::MetaError;
-use crate::overlay::{Overlay, handle};
+use crate::overlay::{Overlay, Read, handle};
 use crate::queries;
 use crate::schema::{self, Cf, FIRST_GENERATION, KeyRange, Keys, SCHEMA};
+use crate::stored::backup::{Holds, Loading, Origin, VersionBase};
 use crate::stored::{self, GroupState, Marker, Pointer, Stored};
 use crate::view::{Epochs, View};
 
@@ -40,6 +42,7 @@ pub struct GroupStore {
 #[derive(Default)]
 pub(crate) struct Live {
     pub state: GroupState,
+    pub origin: Origin,
     pub marker: Option<Vec<u8>>,
     /// Whether the database has the record that names the active generation.
     pub pointed: bool,
@@ -114,14 +117,14 @@ impl GroupStore {
         let generation = *self.generation.read();
         let keys = Keys::new(self.group, generation);
         let mut applier = Applier::new(Overlay::new(&self.db), keys, self.group, live.state.clone());
-        applier.skipped = skipped;
+        (applier.skipped, applier.origin) = (skipped, live.origin);
         let mut results = Vec::with_capacity(entries.len());
         for (log_index, batch) in entries {
             let result = applier.entry(*log_index, batch.borrow());
             results.push(result.inspect_err(|_| *failed = applier.place)?);
         }
 
-        let Applier { mut overlay, state, changes_buckets, .. } = applier;
+        let Applier { mut overlay, state, origin, changes_buckets, .. } = applier;
         if !live.pointed {
             overlay.put(schema::pointer(self.group), &Pointer { schema: SCHEMA, generation })?;
         }
@@ -135,13 +138,16 @@ impl GroupStore {
         } else {
             self.db.write_opt(batch, &unsynced)?;
         }
-        *live = Live { state, marker: Some(marker.to_vec()), pointed: true };
+        *live = Live { state, origin, marker: Some(marker.to_vec()), pointed: true };
         Ok(results)
     }
 
     /// Evaluates a query against the applied state. Blocks on the database.
     pub fn query(&self, query: &Query) -> Result<Answer, MetaError> {
-        queries::evaluate(&self.view(), self.group, query)
+        match query {
+            Query::Backup => backup_status(&self.view()),
+            query => queries::evaluate(&self.view(), self.group, query),
+        }
     }
 
     /// Evaluates a query without disk I/O. Returns `None` if the query needs the disk or may read many keys.
@@ -227,8 +233,17 @@ impl Live {
     pub(crate) fn load(db: &DB, keys: Keys, pointed: bool) -> Result<Self, MetaError> {
         let state: Option<GroupState> = load(db, &keys.state())?;
         let marker: Option<Marker> = load(db, &keys.marker())?;
-        Ok(Self { state: state.unwrap_or_default(), marker: marker.map(|marker| marker.0.into()), pointed })
+        let loading: Option<Loading> = load(db, &keys.loading())?;
+        let VersionBase(version_base) = load(db, &keys.version_base())?.unwrap_or_default();
+        let origin = Origin { is_loading: loading.is_some_and(|loading| !loading.is_finished), version_base };
+        Ok(Self { state: state.unwrap_or_default(), origin, marker: marker.map(|marker| marker.0.into()), pointed })
     }
+}
+
+/// Evaluates `Query::Backup`.
+fn backup_status(view: &View<'_>) -> Result<Answer, MetaError> {
+    let Holds(holds) = view.load(&view.keys.backup_holds())?.unwrap_or_default();
+    Ok(Answer::Backup(Box::new(BackupStatus { holds, last_completed: view.load(&view.keys.last_backup())? })))
 }
 
 /// Options for a write that must be durable before anything depends on it.

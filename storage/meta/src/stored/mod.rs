@@ -6,8 +6,11 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod backup;
 mod fields;
 mod group;
+pub(crate) mod history;
+pub(crate) mod replication;
 mod version;
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_api::meta::lifecycle::Bookmark;
@@ -60,7 +63,7 @@ pub(crate) fn decode<T: Stored>(bytes: &[u8], key: &[u8]) -> Result<T, MetaError
         .ok_or_else(|| MetaError::corrupt(T::TYPE_NAME, key))
 }
 
-fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(value)
 }
@@ -68,7 +71,7 @@ fn exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 /// Implements `Stored` for types whose only version is their derived serde encoding.
 macro_rules! stored {
     ($($type:ty, $what:literal;)*) => {$(
-        impl Stored for $type {
+        impl $crate::stored::Stored for $type {
             const TYPE_NAME: &'static str = $what;
 
             fn write(&self, out: Vec<u8>) -> postcard::Result<Vec<u8>> {
@@ -76,11 +79,13 @@ macro_rules! stored {
             }
 
             fn read(version: u8, bytes: &[u8]) -> Option<Self> {
-                (version == 1).then(|| exact(bytes)).flatten()
+                (version == 1).then(|| $crate::stored::exact(bytes)).flatten()
             }
         }
     )*};
 }
+
+pub(crate) use stored;
 
 stored! {
     Pointer, "generation pointer";

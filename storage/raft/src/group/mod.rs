@@ -1,5 +1,6 @@
 //! The running replicas of this process, and the messages between the members of a group.
 
+mod export;
 mod heartbeat;
 pub(crate) mod message;
 pub(crate) mod network;

@@ -23,6 +23,14 @@ use crate::proposer::RequestFailure;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
+/// Returns the read index of `leader`, which also confirms that it led at some time during this call.
+pub(super) async fn read_index(leader: &Replica, replicas: &[Arc<Replica>]) -> Result<u64, RequestFailure> {
+    match local_read_index(leader, replicas) {
+        Some(index) => Ok(index),
+        None => leader.rounds.read_index().await,
+    }
+}
+
 /// Returns the read index of `leader` using only the replicas in this process, or `None` if they cannot confirm it.
 ///
 /// Correctness: let the read begin at t0. After t0 we take the committed index. The log store records that index before

@@ -19,6 +19,7 @@ use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::export::Exports;
 use super::heartbeat::HeartbeatState;
 use super::read::ReadRounds;
 use super::space::SpaceLevels;
@@ -63,6 +64,7 @@ pub(crate) struct Replica {
     pub(crate) incoming: Mutex<Option<Incoming>>,
     pub(crate) installing: Mutex<Option<Installing>>,
     pub(crate) sending: Arc<OutgoingSnapshots>,
+    pub(super) exports: Arc<Exports>,
     pub(crate) stopped: AtomicBool,
     pub(crate) pulse: HeartbeatState,
     pub(crate) rooms: Arc<SpaceLevels>,
@@ -325,6 +327,7 @@ impl Replica {
         self.gate.resume(None);
         self.hand_over(stay).await;
         self.stopped.store(true, Ordering::Release);
+        self.exports.close();
         // Spawned so that the shutdown is never cancelled halfway. openraft would lose its task's result, and panic in
         // any later caller, such as a leader that has sent it entries.
         let raft = self.raft.clone();

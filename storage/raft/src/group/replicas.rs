@@ -250,6 +250,7 @@ impl Replicas {
             incoming: Mutex::default(),
             installing: Mutex::default(),
             sending: Arc::default(),
+            exports: Arc::default(),
             stopped: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
         });

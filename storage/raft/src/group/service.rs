@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{MetaService, ServiceError};
+use cairn_storage_api::meta::backup::ExportAnswer;
 use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, GroupId, MAX_COMMAND_LEN, ReplicaId};
@@ -16,8 +17,9 @@ use openraft::raft::TransferLeaderRequest;
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
+use super::export;
 use super::message::{Address, Body, Message, Reply};
-use super::read::{leased_object, local_read_index};
+use super::read::{leased_object, read_index};
 use super::replica::Replica;
 use super::replicas::{ChangeError, Inner, Replicas};
 use crate::consensus::{LogId, SnapshotMeta, codec};
@@ -199,6 +201,9 @@ impl Replicas {
     }
 
     async fn query_anywhere(&self, group: GroupId, query: Query) -> Result<Answer, ServiceError> {
+        if let Some(source) = export::source_of(&query) {
+            return Box::pin(self.query_source(group, source, query)).await;
+        }
         let mut attempts = Attempts::new(&self.inner, group);
         loop {
             let replicas = self.inner.replicas(group);
@@ -231,6 +236,27 @@ impl Replicas {
                 }
             };
             attempts.missed(missed).await?;
+        }
+    }
+
+    /// Requests a frame of an export from the replica that opened it, which may no longer lead.
+    async fn query_source(
+        &self,
+        group: GroupId,
+        (replica, disk): (ReplicaId, DiskId),
+        query: Query,
+    ) -> Result<Answer, ServiceError> {
+        if let Some(source) = self.inner.find(group, replica) {
+            return Ok(source.export_frame(&query).await);
+        }
+        let stopped = || Answer::Export(ExportAnswer::Failed(format!("replica {replica} has stopped")));
+        if self.inner.has_disk(disk) {
+            return Ok(stopped());
+        }
+        match self.inner.send_request(group, replica, disk, Body::Query(Box::new(query))).await {
+            Ok(Reply::Query(answer)) => Ok(*answer),
+            Ok(Reply::Refused(_)) => Ok(stopped()),
+            _ => Err(ServiceError::Unavailable),
         }
     }
 
@@ -294,6 +320,9 @@ impl Replicas {
             return Reply::Refused(format!("replica {replica} of group {group} does not run here"));
         };
         match message.body {
+            Body::Query(query) if export::source_of(&query).is_some() => {
+                Reply::Query(Box::new(target.export_frame(&query).await))
+            }
             Body::Command(_) | Body::Query(_) | Body::AddLearner { .. } | Body::SetVoters(_) => {
                 serve_request(target, &replicas, message.body).await
             }
@@ -378,18 +407,17 @@ impl From<RequestFailure> for Reply {
     }
 }
 
-async fn query_here(leader: &Replica, replicas: &[Arc<Replica>], query: Query) -> Result<Answer, RequestFailure> {
+async fn query_here(leader: &Arc<Replica>, replicas: &[Arc<Replica>], query: Query) -> Result<Answer, RequestFailure> {
     if let Query::UserEpoch { known } = query {
         return Box::pin(watch_users(leader, known)).await;
     }
     if let Query::LeasedObject(query) = query {
         return Box::pin(leased_object(leader, query)).await;
     }
-    let index = match local_read_index(leader, replicas) {
-        Some(index) => index,
-        None => leader.rounds.read_index().await?,
-    };
-    leader.applied(index).await?;
+    if let Query::Export(request) = query {
+        return Box::pin(export::serve(leader, replicas, *request)).await.map(Answer::Export);
+    }
+    leader.applied(read_index(leader, replicas).await?).await?;
     leader.query(query).await
 }
 

@@ -20,7 +20,7 @@ use cairn_storage_api::status::{DiskNews, Overview};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId, ROOT_GROUP};
 use serde_json::{Value, json};
 
-use super::{events, repairs};
+use super::{events, repairs, replication};
 
 /// Timeout for a Raft group's statistics, so that a group without a leader does not block the status of the others.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,9 +62,10 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
         }
     });
     let newest_map = tokio::time::timeout(GROUP_TIMEOUT, gateway.client(pass).query(ROOT_GROUP, Query::Map));
-    let (statistics, events, reports, newest_map) = tokio::join!(
+    let (statistics, events, (backlogs, _), reports, newest_map) = tokio::join!(
         futures::future::join_all(queries),
         events::waiting(gateway, pass),
+        replication::backlogs(gateway, pass),
         gateway.client(pass).reports(),
         newest_map
     );
@@ -87,6 +88,7 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
         status["health"] = "degraded".into();
     }
     status["events"] = events;
+    status["replication"] = backlogs;
     status["level"] = gateway.client(pass).level().0.into();
     status["newest_level"] = Level::NEWEST.0.into();
     Ok(status)

@@ -21,6 +21,9 @@ const PIECES_PER_CALL: usize = 2000;
 /// The most pieces, on all disks together, that one step of a search of every disk asks about.
 const PIECES_PER_SEARCH: usize = 1 << 17;
 
+/// The corrupt pieces of each chunk, with their masks of bad blocks.
+type BadBlocks = HashMap<ChunkId, Vec<(ChunkId, u128)>>;
+
 /// Queries the assigned disks of each chunk in every form and, if they cannot serve it, the other disks. With `verify`,
 /// each disk reads and verifies its pieces. Pass at most a few thousand chunks.
 pub async fn locate(client: &Client, map: &ClusterMap, chunks: &[ChunkId], verify: bool) -> Vec<Copies> {
@@ -52,7 +55,7 @@ async fn locate_once(client: &Client, map: &ClusterMap, chunks: &[ChunkId], veri
         state: found.get(&(disk, id)).copied().unwrap_or(Copy::Missing),
     };
     let pieces: Vec<Vec<Piece>> = places.iter().map(|places| places.iter().map(piece).collect()).collect();
-    let evaluate = |at: usize, other: &[Piece], bad_blocks: &HashMap<ChunkId, Vec<u128>>| {
+    let evaluate = |at: usize, other: &[Piece], bad_blocks: &BadBlocks| {
         Copies::new(chunks[at], &pieces[at], other, bad_blocks.get(&chunks[at]).cloned().unwrap_or_default())
     };
     let mut all: Vec<Copies> = (0..chunks.len()).map(|at| evaluate(at, &[], &bad_blocks)).collect();
@@ -98,7 +101,7 @@ async fn query_copies(
     client: &Client,
     pairs: Vec<(DiskId, ChunkId)>,
     verify: bool,
-    bad_blocks: &mut HashMap<ChunkId, Vec<u128>>,
+    bad_blocks: &mut BadBlocks,
 ) -> HashMap<(DiskId, ChunkId), Copy> {
     let mut found = survey(client, pairs).await;
     if verify {
@@ -113,9 +116,9 @@ async fn query_copies(
             found.insert(place, (copy, masks.get(&place).and_then(|(_, mask)| *mask)));
         }
     }
-    for ((_, chunk), (_, mask)) in &found {
+    for ((_, piece), (_, mask)) in &found {
         if let Some(mask) = mask {
-            bad_blocks.entry(*chunk).or_default().push(*mask);
+            bad_blocks.entry(piece.chunk()).or_default().push((*piece, *mask));
         }
     }
     found.into_iter().map(|(place, (copy, _))| (place, copy)).collect()

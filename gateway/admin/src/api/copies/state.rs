@@ -53,17 +53,17 @@ pub struct Copies {
     pub homes: Vec<Piece>,
     /// The other pieces that exist. If the chunk cannot be recovered, also one entry for each other unreachable disk.
     pub elsewhere: Vec<Piece>,
-    /// For each corrupt full copy, a bit mask of its bad 64 KiB blocks.
-    bad_blocks: Vec<u128>,
+    /// Each corrupt piece, with a bit mask of its bad 64 KiB blocks.
+    bad_blocks: Vec<(ChunkId, u128)>,
 }
 
 impl Copies {
     /// Evaluates the `assigned` pieces of every form, the current form first, and the pieces on `other` disks.
-    pub fn new(chunk: ChunkId, assigned: &[Piece], other: &[Piece], bad_blocks: Vec<u128>) -> Self {
+    pub fn new(chunk: ChunkId, assigned: &[Piece], other: &[Piece], bad_blocks: Vec<(ChunkId, u128)>) -> Self {
         let all = || assigned.iter().chain(other);
         let rank = |form: &Form| {
             let spare = spare(*form, all());
-            let is_recoverable = spare.is_some() || *form == Form::Copies && can_rebuild(bad_blocks.iter().copied());
+            let is_recoverable = spare.is_some() || has_every_block(*form, all(), &bad_blocks);
             let mut own = assigned.iter().filter(|piece| piece.id.form() == *form);
             let is_complete = is_recoverable && own.all(|piece| matches!(piece.state, Copy::Whole | Copy::Unreachable));
             let exists = all().any(|piece| piece.id.form() == *form && piece.state.exists());
@@ -105,9 +105,9 @@ impl Copies {
         self.spare_without(|_| false).is_some()
     }
 
-    /// Whether the chunk is readable, or every block of it has a good copy.
+    /// Whether the chunk is readable, or can be rebuilt from the good blocks of damaged pieces.
     pub fn is_recoverable(&self) -> bool {
-        self.is_readable() || can_rebuild(self.bad_blocks.iter().copied())
+        self.is_readable() || has_every_block(self.form, self.all(), &self.bad_blocks)
     }
 
     /// Returns how many more pieces could be lost after the disks for which `is_lost` holds; `None` if the chunk would
@@ -131,6 +131,17 @@ fn spare<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>) -> Option<usiz
         Form::Copies => intact.count().checked_sub(1),
         Form::Shards(scheme) => intact.map(|piece| piece.id).collect::<HashSet<_>>().len().checked_sub(scheme.data()),
     }
+}
+
+/// Whether every block is good in one copy, or in as many distinct shards as a read of `form` needs.
+fn has_every_block<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>, bad_blocks: &[(ChunkId, u128)]) -> bool {
+    let intact = pieces.filter(|piece| piece.state == Copy::Whole).map(|piece| (piece.id, 0));
+    let masks: Vec<_> = intact.chain(bad_blocks.iter().copied()).filter(|(id, _)| id.form() == form).collect();
+    let Form::Shards(scheme) = form else { return can_rebuild(masks.iter().map(|(_, mask)| *mask)) };
+    (0..u128::BITS).all(|block| {
+        let good = masks.iter().filter(|(_, mask)| mask >> block & 1 == 0);
+        good.map(|(id, _)| id).collect::<HashSet<_>>().len() >= scheme.data()
+    })
 }
 
 #[cfg(test)]
@@ -191,6 +202,16 @@ pub mod tests {
         };
         assert!(!moved("4+2:w").is_recoverable());
         assert!(moved("4+2:mmmw").is_readable());
+    }
+
+    #[test]
+    fn damaged_shards_are_recoverable_if_each_block_is_good_in_enough_of_them() {
+        let with_masks = |masks: [u128; 3]| {
+            let pieces = pieces("2+2:cccw copies:mmm");
+            Copies::new(CHUNK, &pieces, &[], pieces.iter().map(|piece| piece.id).zip(masks).collect())
+        };
+        assert!(with_masks([1, 1, 2]).is_recoverable() && !with_masks([1, 1, 2]).is_readable());
+        assert!(!with_masks([1, 1, 3]).is_recoverable());
     }
 
     #[test]

@@ -2,12 +2,12 @@
 //! key other than this gateway's first (current) one.
 
 use bytes::Bytes;
-use cairn_gateway_core::gate::Pass;
-use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_gateway_sse::{Resealed, reseal};
+use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
+use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, GroupId};
 use futures::{StreamExt, TryStreamExt};
 
@@ -16,26 +16,25 @@ const CONCURRENT_QUERIES: usize = 32;
 /// The maximum number of bucket keys that one admin request encrypts.
 const KEYS_PER_REQUEST: usize = 1_000;
 
-/// The result of re-encrypting one batch of bucket keys.
+/// The result of re-encrypting one batch of keys.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rotated {
     pub sealed: usize,
-    /// Whether bucket keys remain to be resealed, because one changed concurrently or the batch limit was reached.
+    /// Whether keys remain to be resealed, because one changed concurrently or the batch limit was reached.
     pub more: bool,
-    /// The buckets whose keys this gateway's master keys cannot decrypt.
+    /// The names of the keys that the master keys cannot decrypt.
     pub locked: Vec<String>,
 }
 
 /// Re-encrypts one batch of bucket keys under the current master key. With `replaces_lost`, a bucket whose key cannot
 /// be decrypted gets a new one; data encrypted under the old key stays unreadable.
-pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Result<Rotated, S3Error> {
-    let (client, keyring) = (gateway.client(pass), &gateway.settings().keyring);
+pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<Rotated, S3Error> {
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
     let mut rotated = Rotated::default();
     for group in groups {
         let with_key = client.query(group, Query::BucketsWith { setting: Setting::Keys }).await?;
         let Answer::Buckets(buckets) = with_key else { return Err(unexpected("BucketsWith")) };
-        let kept = futures::stream::iter(buckets).map(|bucket| key_of(gateway, pass, group, bucket));
+        let kept = futures::stream::iter(buckets).map(|bucket| key_of(client, group, bucket));
         let mut kept = kept.buffered(CONCURRENT_QUERIES);
         while let Some((bucket, key)) = kept.try_next().await? {
             let Some((epoch, old)) = key else { continue };
@@ -67,12 +66,11 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
 /// Returns the version number of a bucket's settings and the bucket's encrypted key, or `None` if either no longer
 /// exists.
 async fn key_of(
-    gateway: &Gateway,
-    pass: Pass,
+    client: &Client,
     group: GroupId,
     bucket: BucketId,
 ) -> Result<(BucketId, Option<(u64, Bytes)>), S3Error> {
-    let answer = gateway.client(pass).query(group, Query::BucketSettings { bucket }).await?;
+    let answer = client.query(group, Query::BucketSettings { bucket }).await?;
     let Answer::BucketSettings { settings, values } = answer else { return Err(unexpected("BucketSettings")) };
     let key = values.into_iter().find(|(setting, _)| *setting == Setting::Keys).map(|(_, key)| key);
     Ok((bucket, settings.zip(key)))

@@ -12,11 +12,15 @@ mod buckets;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::ResealedSecret;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::{Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
+use cairn_storage_base::types::ROOT_GROUP;
 use serde_json::{Value, json};
+
+pub use self::buckets::Rotated;
 
 /// The maximum number of secret keys re-encrypted per Raft command.
 const KEYS_PER_COMMAND: usize = 500;
@@ -65,30 +69,14 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
         );
         return Err(S3Error::with(Code::InvalidRequest, problem));
     }
-    let (table, keyring) = (crate::identities::table(gateway, pass).await?, gateway.settings().keyring.clone());
-    let planned = tokio::task::spawn_blocking(move || Plan::new(table, &keyring)).await;
-    let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
-        tracing::error!(%error, "failed to reseal secret keys");
-        S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
-    })?;
-    let (wanted, mut sealed) = (resealed.len(), 0);
-    for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
-        match gateway.root_command(pass, RootCommand::SealAnew { secret_keys: part.to_vec() }).await? {
-            Ok(Outcome::Progress { taken, .. }) => sealed += taken as usize,
-            Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),
-            _ => return Err(unexpected("SealAnew")),
-        }
-    }
-    if sealed > 0 {
+    let rotated = reseal_batch(gateway.client(pass), &gateway.settings().keyring, replaces_lost).await;
+    if !matches!(rotated, Ok(Rotated { sealed: 0, .. })) {
         gateway.forget_users().await;
-        tracing::info!(sealed, "resealed secret keys");
     }
-    let of_buckets = buckets::rotate(gateway, pass, replaces_lost).await?;
-    let locked: Vec<String> = locked.into_iter().chain(of_buckets.locked).collect();
+    let Rotated { sealed, more, locked } = rotated?;
     let mut report = json!({
-        "sealed": sealed + of_buckets.sealed,
-        // A key that changed concurrently is retried by the next request.
-        "more": sealed < wanted || of_buckets.more,
+        "sealed": sealed,
+        "more": more,
         "locked": locked.len(),
         "locked_keys": locked.iter().take(MAX_REPORTED_KEYS).collect::<Vec<_>>(),
     });
@@ -96,6 +84,36 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
         report["warning"] = warning.into();
     }
     Ok(report)
+}
+
+/// Re-encrypts one batch of users' secret keys and of bucket keys under the first master key of `keyring`.
+pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<Rotated, S3Error> {
+    let users = client.query(ROOT_GROUP, Query::UserTable { known: u64::MAX }).await?;
+    let Answer::UserTable { table: Some(table), .. } = users else { return Err(unexpected("UserTable")) };
+    let master_keys = keyring.clone();
+    let planned = tokio::task::spawn_blocking(move || Plan::new(*table, &master_keys)).await;
+    let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
+        tracing::error!(%error, "failed to reseal secret keys");
+        S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))
+    })?;
+    let (wanted, mut sealed) = (resealed.len(), 0);
+    for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
+        match client.command(ROOT_GROUP, Command::Root(RootCommand::SealAnew { secret_keys: part.to_vec() })).await? {
+            Ok(Outcome::Progress { taken, .. }) => sealed += taken as usize,
+            Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),
+            _ => return Err(unexpected("SealAnew")),
+        }
+    }
+    if sealed > 0 {
+        tracing::info!(sealed, "resealed secret keys");
+    }
+    let of_buckets = buckets::rotate(client, keyring, replaces_lost).await?;
+    Ok(Rotated {
+        sealed: sealed + of_buckets.sealed,
+        // A key that changed concurrently is retried by the next batch.
+        more: sealed < wanted || of_buckets.more,
+        locked: locked.into_iter().chain(of_buckets.locked).collect(),
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 
 use cairn_gateway_protocol::error::Code;
-use cairn_storage_api::meta::record::{DirectoryState, UserRecord};
+use cairn_storage_api::meta::record::{DirectoryState, Setting, UserRecord};
+use cairn_storage_api::meta::{Command, Outcome, Rejection};
 
 use super::*;
 use crate::identity::Identity;

@@ -5,8 +5,11 @@
 //! before the caller sees the response, and a command has no effect. A policy thus applies on every gateway as soon as
 //! it is stored.
 
+mod commands;
 mod deferred;
 mod extra_actions;
+mod purpose;
+mod replicate;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -14,14 +17,15 @@ use std::time::Instant;
 use bytes::Bytes;
 use cairn_gateway_policy::Context;
 use cairn_gateway_protocol::acl::Asked;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
-use cairn_storage_api::meta::record::{DirectoryEntry, Setting, VersionRecord};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord};
+use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{BucketId, UserId};
 use http::HeaderValue;
 use parking_lot::Mutex;
 
+pub(super) use self::purpose::{Purpose, View};
 use super::anonymous::{MAX_NAME_LEN, find_for_anonymous};
 use super::evaluation::{self, Of, Verdict};
 use super::request_context::RequestContext;
@@ -85,8 +89,10 @@ pub struct Access {
     caller: Caller,
     /// The actions initially requested on `bucket` and `key`.
     actions: &'static [&'static str],
+    /// The bucket's own name, also if the request names a view of it.
     bucket: String,
     key: String,
+    purpose: Purpose,
     /// Further actions that were allowed after the initial ones. They are authorized again if the settings change.
     further_actions: Mutex<Vec<ExtraAction>>,
     /// Whether the caller initiated the request's multipart upload, once that is known.
@@ -122,18 +128,17 @@ impl Access {
         place: (&str, &str),
         expected_owner: Option<&HeaderValue>,
     ) -> impl Future<Output = Result<Self, S3Error>> {
-        Self::open_of_upload(gateway, caller, actions, place, expected_owner, OnceLock::new())
+        Self::open_for(gateway, caller, actions, place, expected_owner, Purpose::Request)
     }
 
-    /// Looks up the bucket and authorizes the request, as [`Self::open`] does. `initiated` says whether the caller
-    /// initiated the request's multipart upload.
-    pub(super) async fn open_of_upload(
+    /// Looks up the bucket and authorizes the request, as [`Self::open`] does, with the further rules of `purpose`.
+    pub(super) async fn open_for(
         gateway: &Gateway,
         (caller, mut request_context): (&Caller, RequestContext),
         actions: &'static [&'static str],
         (bucket, key): (&str, &str),
         expected_owner: Option<&HeaderValue>,
-        initiated: OnceLock<bool>,
+        purpose: Purpose,
     ) -> Result<Self, S3Error> {
         let build = |found: Arc<Bucket>, request_context| Self {
             gateway: gateway.clone(),
@@ -142,7 +147,8 @@ impl Access {
             bucket: bucket.to_owned(),
             key: key.to_owned(),
             further_actions: Mutex::new(Vec::new()),
-            initiated: initiated.clone(),
+            purpose: purpose.clone(),
+            initiated: if matches!(purpose, Purpose::OwnUpload) { true.into() } else { OnceLock::new() },
             expected_owner: expected_owner.cloned(),
             request_context,
             acl: OnceLock::new(),
@@ -200,9 +206,10 @@ impl Access {
         &self.caller
     }
 
+    /// The bucket as the request names it, which may be a view.
     #[inline]
     pub fn bucket(&self) -> &str {
-        &self.bucket
+        self.view().map_or(&self.bucket, |view| &view.name)
     }
 
     /// The object key. Empty for a request on the bucket itself.
@@ -346,7 +353,10 @@ impl Access {
         for _ in 0..MAX_TRIES {
             let known = self.found();
             let Bucket { entry, epoch, .. } = &*known;
-            let answer = self.gateway.client(self.pass()).query(entry.group, query(entry.id)).await?;
+            let answer = match self.view() {
+                None => self.gateway.client(self.pass()).query(entry.group, query(entry.id)).await?,
+                Some(view) => Box::pin(self.query_view(view, entry.group, query(entry.id))).await?,
+            };
             match settings(&answer) {
                 Some(None) => {
                     self.find_again(&known).await?;
@@ -361,6 +371,9 @@ impl Access {
                 }
                 _ => {}
             }
+            if let Answer::History(answer) = &answer {
+                self.check_history(answer)?;
+            }
             let found = self.found();
             if (found.ownership.has_acls() || evaluation::uses_existing_tags(&self.caller, &found))
                 && let Some((key, object)) = object_in(&answer, &query(entry.id))
@@ -372,79 +385,6 @@ impl Access {
         Err(Code::OperationAborted.into())
     }
 
-    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::query`] does. Never
-    /// returns `Rejection::UnknownBucket` or `Rejection::SettingsChanged`. The operation maps the others to errors.
-    pub async fn command(
-        &self,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
-        self.command_for(None, |bucket| Ok(command(bucket.entry.id))).await
-    }
-
-    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::command`].
-    /// Returns `Rejection::SourceChanged` if the source's settings have changed since reading it was authorized.
-    pub async fn command_from(
-        &self,
-        source: &Self,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
-        let known = source.found();
-        let checked = (known.entry.id, known.epoch.unwrap_or(u64::MAX));
-        self.command_for(Some(checked), |bucket| Ok(command(bucket.entry.id))).await
-    }
-
-    /// Sends a command built from the bucket settings in `found`. If the settings have changed, reauthorizes the
-    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::command`] retries.
-    pub async fn command_as(
-        &self,
-        found: &Bucket,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<Result<Outcome, Rejection>, S3Error> {
-        let entry = &found.entry;
-        let result = self.send_within_quota(found, None, || Ok(command(entry.id))).await?;
-        match &result {
-            Err(Rejection::UnknownBucket) => {
-                self.find_again(found).await?;
-                return Ok(Err(Rejection::SettingsChanged));
-            }
-            Err(Rejection::SettingsChanged) => drop(self.reauthorize(found).await?),
-            _ => {}
-        }
-        Ok(result)
-    }
-
-    /// Sends a command that depends on the bucket's settings. Whenever the settings turn out to have changed,
-    /// reauthorizes the request and builds the command again.
-    async fn command_for(
-        &self,
-        source: Option<(BucketId, u64)>,
-        command: impl Fn(&Bucket) -> Result<Command, S3Error>,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
-        for _ in 0..MAX_TRIES {
-            let known = self.found();
-            match self.send_within_quota(&known, source, || command(&known)).await? {
-                Err(Rejection::UnknownBucket) => self.find_again(&known).await?,
-                Err(Rejection::SettingsChanged) => {
-                    let now = self.reauthorize(&known).await?;
-                    let is_as_before =
-                        known.ownership.has_acls() && !evaluation::uses_existing_tags(&self.caller, &now);
-                    let waits = |action: &str, key: &str| evaluation::is_of_object(&self.caller, &now, action, key);
-                    if !is_as_before
-                        && self.further_actions.lock().iter().any(|further| waits(further.action, &further.key))
-                    {
-                        // The decision now depends on the object's ACL or tags, which were not checked.
-                        return Err(Code::OperationAborted.into());
-                    }
-                    if source.is_some() && (now.entry.id, now.epoch) == (known.entry.id, known.epoch) {
-                        return Ok((known.entry.clone(), Err(Rejection::SourceChanged)));
-                    }
-                }
-                result => return Ok((known.entry.clone(), result)),
-            }
-        }
-        Err(Code::OperationAborted.into())
-    }
-
     /// Returns the bucket with its current settings, confirmed by its metadata group.
     pub async fn settings(&self) -> Result<Arc<Bucket>, S3Error> {
         let asked = Instant::now();
@@ -452,34 +392,6 @@ impl Access {
         let found = self.found();
         found.confirm(asked);
         Ok(found)
-    }
-
-    /// Sets or removes one bucket setting if `check` passes. `check` sees the settings that are in effect when the
-    /// change is applied.
-    pub async fn set(
-        &self,
-        setting: Setting,
-        value: Option<Bytes>,
-        check: impl Fn(&Bucket) -> Result<(), S3Error>,
-    ) -> Result<(), S3Error> {
-        self.change(setting, |bucket| check(bucket).map(|()| value.clone())).await
-    }
-
-    /// Sets or removes one bucket setting, whose new value `value` computes from the current settings.
-    pub async fn change(
-        &self,
-        setting: Setting,
-        value: impl Fn(&Bucket) -> Result<Option<Bytes>, S3Error>,
-    ) -> Result<(), S3Error> {
-        self.settings().await?;
-        let command = |bucket: &Bucket| {
-            let value = value(bucket)?;
-            cairn_gateway_protocol::limits::check_setting(value.as_deref())?;
-            Ok(Command::SetBucketSetting { bucket: bucket.entry.id, setting, value })
-        };
-        let result = self.command_for(None, command).await?.1;
-        self.gateway.forget_bucket(&self.bucket);
-        result.map(drop).map_err(|_| unexpected("SetBucketSetting"))
     }
 
     /// Marks the further actions allowed so far as carried out, so that a change of the bucket's settings does not
@@ -500,7 +412,7 @@ impl Access {
         let again = self.find().await?;
         if again.entry.id == known.entry.id {
             // It is being deleted.
-            return Err(no_such_bucket(&self.bucket));
+            return Err(no_such_bucket(self.bucket()));
         }
         *self.found.lock() = again;
         Ok(())
@@ -520,10 +432,12 @@ impl Access {
     }
 
     fn authorize_all(&self, found: &Bucket) -> Result<(), S3Error> {
+        self.authorize_purpose(found)?;
         self.actions.iter().try_for_each(|action| self.check_action(found, action, &self.key, || self.context()))?;
         self.further_actions.lock().iter().try_for_each(|further| self.authorize_extra_action(found, further))?;
         self.authorize_new_object(found)?;
-        self.expected_owner.as_ref().map_or(Ok(()), |expected| check_owner(expected, found.entry.owner))
+        self.expected_owner.as_ref().map_or(Ok(()), |expected| check_owner(expected, found.entry.owner))?;
+        self.check_finished(found)
     }
 
     fn authorize_extra_action(&self, found: &Bucket, further: &ExtraAction) -> Result<(), S3Error> {
@@ -585,6 +499,7 @@ impl Access {
         let first = self.actions.iter().filter(|_| *key == self.key).map(|action| (*action, None));
         match with_object(object, |of| {
             first.chain(further_actions).all(|(action, further)| allowed(action, further, of))
+                && self.purpose_allows(found, key, of)
         })? {
             true => Ok(()),
             false => Err(Code::AccessDenied.into()),

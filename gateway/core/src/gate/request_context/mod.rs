@@ -228,6 +228,11 @@ impl RequestContext {
         }
     }
 
+    /// Builds the context of a request on a bucket's history. Events report its writes as copies.
+    pub fn of_history(request: &Request) -> Self {
+        Self { way: EventOrigin::Copy, ..Self::of(request, Version::Current) }
+    }
+
     /// Builds the context of a PutObject that Cairn will make on behalf of this request, with the request's
     /// `x-amz-grant-*` headers and the given encryption headers.
     pub fn of_delivery(request: &Request, mut encryption: HeaderMap) -> Self {

@@ -4,9 +4,11 @@
 use cairn_gateway_policy::{Context, key_id_for_conditions};
 use cairn_gateway_protocol::acl::{Acl, Canned};
 use cairn_gateway_protocol::attributes::{as_sent, website_redirect};
+use cairn_gateway_protocol::bucket_name::without_view;
 use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::lock;
+use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::params::max_entries;
 use cairn_gateway_protocol::table::KeySet;
 use cairn_gateway_protocol::tags::Tags;
@@ -74,6 +76,17 @@ impl RequestContext {
         })
     }
 
+    /// Returns a copy of the context for writing a past version of an object again, as a PutObject with its attributes
+    /// would. The new version does not get the old one's lock.
+    ///
+    /// # Errors
+    /// `InternalError` for tags that cannot be read.
+    pub fn of_past_version(&self, attributes: &Attributes, owner: UserId, found: &Bucket) -> Result<Self, S3Error> {
+        let stored = self.of_source(Version::Current).with_stored(attributes, owner, found)?;
+        let (keys, lock) = (KeySet::ATTRIBUTES.and(KeySet::CREATION), Some(lock::Asked::default()));
+        Ok(Self { keys, creates: true, lock, ..stored })
+    }
+
     /// Adjusts the context for a part sent by the upload's initiator. An upload does not record how its ACL and default
     /// storage class were spelled, its redirect may be encrypted, and its remaining retention days shrink. So the
     /// condition keys for these stay deferred (treated as unknown), which is safe because they were evaluated for this
@@ -129,7 +142,8 @@ impl RequestContext {
         if known.has(KeySet::COPY_SOURCE)
             && let Ok(source) = CopySource::from_headers(&self.headers)
         {
-            context.push("s3:x-amz-copy-source", format!("{}/{}", source.bucket, source.key));
+            // A view counts as its bucket, so that copying from a snapshot does not evade a Deny.
+            context.push("s3:x-amz-copy-source", format!("{}/{}", without_view(&source.bucket), source.key));
         }
         if known.has(KeySet::CREATION) {
             context.push("s3:objectcreationoperation", self.creates);

@@ -2,8 +2,10 @@
 //!
 //! A new variant of a type inside an existing command, such as a new `Setting`, raises that command's level too.
 
+use bytes::Bytes;
 use cairn_storage_base::types::Level;
 
+use super::super::record::Label;
 use super::{Command, RootCommand};
 
 impl Command {
@@ -14,6 +16,24 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => Level::V1,
+            Self::Backup(_) | Self::History(_) | Self::Replication(_) => Level::V4,
+            Self::SetBucketSetting { setting, .. } => setting.level(),
+            Self::CreateBucketWith { settings, .. } => {
+                settings.iter().map(|(setting, _)| setting.level()).max().unwrap_or(Level::V1)
+            }
+            Self::PutObject { attributes, .. }
+            | Self::CreateUpload { attributes, .. }
+            | Self::CreateUploadWithin { attributes, .. }
+            | Self::CreateUploadBy { attributes, .. } => level_of(&attributes.labels),
+            Self::CopyObject { attributes, labels, .. } => {
+                level_of(attributes.iter().flat_map(|attributes| &attributes.labels).chain(labels))
+            }
+            Self::SetLabel { label, .. } => label.level(),
+            Self::SetAnnotation(set) => level_of(set.content.iter().flat_map(|content| &content.attributes.labels)),
+            Self::PutAnnotated(put) => {
+                let contents = put.annotations.iter().map(|(_, content)| content).chain([&put.object]);
+                level_of(contents.flat_map(|content| &content.attributes.labels))
+            }
             Self::Nothing
             | Self::CreateBucket { .. }
             | Self::SealBucket { .. }
@@ -30,28 +50,29 @@ impl Command {
             | Self::FinishRepair { .. }
             | Self::SetGrace { .. }
             | Self::ResetClock
-            | Self::SetBucketSetting { .. }
-            | Self::PutObject { .. }
-            | Self::CopyObject { .. }
-            | Self::CreateUpload { .. }
-            | Self::CreateBucketWith { .. }
-            | Self::SetLabel { .. }
             | Self::DeleteVersions { .. }
             | Self::SetLock { .. }
-            | Self::CreateUploadWithin { .. }
             | Self::ExpireVersions { .. }
             | Self::RenameObject { .. }
             | Self::SetQuota { .. }
             | Self::ServeEvents { .. }
             | Self::AppendObject { .. }
-            | Self::CreateUploadBy { .. }
-            | Self::SetAnnotation(_)
-            | Self::PutAnnotated(_)
             | Self::Share { .. }
             | Self::SetBookmark { .. }
             | Self::Listen { .. } => Level::V1,
         }
     }
+}
+
+impl Label {
+    /// The lowest cluster level at which the label may be sent or stored.
+    pub fn level(self) -> Level {
+        if self > Self::Annotations { Level::V4 } else { Level::V1 }
+    }
+}
+
+fn level_of<'a>(labels: impl IntoIterator<Item = &'a (Label, Bytes)>) -> Level {
+    labels.into_iter().map(|(label, _)| label.level()).max().unwrap_or(Level::V1)
 }
 
 impl RootCommand {

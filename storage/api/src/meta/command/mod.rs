@@ -14,12 +14,15 @@ use serde::{Deserialize, Serialize};
 pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
 pub use self::rejection::Rejection;
 pub use self::root::{AuthorizedEntity, Holder, NewEntity, ResealedSecret, RootCommand};
+use super::backup::BackupCommand;
+use super::history::{HistoryCommand, HistoryOutcome};
 use super::lifecycle::Bookmark;
 use super::record::{
     Attributes, AttributesV1, Author, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
     DirectoryEntry, ETag, Label, PartRecord, Quota, Retention, Setting, Share, ShareChange, UserRecord, VersionRecord,
     VersionRecordV1, VersionRecordV2, VersionSelector,
 };
+use super::replication::ReplicationCommand;
 
 /// The payload of one Raft log entry: the commands that the leader batched while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +43,8 @@ pub struct Envelope {
     /// The buckets of this group whose settings authorized the command, with their settings epochs. If an epoch has
     /// changed since, the command fails with `Rejection::SettingsChanged`. At most [`MAX_AUTHORIZING_BUCKETS`].
     pub judged: Vec<(BucketId, u64)>,
-    /// The requester, if the bucket has notification rules or listeners. Without it the command emits no events.
+    /// The requester, if the bucket has notification rules or listeners. Without it the command emits no events. A
+    /// lifecycle also sets it in replicated buckets, where its deletes are treated differently.
     pub author: Option<Box<Author>>,
 }
 
@@ -439,6 +443,9 @@ pub enum Command {
     SetLevel {
         level: Level,
     },
+    Backup(Box<BackupCommand>),
+    History(Box<HistoryCommand>),
+    Replication(Box<ReplicationCommand>),
 }
 
 /// Which object a rename may overwrite at the destination key.
@@ -486,6 +493,9 @@ impl Command {
             Self::SetLabel { value, .. } => value.is_some(),
             Self::SetAnnotation(command) => command.content.is_some(),
             Self::Root(command) | Self::Iam { command, .. } => command.grows(),
+            Self::Backup(command) => command.grows(),
+            Self::History(command) => command.grows(),
+            Self::Replication(command) => command.grows(),
             Self::Nothing
             | Self::SealBucket { .. }
             | Self::PurgeBucket { .. }
@@ -548,6 +558,10 @@ pub enum Outcome {
     },
     /// `Share`: this group's updated share of the user's quota, or `None` if the user has no quota.
     Share(Option<Box<Share>>),
+    History(Box<HistoryOutcome>),
+    /// The key already has this replica or a later one from the same source, so nothing was written. Holds the version
+    /// of this replica, if it is there.
+    AlreadyReplicated(Option<VersionId>),
 }
 
 /// The result for one target of a `DeleteVersions`.

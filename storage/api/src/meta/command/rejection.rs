@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::super::history::HistoryError;
 use super::super::record::DirectoryEntry;
 
 /// Why the state machine rejected a command. A rejected command changes nothing.
@@ -69,4 +70,6 @@ pub enum Rejection {
     /// see `GroupStore::apply_around_damage`.
     #[error("the command needs metadata that is damaged; see `cairn status`")]
     Damaged,
+    #[error(transparent)]
+    History(#[from] HistoryError),
 }

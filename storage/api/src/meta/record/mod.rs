@@ -6,6 +6,7 @@ mod event;
 mod lock;
 mod provider;
 mod quota;
+mod setting;
 
 use bytes::Bytes;
 use cairn_storage_base::types::{BucketId, DiskId, GroupId, ManifestId, UnixMillis, UploadId, UserId, VersionId};
@@ -25,6 +26,7 @@ pub use self::provider::{
     MAX_CLIENT_IDS, MAX_PROVIDER_TEXT_LEN, MAX_PROVIDERS, MAX_THUMBPRINTS, OidcProvider, ProviderChange,
 };
 pub use self::quota::{Quota, Share, ShareChange, Usage, growth};
+pub use self::setting::{MAX_SETTING_LEN, Setting};
 use super::query::MAX_TABLE_LEN;
 
 /// An MD5 and, for a multipart object, the number of parts. S3 shows it as `md5` or `md5-count`.
@@ -137,6 +139,8 @@ pub enum Label {
     StorageClass,
     /// The version's [`AnnotationSet`]. Only the state machine sets it; it does not count toward [`MAX_LABELS_LEN`].
     Annotations,
+    /// The version's `replication::Status`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 4.
+    Replication,
 }
 
 /// The maximum total size of a version's labels, in bytes. The gateway defines their contents.
@@ -157,7 +161,7 @@ impl Attributes {
 
     /// Whether the labels are sorted, unique, and within [`MAX_LABELS_LEN`].
     pub fn has_good_labels(&self) -> bool {
-        let given = self.labels.iter().filter(|(label, _)| *label != Label::Annotations);
+        let given = self.labels.iter().filter(|(label, _)| !matches!(label, Label::Annotations | Label::Replication));
         self.labels.is_sorted_by(|(one, _), (next, _)| one < next)
             && given.map(|(_, value)| value.len()).sum::<usize>() <= MAX_LABELS_LEN
     }
@@ -282,81 +286,6 @@ impl Versioning {
         }
     }
 }
-
-/// A kind of bucket configuration. Encoded by position: add new variants at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum Setting {
-    Policy,
-    PublicAccessBlock,
-    OwnershipControls,
-    Acl,
-    Tagging,
-    Cors,
-    /// The bucket's [`Versioning`] state. The state machine enforces this setting and `ObjectLock`.
-    Versioning,
-    /// Enables Object Lock. It cannot be removed, and it keeps versioning enabled.
-    ObjectLock,
-    /// Lifecycle rules; see the `lifecycle` module.
-    Lifecycle,
-    Grants,
-    /// The default encryption for new objects.
-    Encryption,
-    /// The bucket's encryption keys, stored encrypted. They encrypt the data keys of its objects.
-    Keys,
-    /// Server access logging.
-    Logging,
-    Website,
-    /// Notification rules, which the state machine evaluates; see the `notification` module.
-    Notification,
-    Inventory,
-    Metrics,
-    Analytics,
-    /// Has an empty value; present while the bucket has a [`Feed`] of events for listeners.
-    Listened,
-    /// Has an empty value; present if policies can use the bucket's tags.
-    Abac,
-}
-
-impl Setting {
-    pub const ALL: [Self; 20] = [
-        Self::Policy,
-        Self::PublicAccessBlock,
-        Self::OwnershipControls,
-        Self::Acl,
-        Self::Tagging,
-        Self::Cors,
-        Self::Versioning,
-        Self::ObjectLock,
-        Self::Lifecycle,
-        Self::Grants,
-        Self::Encryption,
-        Self::Keys,
-        Self::Logging,
-        Self::Website,
-        Self::Notification,
-        Self::Inventory,
-        Self::Metrics,
-        Self::Analytics,
-        Self::Listened,
-        Self::Abac,
-    ];
-
-    /// The byte that identifies this setting in stored keys.
-    #[inline]
-    pub fn tag(self) -> u8 {
-        self as u8
-    }
-
-    /// The inverse of [`Self::tag`].
-    #[inline]
-    pub fn from_tag(tag: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|setting| setting.tag() == tag)
-    }
-}
-
-/// The maximum size of a setting's value, in bytes. The gateway defines its contents.
-pub const MAX_SETTING_LEN: usize = 256 << 10;
 
 /// An open multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,70 @@
+//! `GET /_cairn/admin/v1/replication`: this gateway's targets, and the backlog of each replicated bucket.
+
+use std::time::Duration;
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::replication::Targets;
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::replication::{Backlog, ReplicationAnswer, ReplicationQuery};
+use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::types::{Level, now_ms};
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+/// How long to wait for each Raft group to report its backlogs.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns `{targets, buckets, complete}`. `complete` is false if a group did not respond, whose buckets are missing.
+pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
+    let targets = gateway.settings().replication.all().iter();
+    let targets: Vec<Value> =
+        targets.map(|own| json!({ "name": own.name, "endpoint": own.endpoint, "buckets": own.buckets })).collect();
+    let (buckets, is_complete) = backlogs(gateway, pass).await;
+    Ok(json!({ "targets": targets, "buckets": buckets, "complete": is_complete }))
+}
+
+/// Returns one element for each bucket and destination, and whether every group responded.
+pub(super) async fn backlogs(gateway: &Gateway, pass: Pass) -> (Value, bool) {
+    let client = gateway.client(pass);
+    if client.level() < Level::V4 {
+        return (json!([]), true);
+    }
+    let query = || Query::Replication(Box::new(ReplicationQuery::Backlogs));
+    let queries: Vec<_> =
+        client.map().metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, query()))).collect();
+    let (mut backlogs, mut is_complete) = (Vec::new(), true);
+    for answer in join_all(queries).await {
+        if let Ok(Ok(Answer::Replication(answer))) = answer
+            && let ReplicationAnswer::Backlogs(more) = *answer
+        {
+            backlogs.extend(more);
+        } else {
+            is_complete = false;
+        }
+    }
+    backlogs.sort_by(|one, other| (&one.bucket_name, &one.destination).cmp(&(&other.bucket_name, &other.destination)));
+    let targets = &gateway.settings().replication;
+    (backlogs.iter().map(|backlog| render(backlog, targets)).collect(), is_complete)
+}
+
+fn render(backlog: &Backlog, targets: &Targets) -> Value {
+    let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
+    let last_error = if targets.allows(target, bucket) {
+        targets.last_error(backlog.bucket, &backlog.destination).filter(|_| backlog.failed > 0)
+    } else {
+        Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))
+    };
+    json!({
+        "bucket": bucket,
+        "target": target,
+        "destination": backlog.destination.bucket,
+        "entries": backlog.entries,
+        "bytes": backlog.bytes,
+        "failed": backlog.failed,
+        "lag_ms": backlog.oldest_ms.map_or(0, |oldest| now_ms().saturating_sub(oldest)),
+        "scanning": backlog.scanning,
+        "last_error": last_error,
+    })
+}

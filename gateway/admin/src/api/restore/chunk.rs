@@ -1,0 +1,30 @@
+//! `PUT restore/chunks/GROUP/HASH`: stores a chunk from a backup.
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::request::Request;
+use cairn_gateway_protocol::body::body_read_error;
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_storage_api::meta::Command;
+use cairn_storage_base::types::{ChunkId, GroupId};
+use futures::TryStreamExt;
+use http::header;
+
+/// Stores the request body as the chunk with this hash. The signature covers the hash, and so the body.
+pub async fn put(gateway: &Gateway, pass: Pass, request: Request, group: &str, hash: &str) -> Result<(), S3Error> {
+    let client = gateway.client(pass);
+    let exists = |group: &GroupId| client.map().metadata_groups().any(|other| other == *group);
+    let group = group.parse().ok().map(GroupId).filter(exists);
+    let group = group.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cluster has no such metadata group."))?;
+    let mut id = ChunkId { group, hash: [0; 32] };
+    hex::decode_to_slice(hash, &mut id.hash)
+        .map_err(|_| S3Error::with(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits."))?;
+    let len = request.headers.get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
+    let len = len.ok_or(Code::MissingContentLength)?;
+    let bytes = request.body.into_body().into_data_stream().map_err(|error| body_read_error(&error));
+    if !gateway.data().restore_chunk(id, len, bytes).await? {
+        let repair = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
+        client.command(group, repair).await?.map_err(|_| unexpected("QueueRepair"))?;
+    }
+    Ok(())
+}

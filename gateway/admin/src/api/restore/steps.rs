@@ -1,0 +1,255 @@
+//! `POST restore/buckets/NAME/steps`: writes the versions of a bucket that is being restored.
+
+use bytes::Bytes;
+use cairn_gateway_data::{Since, aged};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_storage_api::meta::backup::BackupCommand;
+use cairn_storage_api::meta::command::{
+    DeleteTarget, Deletion, NamedPart, NewBody, NewContent, SetAnnotation, WriteCondition,
+};
+use cairn_storage_api::meta::query::{ListFrom, ObjectPart, VersionEntry};
+use cairn_storage_api::meta::record::{Attributes, Label, Quota, Setting, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId};
+use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::{Value, json};
+
+use super::target::{Target, rejected};
+use super::wire::{Content, Data, Existing, MAX_KEYS, Restored, Step};
+
+/// The number of keys whose versions are counted concurrently.
+const CONCURRENT_COUNTS: usize = 32;
+/// The longest object key, in bytes.
+const MAX_KEY_LEN: usize = 1024;
+
+pub async fn apply(mut target: Target<'_>, step: Step) -> Result<Value, S3Error> {
+    match step {
+        Step::Count { keys } if keys.len() <= MAX_KEYS => {
+            let counts = stream::iter(keys).map(|key| count(&target, key)).buffered(CONCURRENT_COUNTS);
+            return Ok(json!(counts.try_collect::<Vec<_>>().await?));
+        }
+        Step::Put { key, record, content } => {
+            let modified_ms = record.modified_ms;
+            let version = put(&target, &key, *record, content).await?;
+            set_modified(&target, &key, version, modified_ms).await?;
+            return Ok(json!(version));
+        }
+        Step::CreateUpload { key, owner, attributes } => {
+            return Ok(json!(create_upload(&target, &key, owner, *attributes).await?));
+        }
+        Step::PutPart { key, upload, part, data } => {
+            return Ok(json!(put_part(&target, &key, upload, part, data).await?));
+        }
+        Step::Annotate { key, version, name, record, data } => {
+            annotate(&target, (&key, version), &name, *record, data).await?
+        }
+        Step::SetModified { key, version, modified_ms } => set_modified(&target, &key, version, modified_ms).await?,
+        Step::SetVersioning { enabled } => {
+            let state = if enabled { "Enabled" } else { "Suspended" };
+            target.set(Setting::Versioning, Some(Bytes::from_static(state.as_bytes()))).await?;
+        }
+        Step::Checkpoint { after } if after.len() <= MAX_KEY_LEN => {
+            target.progress.after = Some(after);
+            target.save_progress().await?;
+        }
+        Step::Finish { settings, quota } => finish(target, settings, quota).await?,
+        Step::Count { .. } | Step::Checkpoint { .. } => return Err(invalid("The step exceeds a limit.")),
+    }
+    Ok(Value::Null)
+}
+
+async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
+    let (mut existing, mut after, mut limit) = (Existing::default(), None, 2);
+    loop {
+        let from = after.map_or(ListFrom::Start, |_| ListFrom::AfterKey(key.clone()));
+        let query =
+            Query::Versions { bucket: target.entry.id, prefix: key.clone(), delimiter: None, from, after, limit };
+        let Answer::Versions { entries, more, .. } = target.query(query).await? else {
+            return Err(unexpected("Versions"));
+        };
+        for entry in &entries {
+            match entry {
+                VersionEntry::Version { key: listed, record, .. } if *listed == key => {
+                    existing.count += 1;
+                    existing.newest.get_or_insert(record.version);
+                    after = Some(VersionSelector::Id(record.version));
+                }
+                _ => return Ok(existing),
+            }
+        }
+        if !more || entries.is_empty() {
+            return Ok(existing);
+        }
+        limit = 1_000;
+    }
+}
+
+async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Content) -> Result<VersionId, S3Error> {
+    let VersionRecord { size, etag, checksum, owner, attributes, .. } = record;
+    let bucket = target.entry.id;
+    let outcome = match content {
+        Content::DeleteMarker => return put_marker(target, key, owner).await,
+        Content::Whole(data) => {
+            let (attributes, (body, since)) = (portable(attributes), body(target, data).await?);
+            let command = || Command::PutObject {
+                bucket,
+                key: key.to_owned(),
+                condition: WriteCondition::Always,
+                owner,
+                size,
+                etag,
+                checksum: checksum.clone(),
+                attributes: attributes.clone(),
+                body: aged(&body, &since),
+            };
+            target.send(command).await?
+        }
+        Content::Parts { upload, parts } => {
+            let command = || Command::CompleteUpload {
+                bucket,
+                key: key.to_owned(),
+                upload,
+                condition: WriteCondition::Always,
+                parts: parts.clone(),
+                manifest: ManifestId::random(),
+                size,
+                etag,
+                checksum: checksum.clone(),
+                // No client knows this upload, so none repeats its completion.
+                request_digest: [0; 32],
+            };
+            target.send(command).await?
+        }
+    };
+    let Outcome::Version(written) = outcome else { return Err(unexpected("PutObject")) };
+    Ok(written.version)
+}
+
+async fn put_marker(target: &Target<'_>, key: &str, owner: UserId) -> Result<VersionId, S3Error> {
+    let command = || {
+        let delete =
+            DeleteTarget { key: key.to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
+        let targets = vec![(delete, VersionSelector::Current)];
+        Command::DeleteVersions { bucket: target.entry.id, owner, targets, bypass: false }
+    };
+    let Outcome::Deletions(mut results) = target.send(command).await? else { return Err(unexpected("DeleteVersions")) };
+    match results.pop() {
+        Some(Ok(Deletion::Marked { version, .. })) => Ok(version),
+        Some(Err(rejection)) => Err(rejected(rejection)),
+        _ => Err(invalid("A bucket without versioning has no delete markers.")),
+    }
+}
+
+async fn set_modified(target: &Target<'_>, key: &str, version: VersionId, time: UnixMillis) -> Result<(), S3Error> {
+    let command =
+        BackupCommand::SetModified { bucket: target.entry.id, key: key.to_owned(), version, modified_ms: time };
+    target.send(|| Command::Backup(Box::new(command.clone()))).await.map(drop)
+}
+
+async fn create_upload(
+    target: &Target<'_>,
+    key: &str,
+    owner: UserId,
+    attributes: Attributes,
+) -> Result<UploadId, S3Error> {
+    let (bucket, key, upload, attributes) = (target.entry.id, key.to_owned(), UploadId::random(), portable(attributes));
+    let command = Command::CreateUpload { bucket, key, upload, owner, attributes, checksum: None };
+    target.send(|| command.clone()).await.map(|_| upload)
+}
+
+async fn put_part(
+    target: &Target<'_>,
+    key: &str,
+    upload: UploadId,
+    ObjectPart { number, size, checksum }: ObjectPart,
+    data: Data,
+) -> Result<NamedPart, S3Error> {
+    let (body, since) = body(target, data).await?;
+    let id = if let NewBody::Chunks { id, .. } = &body { *id } else { ManifestId::random() };
+    let command = || Command::PutPart {
+        bucket: target.entry.id,
+        key: key.to_owned(),
+        upload,
+        number,
+        id,
+        size,
+        // A completed object does not keep the MD5 of its parts.
+        md5: [0; 16],
+        checksum: checksum.clone(),
+        body: aged(&body, &since),
+    };
+    target.send(command).await.map(|_| NamedPart { number, id })
+}
+
+async fn annotate(
+    target: &Target<'_>,
+    (key, version): (&str, VersionId),
+    name: &str,
+    VersionRecord { size, etag, checksum, attributes, .. }: VersionRecord,
+    data: Data,
+) -> Result<(), S3Error> {
+    let (body, since) = body(target, data).await?;
+    let command = || {
+        let (checksum, attributes, body) = (checksum.clone(), attributes.clone(), aged(&body, &since));
+        Command::SetAnnotation(Box::new(SetAnnotation {
+            bucket: target.entry.id,
+            key: key.to_owned(),
+            version,
+            while_current: false,
+            name: name.to_owned(),
+            content: Some(NewContent { size, etag, checksum, attributes, body }),
+            bypass: false,
+        }))
+    };
+    match target.try_send(command).await? {
+        // A lock forbids only replacing an annotation, so an earlier run has written this one.
+        Ok(_) | Err(Rejection::Locked) => Ok(()),
+        Err(rejection) => Err(rejected(rejection)),
+    }
+}
+
+async fn finish(mut target: Target<'_>, settings: Vec<(Setting, Bytes)>, quota: Option<Quota>) -> Result<(), S3Error> {
+    if settings.iter().any(|(setting, _)| Restored::of(*setting) != Restored::AtFinish) {
+        return Err(invalid("A restore cannot finish with one of the settings."));
+    }
+    let (bucket, name) = (target.entry.id, target.entry.name.clone());
+    if quota.is_some() {
+        target.send(|| Command::SetQuota { bucket, quota }).await?;
+    }
+    for (setting, value) in settings {
+        target.set(setting, Some(value)).await?;
+    }
+    target.open().await?;
+    tracing::info!(bucket = name, "a bucket was restored");
+    Ok(())
+}
+
+/// Returns the body for a command. Chunks are looked up and protected from garbage collection, so that no version can
+/// refer to a chunk that the cluster does not have.
+async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Error> {
+    let id = ManifestId::random();
+    let mut body = match data {
+        Data::Empty => NewBody::Empty,
+        Data::Inline(bytes) => NewBody::Inline { id, bytes },
+        Data::Chunks(chunks) if chunks.len() > MAX_CHUNKS_PER_BODY => {
+            return Err(invalid("The body has too many chunks."));
+        }
+        Data::Chunks(chunks) => {
+            let (disks, acknowledged, homes) = Default::default();
+            NewBody::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms: 0 }
+        }
+    };
+    let since = Box::pin(target.gateway.data().retouch(target.entry.group, &mut body)).await?;
+    Ok((body, since))
+}
+
+/// Removes the labels that refer to the state of the backup's cluster.
+fn portable(mut attributes: Attributes) -> Attributes {
+    attributes.set_label(Label::Annotations, None);
+    attributes.set_label(Label::Replication, None);
+    attributes
+}
+
+fn invalid(problem: &str) -> S3Error {
+    S3Error::with(Code::InvalidArgument, problem)
+}

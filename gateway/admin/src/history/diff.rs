@@ -1,0 +1,74 @@
+//! Lists the keys that differ between two points: `{"changes": [{"key", "change", "from", "to"}], "next"}`. A page may
+//! be empty although `next` is set. The response shows no more of an object than a listing does.
+
+use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::history::{self, Action};
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::request::Request;
+use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_api::meta::history::{Difference, HistoryAnswer, HistoryQuery, MAX_KEYS, Point};
+use cairn_storage_api::meta::record::VersionRecord;
+use cairn_storage_api::meta::{Answer, Query};
+use serde_json::{Value, json};
+
+use super::input::{self, invalid};
+
+/// The most keys in a page.
+pub const PAGE_LEN: u32 = MAX_KEYS as u32;
+
+/// Differences in key order, and the key after which the next page starts.
+pub struct Page {
+    pub entries: Vec<Difference>,
+    pub next: Option<String>,
+}
+
+pub async fn get(gateway: &Gateway, request: Request) -> Result<Value, S3Error> {
+    let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
+    let (prefix, after) = (parameter("prefix").unwrap_or_default(), parameter("after"));
+    request.trail.place(&request.bucket, prefix);
+    let access = history::admit(gateway, &request, Action::Diff { prefix }).await?;
+    let from = input::point(&request, "from", parameter("from").unwrap_or_default())?;
+    let to = input::point(&request, "to", parameter("to").unwrap_or("now"))?;
+    input::check_key("prefix", prefix)?;
+    input::check_key("after", after.unwrap_or_default())?;
+    let limit = match parameter("limit").map(str::parse::<u32>) {
+        None => PAGE_LEN,
+        Some(Ok(limit @ 1..)) => limit.min(PAGE_LEN),
+        Some(_) => return Err(invalid("`limit` must be a positive number.")),
+    };
+    let Page { entries, next } = page(&access, (Some(&from), &to), prefix, after, limit).await?;
+    Ok(json!({ "changes": entries.iter().map(render).collect::<Vec<_>>(), "next": next }))
+}
+
+/// Fetches up to `limit` keys after `after` that differ between two points. Without `from`, every key at `to` differs.
+pub async fn page(
+    access: &Access,
+    (from, to): (Option<&Point>, &Point),
+    prefix: &str,
+    after: Option<&str>,
+    limit: u32,
+) -> Result<Page, S3Error> {
+    let query = |bucket| {
+        let (from, to, prefix, after) = (from.cloned(), to.clone(), prefix.to_owned(), after.map(str::to_owned));
+        Query::History(Box::new(HistoryQuery::Diff { bucket, from, to, prefix, after, limit }))
+    };
+    let Answer::History(answer) = Box::pin(access.query(query)).await?.1 else { return Err(unexpected("Diff")) };
+    match *answer {
+        HistoryAnswer::Diff { entries, next, .. } => Ok(Page { entries, next }),
+        _ => Err(unexpected("Diff")),
+    }
+}
+
+fn render(Difference { key, from, to }: &Difference) -> Value {
+    let change = match (from, to) {
+        (None, _) => "added",
+        (_, None) => "removed",
+        _ => "modified",
+    };
+    json!({ "key": key, "change": change, "from": from.as_deref().map(object), "to": to.as_deref().map(object) })
+}
+
+fn object(record: &VersionRecord) -> Value {
+    json!({ "size": record.size, "etag": record.etag.to_string(), "modified": iso_8601(record.modified_ms) })
+}

@@ -1,0 +1,115 @@
+//! The history API under `/_cairn/history/BUCKET`: snapshots, the history window, restores and forks. It is JSON,
+//! signed like the admin API, and authorized against the bucket (`gate/history`).
+//!
+//! A POINT is `now`, the name of a snapshot, or a time such as `20261227T101500Z`.
+//!
+//! | Route below the bucket | Request | Module |
+//! | --- | --- | --- |
+//! | `GET` | | `overview` |
+//! | `PUT window` | `{"window_ms"}` | `overview` |
+//! | `PUT`, `DELETE schedules/NAME` | `{"every_ms", "keep"}` | `overview` |
+//! | `POST snapshots`, `DELETE snapshots/NAME` | `{"name", "at"}` | `snapshots` |
+//! | `GET diff` | `?from=POINT&to=POINT&prefix=&after=&limit=` | `diff` |
+//! | `POST restore` | `{"to", "prefix", "dry_run", "no_undo", "cursor"}` | `restore` |
+//! | `POST`, `DELETE fork` | `{"name", "at"}` | `fork` |
+//! | `POST purge` | `{"key"}` | `purge` |
+//!
+//! A restore, a fork and a purge each do about a second of work per request, and the client repeats the request.
+
+mod diff;
+mod fork;
+mod input;
+mod overview;
+mod purge;
+mod restore;
+mod snapshots;
+mod step;
+
+use cairn_gateway_core::gate::history::check_available;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_protocol::error::Code;
+use http::Method;
+
+use crate::api::json_response;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route<'a> {
+    Overview,
+    CreateSnapshot,
+    DeleteSnapshot(&'a str),
+    PutWindow,
+    PutSchedule(&'a str),
+    DeleteSchedule(&'a str),
+    Diff,
+    Restore,
+    Fork,
+    AbortFork,
+    Purge,
+}
+
+impl<'a> Route<'a> {
+    fn of(method: &Method, path: &'a str) -> Option<Self> {
+        Some(match (method.as_str(), path.split_once('/').unwrap_or((path, ""))) {
+            ("GET", ("", "")) => Self::Overview,
+            ("POST", ("snapshots", "")) => Self::CreateSnapshot,
+            ("DELETE", ("snapshots", name)) => Self::DeleteSnapshot(name),
+            ("PUT", ("window", "")) => Self::PutWindow,
+            ("PUT", ("schedules", name)) => Self::PutSchedule(name),
+            ("DELETE", ("schedules", name)) => Self::DeleteSchedule(name),
+            ("GET", ("diff", "")) => Self::Diff,
+            ("POST", ("restore", "")) => Self::Restore,
+            ("POST", ("fork", "")) => Self::Fork,
+            ("DELETE", ("fork", "")) => Self::AbortFork,
+            ("POST", ("purge", "")) => Self::Purge,
+            _ => return None,
+        })
+    }
+}
+
+/// Returns the operation's name in the audit log and in metrics. `path` is the part of the path after the bucket.
+pub fn operation(method: &Method, path: &str) -> &'static str {
+    match Route::of(method, path) {
+        Some(Route::Overview) => "ListSnapshots",
+        Some(Route::CreateSnapshot) => "CreateSnapshot",
+        Some(Route::DeleteSnapshot(_)) => "DeleteSnapshot",
+        Some(Route::PutWindow) => "PutHistoryWindow",
+        Some(Route::PutSchedule(_)) => "PutSnapshotSchedule",
+        Some(Route::DeleteSchedule(_)) => "DeleteSnapshotSchedule",
+        Some(Route::Diff) => "DiffBucket",
+        Some(Route::Restore) => "RestoreBucket",
+        Some(Route::Fork) => "ForkBucket",
+        Some(Route::AbortFork) => "AbortFork",
+        Some(Route::Purge) => "PurgeHistory",
+        None => "History",
+    }
+}
+
+/// Authorizes and handles a request. `request.bucket` is the bucket, and `request.key` the rest of the path.
+pub async fn handle(gateway: &Gateway, mut request: Request) -> Reply {
+    let path = std::mem::take(&mut request.key);
+    request.trail.place(&request.bucket, "");
+    check_available(gateway, &request.caller)?;
+    let route = Route::of(&request.method, &path).filter(|_| !request.bucket.is_empty());
+    let response = match route.ok_or(Code::MethodNotAllowed)? {
+        Route::Overview => Box::pin(overview::get(gateway, request)).await,
+        Route::CreateSnapshot => Box::pin(snapshots::create(gateway, request)).await,
+        Route::DeleteSnapshot(name) => Box::pin(snapshots::delete(gateway, request, name)).await,
+        Route::PutWindow => Box::pin(overview::put_window(gateway, request)).await,
+        Route::PutSchedule(name) => Box::pin(overview::put_schedule(gateway, request, name)).await,
+        Route::DeleteSchedule(name) => Box::pin(overview::delete_schedule(gateway, request, name)).await,
+        Route::Diff => Box::pin(diff::get(gateway, request)).await,
+        Route::Restore => Box::pin(restore::step(gateway, request)).await,
+        Route::Fork => Box::pin(fork::step(gateway, request)).await,
+        Route::AbortFork => Box::pin(fork::abort(gateway, request)).await,
+        Route::Purge => Box::pin(purge::step(gateway, request)).await,
+    };
+    response.map(json_response)
+}
+
+#[cfg(test)]
+mod flow_test;
+#[cfg(test)]
+mod rights_test;
+#[cfg(test)]
+mod testing;

@@ -1,0 +1,258 @@
+//! Returns the keys under a prefix to a snapshot or a past time. A step returns `{"changes": [{"key", "action",
+//! "size"}], "failures": [{"key", "code", "message"}], "undo", "cursor"}`, and the client repeats its request with
+//! `cursor` until that is null.
+//!
+//! Each page is a diff against the bucket as it is, so repeating a step or a whole restore is harmless. The source is
+//! pinned with a snapshot, because the window or a schedule could otherwise drop it halfway.
+
+use cairn_gateway_core::audit::{Subject, Trail};
+use cairn_gateway_core::gate::Access;
+use cairn_gateway_core::gate::history::{self, Action, Transfer};
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::request::Request;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_api::meta::Rejection;
+use cairn_storage_api::meta::history::{Difference, Point, SnapshotKind};
+use cairn_storage_base::types::now_ms;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::diff::{self, PAGE_LEN, Page};
+use super::input::{self, invalid};
+use super::step::{Deadline, MAX_TRIES, failure, rejected};
+use super::{overview, snapshots};
+
+/// How long an undo snapshot lasts, unless the bucket's window is longer: 24 hours.
+const MIN_UNDO_LIFETIME_MS: u64 = 24 * 60 * 60 * 1000;
+/// The most undo snapshots of a bucket that are named after one second.
+const MAX_UNDOS_PER_SECOND: u32 = 100;
+
+/// A step ends once its response has about this many bytes.
+const MAX_RESPONSE_LEN: usize = 1 << 20;
+/// The approximate size of an entry in the response without its key, in bytes.
+const ENTRY_LEN: usize = 64;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Options {
+    to: String,
+    #[serde(default)]
+    prefix: String,
+    #[serde(default)]
+    dry_run: bool,
+    #[serde(default)]
+    no_undo: bool,
+    cursor: Option<String>,
+}
+
+/// The progress of a restore. It is sealed for the client, because the last step deletes the snapshot that it names.
+#[derive(Default, Serialize, Deserialize)]
+struct Cursor {
+    after: Option<String>,
+    /// The snapshot that pins the source.
+    pin: Option<String>,
+    undo: Option<String>,
+}
+
+/// One step of a restore.
+struct Restore<'a> {
+    access: &'a Access,
+    trail: &'a Trail,
+    options: &'a Options,
+    to: Point,
+    cursor: Cursor,
+    changes: Vec<Value>,
+    failures: Vec<Value>,
+    response_len: usize,
+}
+
+pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Error> {
+    // Authorization needs the prefix, which is in the body.
+    let form = r#"{"to", "prefix", "dry_run", "no_undo", "cursor"}"#;
+    let options: Options = input::body(gateway, &mut request, form).await?;
+    request.trail.place(&request.bucket, &options.prefix);
+    let to = input::point(&request, "to", &options.to)?;
+    input::check_key("prefix", &options.prefix)?;
+    let access = history::admit(gateway, &request, Action::Restore { prefix: &options.prefix }).await?;
+    let entry = access.settings().await?.entry.clone();
+
+    // A cursor is valid only for the same request of the same caller.
+    let Options { prefix, dry_run, no_undo, .. } = &options;
+    let request_id = json!([entry.id.to_string(), request.caller.id.to_string(), options.to, prefix, dry_run, no_undo]);
+    let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}"));
+    let cursor = match &options.cursor {
+        None => Cursor::default(),
+        Some(sealed) => {
+            let opened = keyring.open_text(&purpose, sealed).ok().and_then(|plain| postcard::from_bytes(&plain).ok());
+            opened.ok_or_else(|| invalid("The cursor is not from this restore. Start again without it."))?
+        }
+    };
+
+    let (trail, changes, failures) = (&request.trail, Vec::new(), Vec::new());
+    let mut restore =
+        Restore { access: &access, trail, options: &options, to, cursor, changes, failures, response_len: 0 };
+    let result = Box::pin(restore.run()).await;
+    let Restore { cursor, changes, failures, .. } = restore;
+    // After a failed first step, the client has no cursor to go on with.
+    let is_over = result.as_ref().map_or(options.cursor.is_none(), |is_done| *is_done);
+    if let Some(pin) = cursor.pin.as_ref().filter(|_| is_over) {
+        snapshots::unpin(gateway, access.pass(), (entry.group, entry.id), pin).await;
+    }
+    let is_done = result.map_err(|error| match &cursor.undo {
+        Some(undo) if options.cursor.is_none() => {
+            let message = format!("{} The snapshot {undo} has the state before this restore.", error.message());
+            S3Error::with(error.code, message)
+        }
+        _ => error,
+    })?;
+    let sealed = || {
+        let plain = postcard::to_stdvec(&cursor).map_err(|_| Code::InternalError)?;
+        keyring.seal_text(&purpose, &plain).map_err(|_| Code::InternalError)
+    };
+    let next = (!is_done).then(sealed).transpose()?;
+    Ok(json!({ "changes": changes, "failures": failures, "undo": cursor.undo, "cursor": next }))
+}
+
+impl Restore<'_> {
+    /// Restores pages until the step is over. Returns whether the last page is done.
+    async fn run(&mut self) -> Result<bool, S3Error> {
+        let (deadline, options) = (Deadline::start(), self.options);
+        loop {
+            let Page { entries, next } = self.page(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?;
+            if !options.dry_run && (!entries.is_empty() || next.is_some()) {
+                self.pin().await?;
+            }
+            if !options.dry_run && !options.no_undo && !entries.is_empty() && self.cursor.undo.is_none() {
+                self.take_undo().await?;
+                // Clients retry a later step, which would take a second undo snapshot after some of the changes.
+                if options.cursor.is_some() {
+                    return Ok(false);
+                }
+            }
+            self.restore(entries).await?;
+            if next.is_none() {
+                return Ok(true);
+            }
+            self.cursor.after = next;
+            if deadline.has_passed() || self.response_len >= MAX_RESPONSE_LEN {
+                return Ok(false);
+            }
+        }
+    }
+
+    fn source(&self) -> Point {
+        self.cursor.pin.clone().map_or_else(|| self.to.clone(), Point::Snapshot)
+    }
+
+    async fn page(&self, prefix: &str, after: Option<&str>, limit: u32) -> Result<Page, S3Error> {
+        match diff::page(self.access, (Some(&Point::Now), &self.source()), prefix, after, limit).await {
+            Err(error) if error.code == Code::NoSuchSnapshot && self.cursor.pin.is_some() => Err(S3Error::with(
+                Code::NoSuchSnapshot,
+                "This restore has finished, or its snapshot was deleted. Run it again to restore any remaining keys.",
+            )),
+            page => page,
+        }
+    }
+
+    async fn pin(&mut self) -> Result<(), S3Error> {
+        if self.cursor.pin.is_some() || self.to == Point::Now {
+            return Ok(());
+        }
+        match snapshots::pin(self.access, "restore", &self.to).await {
+            Ok(name) => self.cursor.pin = Some(name),
+            // A bucket at its limit of snapshots must still be able to return to one of them.
+            Err(error) if error.code == Code::LimitExceeded && matches!(self.to, Point::Snapshot(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    async fn take_undo(&mut self) -> Result<(), S3Error> {
+        let overview = overview::load(self.access).await?;
+        let lifetime_ms = overview.window_ms.unwrap_or(overview.default_window_ms).max(MIN_UNDO_LIFETIME_MS);
+        let first = undo_name(now_ms());
+        for number in 1..=MAX_UNDOS_PER_SECOND {
+            let name = if number == 1 { first.clone() } else { format!("{first}-{number}") };
+            match snapshots::take(self.access, &name, &Point::Now, SnapshotKind::Undo, Some(lifetime_ms)).await {
+                Ok(_) => {
+                    self.trail.subject(Subject::Snapshot, &name);
+                    self.cursor.undo = Some(name);
+                    return Ok(());
+                }
+                Err(error) if error.code == Code::SnapshotAlreadyExists => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(Code::SlowDown.into())
+    }
+
+    /// Restores the keys of a page. A key that changes meanwhile is compared and authorized again.
+    async fn restore(&mut self, mut entries: Vec<Difference>) -> Result<(), S3Error> {
+        for attempt in 1..=MAX_TRIES {
+            let results = self.copy(&entries).await?;
+            let mut changed = Vec::new();
+            for (entry, result) in entries.iter().zip(results) {
+                match result {
+                    Err(error) if error.code == Code::OperationAborted && attempt < MAX_TRIES => {
+                        // The key itself comes first among the keys that it is a prefix of.
+                        let again = self.page(&entry.key, None, 1).await?.entries;
+                        changed.extend(again.into_iter().filter(|again| again.key == entry.key));
+                    }
+                    result => self.report(entry, result),
+                }
+            }
+            if changed.is_empty() {
+                break;
+            }
+            entries = changed;
+        }
+        Ok(())
+    }
+
+    /// Authorizes the keys and, unless this is a dry run, copies those that are allowed. Returns each key's result.
+    async fn copy(&self, entries: &[Difference]) -> Result<Vec<Result<(), S3Error>>, S3Error> {
+        let mut transfer = Transfer::new(self.access, self.access);
+        let mut results: Vec<_> = entries.iter().map(|entry| transfer.add(entry)).collect();
+        if !self.options.dry_run {
+            let copied = Box::pin(transfer.send(&self.source())).await?;
+            for (result, copied) in results.iter_mut().filter(|result| result.is_ok()).zip(copied) {
+                *result = copied.map(drop).map_err(|rejection: Rejection| rejected("Copy", rejection));
+            }
+        }
+        Ok(results)
+    }
+
+    fn report(&mut self, Difference { key, from, to }: &Difference, result: Result<(), S3Error>) {
+        if !self.options.dry_run {
+            self.trail.key(key, None, result.as_ref().map(drop).map_err(|error| error.code));
+        }
+        self.response_len += key.len() + ENTRY_LEN;
+        match result {
+            Ok(()) => {
+                let action = if to.is_some() { "restore" } else { "delete" };
+                let size = to.as_ref().or(from.as_ref()).map_or(0, |record| record.size);
+                self.changes.push(json!({ "key": key, "action": action, "size": size }));
+            }
+            Err(error) => {
+                self.response_len += error.message().len();
+                self.failures.push(failure(key, &error));
+            }
+        }
+    }
+}
+
+/// Returns `undo-YYYYMMDD-HHMMSS`, in UTC.
+fn undo_name(at_ms: u64) -> String {
+    let time = iso_8601(at_ms).replace(['-', ':'], "").replace('T', "-");
+    format!("undo-{}", time.trim_end_matches(".000Z"))
+}
+
+#[cfg(test)]
+mod tests {
+
+    #[test]
+    fn an_undo_snapshot_is_named_after_its_second() {
+        assert_eq!(super::undo_name(1_798_366_500_123), "undo-20261227-101500");
+    }
+}

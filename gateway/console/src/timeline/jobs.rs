@@ -1,0 +1,92 @@
+//! Runs a restore or a fork one step per request, with a progress page in between.
+
+use cairn_gateway_protocol::error::{Code, S3Error};
+use http::Method;
+use maud::{Markup, html};
+use serde_json::{Value, json};
+
+use super::{items, number, text};
+use crate::call::Call;
+use crate::form::{self, hidden};
+use crate::language::{grouped, t, tf};
+use crate::{ConsoleRequest, Done, Page, link};
+
+/// The most failed keys that a page lists.
+const MAX_SHOWN: usize = 50;
+
+pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+    let mut request = json!({ "to": visit.param("from"), "prefix": visit.param("prefix") });
+    if let Some(cursor) = visit.form.get("cursor") {
+        request["cursor"] = cursor.into();
+    }
+    let step = visit.history(Call::new(Method::POST, bucket, "restore").send(request.to_string())).await?;
+    let failures = items(&step["failures"]);
+    let failed = total(visit, "failed", failures.len() as u64);
+    if let Some(cursor) = step["cursor"].as_str() {
+        let fields = html! { (hidden("cursor", cursor)) (hidden("failed", &failed.to_string())) };
+        return Ok(progress(visit, items(&step["changes"]).len() as u64, failures, &fields));
+    }
+    if failed == 0 {
+        return Ok(Done::Next(link("history", &[("bucket", bucket), ("done", "rewound")])));
+    }
+    Ok(incomplete(visit, bucket, failed, failures))
+}
+
+pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+    let name = visit.field("name").trim();
+    let request = json!({ "name": name, "at": visit.param("from") });
+    let step = visit.history(Call::new(Method::POST, bucket, "fork").send(request.to_string())).await?;
+    Ok(match items(&step["failures"]) {
+        [] if step["done"] == true => Done::Next(link("objects", &[("bucket", name), ("done", "made")])),
+        [] => progress(visit, number(&step["copied"]), &[], &hidden("name", name)),
+        failures => incomplete(visit, bucket, failures.len() as u64, failures),
+    })
+}
+
+/// Adds `more` to the running total that the previous progress page posted in `field`.
+fn total(visit: &ConsoleRequest<'_>, field: &str, more: u64) -> u64 {
+    visit.field(field).parse().unwrap_or(0_u64).saturating_add(more)
+}
+
+/// Renders the page that posts the next step. A script submits it, unless there are failures to read first.
+fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Value], fields: &Markup) -> Done {
+    let (done, title) = (total(visit, "count", done), t("Working…"));
+    let here = link("history", &["bucket", "from", "prefix"].map(|name| (name, visit.param(name))));
+    let content = html! {
+        section.card.narrow {
+            h1 { (title) }
+            p role="status" { (tf("Objects processed so far: {count}. Leaving this page stops the operation.", &[("count", &grouped(done))])) }
+            (failure_list(failures))
+            (form::post(&here, if failures.is_empty() { "continue" } else { "" }, html! {
+                (fields) (hidden("do", visit.field("do"))) (hidden("count", &done.to_string()))
+                button { (t("Continue")) }
+            }))
+        }
+    };
+    Done::Show(Page { title: title.to_owned(), content })
+}
+
+fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Value]) -> Done {
+    visit.trail().failed(Code::OperationAborted);
+    let title = t("The operation is incomplete");
+    let content = html! {
+        section.card.narrow {
+            h1 { (title) }
+            p.notice.bad role="alert" { (tf("Objects that failed: {count}. Remove the cause, then repeat the operation.", &[("count", &grouped(failed))])) }
+            (failure_list(failures))
+            a.button href=(link("history", &[("bucket", bucket)])) { (t("History")) }
+        }
+    };
+    Done::Show(Page { title: title.to_owned(), content })
+}
+
+fn failure_list(failures: &[Value]) -> Markup {
+    html! {
+        @if !failures.is_empty() {
+            ul.plain {
+                @for failure in failures.iter().take(MAX_SHOWN) { li { code { (text(&failure["key"])) } ": " span lang="en" { (text(&failure["message"])) } } }
+                @if failures.len() > MAX_SHOWN { li { (tf("and {count} more", &[("count", &(failures.len() - MAX_SHOWN))])) } }
+            }
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Authorizes requests on a bucket's history: snapshots, the window, restores and forks.
+//!
+//! Each kind of request has an action of its own on the bucket. A request that reveals the past also needs
+//! `s3:ReadSnapshot`, and one that reveals key names also needs `s3:ListBucket`. [`Transfer`] authorizes each key that
+//! a restore or a fork copies.
+
+mod transfer;
+
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::xml::rfc_3339;
+use cairn_storage_api::meta::history::{HistoryError, Point};
+use cairn_storage_base::types::{Level, now_ms};
+
+pub use self::transfer::Transfer;
+use super::access::Purpose;
+use super::owner::expected_owner;
+use super::request_context::RequestContext;
+use super::{Access, EXPECTED_OWNER, Pass, evaluation};
+use crate::gateway::Gateway;
+use crate::identity::Identity;
+use crate::request::Request;
+
+pub(super) const READ_SNAPSHOT: &str = "s3:ReadSnapshot";
+const LIST: &str = "s3:ListBucket";
+
+/// The first byte of `Setting::Fork` in a bucket that is being restored from a backup.
+pub const RESTORING_FROM_BACKUP: u8 = b'R';
+
+/// What a request does with a bucket's history.
+#[derive(Debug, Clone, Copy)]
+pub enum Action<'a> {
+    ListSnapshots,
+    CreateSnapshot,
+    DeleteSnapshot,
+    /// Changing the window or a schedule.
+    Configure,
+    Purge,
+    Diff {
+        prefix: &'a str,
+    },
+    /// A restore or a rewind.
+    Restore {
+        prefix: &'a str,
+    },
+    Fork {
+        of_past: bool,
+    },
+}
+
+impl<'a> Action<'a> {
+    /// Returns the policy actions, and the prefix that the request lists, if any. The most specific action comes last,
+    /// where the audit log records it.
+    fn needs(self) -> (&'static [&'static str], Option<&'a str>) {
+        match self {
+            Self::ListSnapshots => (&["s3:ListSnapshots"], None),
+            Self::CreateSnapshot => (&["s3:CreateSnapshot"], None),
+            Self::DeleteSnapshot => (&["s3:DeleteSnapshot"], None),
+            Self::Configure => (&["s3:ConfigureHistory"], None),
+            Self::Purge => (&["s3:PurgeHistory"], None),
+            Self::Diff { prefix } => (&[LIST, READ_SNAPSHOT], Some(prefix)),
+            Self::Restore { prefix } => (&[LIST, READ_SNAPSHOT, "s3:RewindBucket"], Some(prefix)),
+            Self::Fork { of_past: true } => (&[LIST, READ_SNAPSHOT, "s3:ForkBucket"], Some("")),
+            Self::Fork { of_past: false } => (&[LIST, "s3:ForkBucket"], Some("")),
+        }
+    }
+}
+
+/// Authorizes a request on the history of `request.bucket`.
+///
+/// # Errors
+/// Those of [`check_available`], `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
+pub async fn admit(gateway: &Gateway, request: &Request, action: Action<'_>) -> Result<Access, S3Error> {
+    check_available(gateway, &request.caller)?;
+    let (actions, prefix) = action.needs();
+    let mut request_context = RequestContext::of_history(request);
+    if let Some(prefix) = prefix {
+        request_context = request_context.with_prefix(prefix);
+    }
+    let (caller, expected) = ((&request.caller, request_context), request.headers.get(EXPECTED_OWNER));
+    Box::pin(Access::open(gateway, caller, actions, (&request.bucket, ""), expected)).await
+}
+
+/// Authorizes creating the bucket `name` as a fork of `source`.
+///
+/// # Errors
+/// `AccessDenied`.
+pub fn admit_to_new_fork(source: &Access, name: &str) -> Result<Pass, S3Error> {
+    let request_context = source.request_context();
+    let context = request_context.context_for(source.gateway().settings());
+    let may_create = |trail| evaluation::of_service(source.caller(), "s3:CreateBucket", name, || &context, trail);
+    // The audit line keeps `s3:ForkBucket` as its action, unless this is the reason for a denial.
+    if may_create(None) || may_create(Some(request_context.trail())) {
+        return Ok(Pass(()));
+    }
+    Err(S3Error::with(Code::AccessDenied, format!("Access Denied: creating the fork {name} needs s3:CreateBucket.")))
+}
+
+/// Authorizes filling the unfinished fork `name`. The caller must own it, and be allowed to create it. Each key still
+/// needs a [`Transfer`].
+///
+/// # Errors
+/// `NoSuchBucket`, `AccessDenied`, or `InvalidBucketState` if the bucket is not an unfinished fork.
+pub async fn admit_to_fill_fork(source: &Access, name: &str) -> Result<Access, S3Error> {
+    admit_to_new_fork(source, name)?;
+    // Expecting an owner also bypasses the cache, which may hold an earlier bucket of this name.
+    let owner = expected_owner(source.caller().owner)?;
+    let caller = (source.caller(), source.request_context().clone());
+    Box::pin(Access::open_for(source.gateway(), caller, &[], (name, ""), Some(&owner), Purpose::UnfinishedFork)).await
+}
+
+/// Authorizes emptying and deleting the unfinished fork `request.bucket`.
+///
+/// # Errors
+/// As [`admit`], or `InvalidBucketState` if the bucket is not an unfinished fork.
+pub async fn admit_to_abort_fork(gateway: &Gateway, request: &Request) -> Result<Access, S3Error> {
+    check_available(gateway, &request.caller)?;
+    // The access is bound to the bucket that it finds first, which must not be an earlier bucket of this name.
+    gateway.forget_bucket(&request.bucket);
+    let (caller, place) = ((&request.caller, RequestContext::of_history(request)), (request.bucket.as_str(), ""));
+    let expected = request.headers.get(EXPECTED_OWNER);
+    Box::pin(Access::open_for(gateway, caller, &["s3:DeleteBucket"], place, expected, Purpose::UnfinishedFork)).await
+}
+
+/// Checks that this caller can use history at all.
+///
+/// # Errors
+/// `AccessDenied` for an anonymous caller, and `InvalidRequest` below cluster level 4.
+pub fn check_available(gateway: &Gateway, caller: &Identity) -> Result<(), S3Error> {
+    if caller.is_anonymous() {
+        return Err(Code::AccessDenied.into());
+    }
+    let available = gateway.level().require(Level::V4, "Bucket history");
+    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+}
+
+/// Checks that a point is not in the future. A metadata group has no clock for queries, and would show the present.
+///
+/// # Errors
+/// `OutsideHistoryWindow`.
+pub fn check_point(point: &Point) -> Result<(), S3Error> {
+    let now = now_ms();
+    match point {
+        Point::Time(time) if *time > now => {
+            let problem = format!("The time is in the future: the server's time is {}.", rfc_3339(now));
+            Err(S3Error::with(Code::OutsideHistoryWindow, problem))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the error that clients see for a failed command or query about history.
+pub fn error(error: HistoryError) -> S3Error {
+    match error {
+        HistoryError::NoSuchSnapshot => Code::NoSuchSnapshot.into(),
+        HistoryError::NoSuchSchedule => Code::NoSuchSchedule.into(),
+        HistoryError::OutsideWindow { oldest_ms } => {
+            let problem = match oldest_ms {
+                Some(oldest_ms) => format!(
+                    "The time is outside the bucket's history window, which reaches from {} to now.",
+                    rfc_3339(oldest_ms)
+                ),
+                None => "The bucket has no history window, so only its snapshots can be read. `cairn history window` \
+                         keeps history from now on."
+                    .to_owned(),
+            };
+            S3Error::with(Code::OutsideHistoryWindow, problem)
+        }
+        HistoryError::HasSnapshots { count } => {
+            let (snapshots, them) = if count == 1 { ("snapshot", "it") } else { ("snapshots", "them") };
+            let problem = format!(
+                "The bucket you tried to delete has {count} {snapshots}. Delete {them} first: see `cairn snapshot \
+                 list` and `cairn snapshot delete`."
+            );
+            S3Error::with(Code::BucketNotEmpty, problem)
+        }
+    }
+}
+
+/// Returns the error for a request on a bucket that is still being filled. `fork` is its `Setting::Fork`.
+pub fn unfinished(bucket: &str, fork: &[u8]) -> S3Error {
+    let problem = match fork.first() {
+        Some(&RESTORING_FROM_BACKUP) => "The bucket is still being restored from a backup. Repeat `cairn restore \
+                                         --bucket` to resume, or add --abandon to open the bucket as it is."
+            .to_owned(),
+        _ => format!(
+            "The bucket {bucket} is an unfinished fork. Repeat the `cairn fork` command to resume it, or add --abort \
+             to delete it."
+        ),
+    };
+    S3Error::with(Code::InvalidBucketState, problem).detail("BucketName", bucket)
+}

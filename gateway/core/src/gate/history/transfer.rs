@@ -1,0 +1,241 @@
+//! Authorizes and copies the keys of a restore or a fork.
+//!
+//! A key needs the permissions that copying it with CopyObject, or deleting it with DeleteObject, would need. The
+//! command names the versions and the settings that were authorized, and has no effect if they have changed.
+
+use std::sync::{Arc, OnceLock};
+
+use cairn_gateway_policy::{Context, key_resource};
+use cairn_gateway_protocol::acl::{Acl, Canned};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::operation::Version;
+use cairn_storage_api::meta::history::{Copied, CopyKey, Difference, HistoryCommand, HistoryOutcome, Point};
+use cairn_storage_api::meta::record::{Label, VersionRecord};
+use cairn_storage_api::meta::{Command, Outcome, Rejection};
+
+use crate::audit::Trail;
+use crate::bucket::Bucket;
+use crate::encryption::stored::{SealedBy, StoredEncryption};
+use crate::gate::Access;
+use crate::gate::evaluation::{self, Verdict};
+use crate::gate::quota::MAX_TRIES;
+use crate::gate::responses::with_object;
+
+/// Labels whose contents have permissions of their own, with the actions that read and write them.
+const GUARDED_LABELS: [(Label, &str, &str); 2] = [
+    (Label::Tags, "s3:GetObjectTagging", "s3:PutObjectTagging"),
+    (Label::Annotations, "s3:GetObjectAnnotation", "s3:PutObjectAnnotation"),
+];
+
+/// The authorized keys of one `HistoryCommand::Copy`. Source and target are the same bucket for a restore.
+pub struct Transfer<'a> {
+    source: &'a Access,
+    target: &'a Access,
+    /// The settings under which every key is authorized.
+    from: Arc<Bucket>,
+    to: Arc<Bucket>,
+    /// The condition values for reading and deleting, which are the same for all keys.
+    context: OnceLock<Context<'static>>,
+    keys: Vec<CopyKey>,
+}
+
+impl<'a> Transfer<'a> {
+    /// Starts a transfer under the last loaded settings of both buckets, which must be in one metadata group.
+    pub fn new(source: &'a Access, target: &'a Access) -> Self {
+        Self { source, target, from: source.found(), to: target.found(), context: OnceLock::new(), keys: Vec::new() }
+    }
+
+    /// The keys that have been added, in order.
+    pub fn keys(&self) -> &[CopyKey] {
+        &self.keys
+    }
+
+    /// Authorizes changing a key of the target from `difference.from` to `difference.to`, and adds the key.
+    ///
+    /// # Errors
+    /// `AccessDenied`, which names the missing permission; `InternalError` if the version's labels cannot be read.
+    pub fn add(&mut self, difference: &Difference) -> Result<(), S3Error> {
+        let Difference { key, from, to } = difference;
+        match to {
+            Some(record) => {
+                self.authorize_read(key, record)?;
+                self.authorize_write(key, record)?;
+                self.authorize_kms_key(record)?;
+            }
+            None => {
+                let (caller, action) = (self.target.caller(), "s3:DeleteObject");
+                let verdict = evaluation::of_bucket(caller, action, &self.to, key, || self.context(), None);
+                require(action, verdict == Verdict::Allowed)?;
+            }
+        }
+        let version = |record: &Option<Box<VersionRecord>>| record.as_ref().map(|record| record.version);
+        self.keys.push(CopyKey { key: key.clone(), source: version(to), replaces: version(from) });
+        Ok(())
+    }
+
+    fn is_fork(&self) -> bool {
+        self.from.entry.id != self.to.entry.id
+    }
+
+    fn context(&self) -> &Context<'static> {
+        self.context.get_or_init(|| {
+            self.source.request_context().of_source(Version::Current).context_for(self.source.gateway().settings())
+        })
+    }
+
+    fn authorize_read(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {
+        let (caller, found, context) = (self.source.caller(), &*self.from, || self.context());
+        let of_labels = guarded_labels(record).map(|(_, read, _)| read);
+        std::iter::once("s3:GetObject").chain(of_labels).try_for_each(|action| {
+            let is_allowed = match evaluation::of_bucket(caller, action, found, key, context, None) {
+                Verdict::Allowed => true,
+                Verdict::Denied => false,
+                Verdict::OfObject => {
+                    with_object(record, |of| evaluation::of_object(caller, action, found, (key, of), context, None))?
+                }
+            };
+            require(action, is_allowed)
+        })
+    }
+
+    fn authorize_write(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {
+        let (caller, found) = (self.target.caller(), &*self.to);
+        let (context, failure) = (OnceLock::new(), OnceLock::new());
+        // Built only if a policy has a condition.
+        let context = || {
+            context.get_or_init(|| {
+                self.write_context(record).unwrap_or_else(|error| {
+                    failure.get_or_init(|| error);
+                    Context::new()
+                })
+            })
+        };
+        let sets_acl = !self.is_fork() && self.check_acl(record)?;
+        let of_labels = guarded_labels(record).map(|(.., write)| write).chain(sets_acl.then_some("s3:PutObjectAcl"));
+        let authorized = std::iter::once("s3:PutObject")
+            .chain(of_labels)
+            .try_for_each(|action| require(action, evaluation::of_new(caller, action, found, key, context)));
+        failure.get().cloned().map_or(authorized, Err)
+    }
+
+    /// Returns the condition values of a PutObject that would create the copy.
+    fn write_context(&self, record: &VersionRecord) -> Result<Context<'static>, S3Error> {
+        let (mut attributes, mut owner) = (record.attributes.clone(), record.owner);
+        if self.is_fork() {
+            attributes.set_label(Label::Acl, None);
+            owner = self.to.entry.owner;
+        }
+        let request_context = self.target.request_context().of_past_version(&attributes, owner, &self.to)?;
+        Ok(request_context.context_for(self.target.gateway().settings()))
+    }
+
+    /// Checks a restored version's ACL against Block Public Access. Returns whether its owner or its ACL gives rights
+    /// to someone other than the caller and the bucket's owner.
+    fn check_acl(&self, record: &VersionRecord) -> Result<bool, S3Error> {
+        if !self.to.ownership.has_acls() {
+            return Ok(false);
+        }
+        let (label, bucket_owner) = (record.attributes.label(Label::Acl), self.to.entry.owner);
+        let acl = Acl::decode(label, record.owner);
+        self.to.check_kept_acl(&acl).map_err(|_| {
+            S3Error::with(Code::AccessDenied, "Access Denied: the version has a public ACL, which the bucket blocks.")
+        })?;
+        let has_other_owner = ![bucket_owner, self.target.caller().owner].contains(&record.owner);
+        Ok(has_other_owner || label.is_some() && acl != Canned::BucketOwnerFullControl.list(record.owner, bucket_owner))
+    }
+
+    fn authorize_kms_key(&self, record: &VersionRecord) -> Result<(), S3Error> {
+        let caller = self.source.caller();
+        if caller.rights().is_empty() {
+            return Ok(());
+        }
+        let Some(SealedBy::Named { id, .. }) = StoredEncryption::of(&record.attributes)?.map(|kept| kept.by) else {
+            return Ok(());
+        };
+        let (resource, trail) = (key_resource(&id), Trail::default());
+        ["kms:Decrypt", "kms:GenerateDataKey"].into_iter().try_for_each(|action| {
+            require(action, !evaluation::is_denied_to_caller(caller, action, &resource, || self.context(), &trail))
+        })
+    }
+
+    /// Copies the keys from the source at `at`, and returns the result for each of [`Self::keys`]. A key has
+    /// `Rejection::SourceChanged` if its versions or either bucket's settings have changed since it was authorized;
+    /// both buckets' settings are then current again. No key has `Rejection::ShareExceeded`.
+    ///
+    /// # Errors
+    /// `NoSuchSnapshot`, `OutsideHistoryWindow`, an error of authorizing the request again, or an error if the metadata
+    /// group is unavailable. Some keys may have been copied.
+    pub async fn send(&self, at: &Point) -> Result<Vec<Result<Copied, Rejection>>, S3Error> {
+        let mut results = self.send_keys(at, &self.keys).await?;
+        for attempt in 0..MAX_TRIES {
+            let growths: Vec<_> = results.iter().filter_map(missing_share).collect();
+            let Some(&first) = growths.first() else { break };
+            let all = growths
+                .iter()
+                .fold((0_u64, 0_u64), |sum, growth| (sum.0.saturating_add(growth.0), sum.1.saturating_add(growth.1)));
+            let widen = |growth| Box::pin(self.target.widen_share(&self.to, growth, attempt == 0));
+            if !widen(all).await? && !widen(first).await? {
+                break;
+            }
+            let waiting = self.keys.iter().zip(&mut results).filter(|(_, result)| missing_share(result).is_some());
+            let (keys, slots): (Vec<_>, Vec<_>) = waiting.map(|(key, result)| (key.clone(), result)).unzip();
+            for (slot, result) in slots.into_iter().zip(self.send_keys(at, &keys).await?) {
+                *slot = result;
+            }
+        }
+        for result in results.iter_mut().filter(|result| missing_share(result).is_some()) {
+            *result = Err(Rejection::QuotaExceeded);
+        }
+        Ok(results)
+    }
+
+    async fn send_keys(&self, at: &Point, keys: &[CopyKey]) -> Result<Vec<Result<Copied, Rejection>>, S3Error> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (source, bucket) = (self.from.entry.id, self.to.entry.id);
+        let owner = self.to.new_object_owner_and_acl(self.target.caller().owner, &Default::default()).0;
+        let command = || {
+            let copy = HistoryCommand::Copy { source, at: at.clone(), bucket, owner, keys: keys.to_vec() };
+            Ok(Command::History(Box::new(copy)))
+        };
+        // If the group did not know the source, use a value that matches no epoch.
+        let judged = self.is_fork().then(|| (source, self.from.epoch.unwrap_or(u64::MAX)));
+        let rejection = match self.target.send_within_quota(&self.to, judged, command).await? {
+            Ok(Outcome::History(outcome)) => match *outcome {
+                HistoryOutcome::Copied(results) if results.len() == keys.len() => return Ok(results),
+                _ => return Err(unexpected("Copy")),
+            },
+            Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => {
+                self.source.settings().await?;
+                self.target.settings().await?;
+                Rejection::SourceChanged
+            }
+            Err(Rejection::QuotaExceeded) => Rejection::QuotaExceeded,
+            Err(Rejection::History(error)) => return Err(super::error(error)),
+            Ok(_) | Err(_) => return Err(unexpected("Copy")),
+        };
+        Ok(vec![Err(rejection); keys.len()])
+    }
+}
+
+fn guarded_labels(record: &VersionRecord) -> impl Iterator<Item = (Label, &'static str, &'static str)> {
+    GUARDED_LABELS.into_iter().filter(|(label, ..)| record.attributes.label(*label).is_some())
+}
+
+/// Returns the objects and bytes that a key needs, if the group's share of the owner's quota was too small for it.
+fn missing_share(result: &Result<Copied, Rejection>) -> Option<(u64, u64)> {
+    match result {
+        Err(Rejection::ShareExceeded(objects, bytes)) => Some((*objects, *bytes)),
+        _ => None,
+    }
+}
+
+fn require(action: &str, is_allowed: bool) -> Result<(), S3Error> {
+    match is_allowed {
+        true => Ok(()),
+        false => {
+            Err(S3Error::with(Code::AccessDenied, format!("Access Denied: {action} is not allowed for this key.")))
+        }
+    }
+}

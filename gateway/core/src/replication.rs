@@ -1,0 +1,116 @@
+//! The replication targets that the operator has named, and the buckets that may use each.
+//!
+//! The targets' keys are not here: only the sender, `cairn-gateway-replication`, has them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use cairn_storage_api::meta::replication::Destination;
+use cairn_storage_base::types::{BucketId, GroupId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// Another S3 store to which buckets may replicate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    pub name: String,
+    /// The store's URL, without credentials.
+    pub endpoint: String,
+    /// The buckets of this cluster that may use the target: names, or prefixes that end with `*`.
+    pub buckets: Vec<String>,
+}
+
+impl Target {
+    fn allows(&self, bucket: &str) -> bool {
+        self.buckets.iter().any(|listed| match listed.strip_suffix('*') {
+            Some(prefix) => bucket.starts_with(prefix),
+            None => listed == bucket,
+        })
+    }
+}
+
+/// The configured targets, and the state that this process shares with its sender. Cheap to clone; the default has no
+/// targets.
+#[derive(Clone, Default)]
+pub struct Targets(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    targets: Vec<Target>,
+    signals: Mutex<HashMap<GroupId, Arc<Notify>>>,
+    /// The latest failure of each queue that this process is sending.
+    errors: Mutex<HashMap<(BucketId, Destination), String>>,
+}
+
+impl std::fmt::Debug for Targets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.all().iter().map(|target| &target.name)).finish()
+    }
+}
+
+impl Targets {
+    pub fn new(targets: Vec<Target>) -> Self {
+        Self(Arc::new(Inner { targets, ..Inner::default() }))
+    }
+
+    pub fn all(&self) -> &[Target] {
+        &self.0.targets
+    }
+
+    /// Whether `target` exists and the operator lets `bucket` use it.
+    pub fn allows(&self, target: &str, bucket: &str) -> bool {
+        self.all().iter().any(|own| own.name == target && own.allows(bucket))
+    }
+
+    /// Returns the names of the targets that `bucket` may use.
+    pub fn usable_by(&self, bucket: &str) -> Vec<&str> {
+        self.all().iter().filter(|target| target.allows(bucket)).map(|target| target.name.as_str()).collect()
+    }
+
+    /// Wakes this process's sender after a command that may have queued entries in `group`.
+    pub fn wake(&self, group: GroupId) {
+        if let Some(signal) = self.0.signals.lock().get(&group) {
+            signal.notify_one();
+        }
+    }
+
+    /// Returns the signal that [`Self::wake`] sends for `group`. It is meant for one waiter.
+    pub fn signal(&self, group: GroupId) -> Arc<Notify> {
+        self.0.signals.lock().entry(group).or_default().clone()
+    }
+
+    /// Returns why sending last failed, if this process is sending that queue.
+    pub fn last_error(&self, bucket: BucketId, destination: &Destination) -> Option<String> {
+        self.0.errors.lock().get(&(bucket, destination.clone())).cloned()
+    }
+
+    /// Sets or clears the value of [`Self::last_error`].
+    pub fn set_last_error(&self, bucket: BucketId, destination: &Destination, error: Option<String>) {
+        let (mut errors, queue) = (self.0.errors.lock(), (bucket, destination.clone()));
+        match error {
+            Some(error) => errors.insert(queue, error),
+            None => errors.remove(&queue),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_may_use_only_the_targets_that_list_it() {
+        let target = |name: &str, buckets: &[&str]| Target {
+            name: name.to_owned(),
+            endpoint: String::new(),
+            buckets: buckets.iter().map(|bucket| (*bucket).to_owned()).collect(),
+        };
+        let targets = Targets::new(vec![target("a", &["photos", "logs-*"]), target("b", &["*"]), target("c", &[])]);
+        assert_eq!(targets.usable_by("photos"), ["a", "b"]);
+        assert_eq!(targets.usable_by("logs-1"), ["a", "b"]);
+        assert_eq!(targets.usable_by("photos-2"), ["b"]);
+        assert!(targets.allows("a", "photos"));
+        assert!(!targets.allows("a", "logs") && !targets.allows("c", "photos") && !targets.allows("d", "photos"));
+        assert!(Targets::default().usable_by("photos").is_empty());
+    }
+}

@@ -1,0 +1,393 @@
+//! Reads, validates and writes a bucket's replication configuration.
+//!
+//! Source: Amazon S3 API Reference, PutBucketReplication and ReplicationRule; the S3 User Guide, "Replication
+//! configuration file elements".
+
+use cairn_storage_api::meta::replication::{
+    Configuration, Destination, DestinationForm, FilterForm, MAX_DESTINATIONS, MAX_RULES, Rule, RuleForm,
+};
+use rand::Rng;
+
+use super::Content::{self, Children, Choice, OneOf, Text};
+use super::Occurs::{Any, Once, Optional};
+use super::{Document, Element, Schema, invalid_element, malformed_because, too_many, trim};
+use crate::bucket_name;
+use crate::error::{Code, S3Error};
+use crate::tags::{Of, Tags};
+
+/// Maximum length of a rule id, in characters.
+const MAX_ID_LEN: usize = 255;
+
+const S3_ARN: &str = "arn:aws:s3:::";
+const CAIRN_ARN: &str = "arn:cairn:replication::";
+
+/// The classes that a rule may name. The destination decides which of them it accepts.
+const STORAGE_CLASSES: &[&str] = &[
+    "STANDARD",
+    "REDUCED_REDUNDANCY",
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "GLACIER",
+    "DEEP_ARCHIVE",
+    "GLACIER_IR",
+];
+
+const STATUS: Schema = Schema("Status", Once, OneOf(&["Enabled", "Disabled"]));
+const SWITCH: Content = Children(&[STATUS]);
+const MINUTES: Content = Children(&[Schema("Minutes", Optional, Text)]);
+const PREFIX: Schema = Schema("Prefix", Optional, Text);
+const TAG: Content = Children(&[Schema("Key", Once, Text), Schema("Value", Once, Text)]);
+
+#[rustfmt::skip]
+const SCHEMA: Schema = Schema("ReplicationConfiguration", Once, Children(&[
+    Schema("Role", Optional, Text),
+    Schema("Rule", Any, Children(&[
+        Schema("ID", Optional, Text),
+        Schema("Priority", Optional, Text),
+        PREFIX,
+        Schema("Filter", Optional, Choice(&[
+            PREFIX,
+            Schema("Tag", Optional, TAG),
+            Schema("And", Optional, Children(&[PREFIX, Schema("Tag", Any, TAG)])),
+        ])),
+        STATUS,
+        Schema("SourceSelectionCriteria", Optional, Children(&[
+            Schema("SseKmsEncryptedObjects", Optional, SWITCH),
+            Schema("ReplicaModifications", Optional, SWITCH),
+        ])),
+        Schema("ExistingObjectReplication", Optional, SWITCH),
+        Schema("Destination", Once, Children(&[
+            Schema("Bucket", Once, Text),
+            Schema("Account", Optional, Text),
+            Schema("StorageClass", Optional, OneOf(STORAGE_CLASSES)),
+            Schema("AccessControlTranslation", Optional, Children(&[Schema("Owner", Once, Text)])),
+            Schema("EncryptionConfiguration", Optional, Children(&[Schema("ReplicaKmsKeyID", Optional, Text)])),
+            Schema("ReplicationTime", Optional, Children(&[STATUS, Schema("Time", Optional, MINUTES)])),
+            Schema("Metrics", Optional, Children(&[STATUS, Schema("EventThreshold", Optional, MINUTES)])),
+        ])),
+        Schema("DeleteMarkerReplication", Optional, SWITCH),
+    ])),
+]));
+
+/// Parses a replication configuration. `usable` lists the targets that the bucket may use.
+///
+/// # Errors
+/// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`, or `NotImplemented` for an unsupported element.
+pub fn read_replication(document: &[u8], usable: &[&str]) -> Result<Configuration, S3Error> {
+    let root = SCHEMA.read(document)?;
+    match root.all("Rule").count() {
+        0 => return Err(malformed_because("ReplicationConfiguration/Rule is missing")),
+        count if count > MAX_RULES => return Err(too_many("Rule", MAX_RULES)),
+        _ => {}
+    }
+    let mut rules: Vec<Rule> = Vec::new();
+    for element in root.all("Rule") {
+        let rule = read_rule(element, usable)?;
+        rules.iter().try_for_each(|earlier| check_pair(earlier, &rule))?;
+        rules.push(rule);
+    }
+    let configuration = Configuration { role: root.get("Role").to_owned(), rules };
+    if configuration.destinations().len() > MAX_DESTINATIONS {
+        return Err(refused(format!("A bucket can replicate to at most {MAX_DESTINATIONS} destinations.")));
+    }
+    Ok(configuration)
+}
+
+fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
+    let id = match rule.get("ID") {
+        "" => hex::encode(rand::rng().random::<[u8; 16]>()),
+        id if id.chars().count() > MAX_ID_LEN => {
+            return Err(invalid(format!("A rule's ID can have at most {MAX_ID_LEN} characters.")));
+        }
+        id => id.to_owned(),
+    };
+    let (filter, prefix, tags) = read_filter(rule)?;
+    let priority = rule.find("Priority").map(|priority| {
+        let number = trim(&priority.text).parse::<i32>().map_err(|_| invalid_element("Rule/Priority"))?;
+        u32::try_from(number).map_err(|_| invalid("A rule's Priority cannot be negative."))
+    });
+    let delete_markers = match (filter, switch(rule, "DeleteMarkerReplication")) {
+        // The first version of the schema always replicates delete markers.
+        (FilterForm::Legacy, None) if priority.is_none() => true,
+        (FilterForm::Legacy, _) => {
+            return Err(refused("A rule can have Priority and DeleteMarkerReplication only if it has a Filter."));
+        }
+        (_, None) => return Err(refused("A rule that has a Filter must have DeleteMarkerReplication.")),
+        (_, Some(true)) if !tags.is_empty() => {
+            return Err(refused("DeleteMarkerReplication must be Disabled in a rule that filters by tags."));
+        }
+        (_, Some(is_enabled)) => is_enabled,
+    };
+    let to = rule.find("Destination").ok_or_else(|| invalid_element("Rule/Destination"))?;
+    let criterion = |name| rule.find("SourceSelectionCriteria").and_then(|criteria| switch(criteria, name));
+    let (kms_objects, modifications) = (criterion("SseKmsEncryptedObjects"), criterion("ReplicaModifications"));
+    let threshold = to.find("Metrics").and_then(|metrics| metrics.find("EventThreshold"));
+    let unsupported = [
+        (kms_objects == Some(false), "SseKmsEncryptedObjects Disabled (objects with SSE-KMS are always replicated)"),
+        (modifications == Some(true), "ReplicaModifications"),
+        (to.find("AccessControlTranslation").is_some(), "AccessControlTranslation"),
+        (to.find("EncryptionConfiguration").is_some(), "EncryptionConfiguration"),
+        (to.find("ReplicationTime").is_some(), "ReplicationTime"),
+        (switch(to, "Metrics") == Some(true) || threshold.is_some(), "Metrics"),
+    ];
+    if let Some((_, name)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
+        return Err(S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")));
+    }
+    let (named_by, destination) = read_destination(to, usable)?;
+    let existing_objects = switch(rule, "ExistingObjectReplication");
+    Ok(Rule {
+        id,
+        priority: priority.transpose()?.unwrap_or(0),
+        enabled: rule.get("Status") == "Enabled",
+        prefix,
+        tags,
+        delete_markers,
+        existing_objects: existing_objects == Some(true),
+        destination,
+        storage_class: to.find("StorageClass").map(|class| class.text.clone()),
+        form: RuleForm {
+            filter,
+            destination: named_by,
+            existing_objects: existing_objects.is_some(),
+            kms_objects: kms_objects.is_some(),
+            replica_modifications: modifications.is_some(),
+            metrics: to.find("Metrics").is_some(),
+        },
+    })
+}
+
+/// Returns whether the child `name` has the status `Enabled`; `None` if there is no such child.
+fn switch(parent: &Element, name: &str) -> Option<bool> {
+    parent.find(name).map(|child| child.get("Status") == "Enabled")
+}
+
+/// A filter's form, prefix and tags.
+type Filter = (FilterForm, String, Vec<(String, String)>);
+
+fn read_filter(rule: &Element) -> Result<Filter, S3Error> {
+    let (form, parent) = match (rule.find("Filter"), rule.find("Prefix")) {
+        (None, _) => (FilterForm::Legacy, rule),
+        (Some(_), Some(_)) => return Err(malformed_because("a Rule cannot have both a Prefix and a Filter")),
+        (Some(filter), None) => match filter.children.first() {
+            None => (FilterForm::Empty, filter),
+            Some(child) if child.name == "And" => (FilterForm::And, child),
+            Some(child) if child.name == "Tag" => (FilterForm::Tag, filter),
+            Some(_) => (FilterForm::Prefix, filter),
+        },
+    };
+    let tags: Vec<_> = parent.all("Tag").map(|tag| (tag.get("Key").to_owned(), tag.get("Value").to_owned())).collect();
+    // A filter that no object's tags could match is a mistake.
+    Tags::new(Of::Object, tags.clone())?;
+    Ok((form, parent.get("Prefix").to_owned(), tags))
+}
+
+fn read_destination(to: &Element, usable: &[&str]) -> Result<(DestinationForm, Destination), S3Error> {
+    let (arn, account) = (trim(to.get("Bucket")), to.find("Account").map(|account| trim(&account.text)));
+    let own = arn.strip_prefix(CAIRN_ARN).and_then(|rest| rest.split_once(':'));
+    let (form, target, bucket) = match (own, arn.strip_prefix(S3_ARN), account) {
+        (Some((target, bucket)), _, None) => (DestinationForm::Arn, Some(target), bucket),
+        (Some(_), _, Some(_)) => {
+            return Err(invalid("A Destination whose ARN names the target cannot have an Account."));
+        }
+        (None, Some(bucket), Some(target)) => (DestinationForm::Account, Some(target), bucket),
+        (None, Some(bucket), None) => (DestinationForm::Implied, None, bucket),
+        (None, None, _) => {
+            return Err(invalid(format!("A Destination's Bucket must be {S3_ARN}BUCKET or {CAIRN_ARN}TARGET:BUCKET.")));
+        }
+    };
+    if !bucket_name::is_valid(bucket) {
+        return Err(invalid(format!("The destination {bucket:?} is not a valid bucket name.")));
+    }
+    let target = match (target, usable) {
+        (_, []) => {
+            return Err(refused("This bucket may not use any replication target. Ask the operator to configure one."));
+        }
+        (None, [only]) => *only,
+        (Some(target), _) if usable.contains(&target) => target,
+        (None, _) => {
+            return Err(refused(format!(
+                "Name the target in the Destination's Account: one of {}.",
+                usable.join(", ")
+            )));
+        }
+        (Some(target), _) => {
+            let usable = usable.join(", ");
+            return Err(refused(format!("This bucket has no replication target {target:?}. It may use: {usable}.")));
+        }
+    };
+    Ok((form, Destination { target: target.to_owned(), bucket: bucket.to_owned() }))
+}
+
+/// Checks that two rules can be told apart, and that it is clear which one decides where both match.
+fn check_pair(one: &Rule, other: &Rule) -> Result<(), S3Error> {
+    let is_legacy = one.form.filter == FilterForm::Legacy;
+    if one.id == other.id {
+        return Err(invalid(format!("Rule IDs must be unique, but two rules have the ID {:?}.", one.id)));
+    }
+    let problem = if is_legacy != (other.form.filter == FilterForm::Legacy) {
+        "cannot be combined: either all rules have a Filter, or none"
+    } else if is_legacy && (one.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&one.prefix)) {
+        "have overlapping prefixes"
+    } else if !is_legacy && one.priority == other.priority && one.destination == other.destination {
+        "have the same destination and the same Priority"
+    } else {
+        return Ok(());
+    };
+    Err(refused(format!("The rules {:?} and {:?} {problem}.", one.id, other.id)))
+}
+
+fn invalid(problem: impl Into<String>) -> S3Error {
+    S3Error::with(Code::InvalidArgument, problem.into())
+}
+
+fn refused(problem: impl Into<String>) -> S3Error {
+    S3Error::with(Code::InvalidRequest, problem.into())
+}
+
+/// Writes a configuration in the form in which it was put.
+pub fn write_replication(configuration: &Configuration) -> Document {
+    let mut document = Document::new("ReplicationConfiguration");
+    document.text("Role", &configuration.role);
+    for rule in &configuration.rules {
+        write_rule(document.open("Rule"), rule);
+        document.close();
+    }
+    document
+}
+
+fn write_rule(document: &mut Document, rule: &Rule) {
+    let form = rule.form;
+    document.text("ID", &rule.id);
+    if form.filter == FilterForm::Legacy {
+        document.text("Prefix", &rule.prefix);
+    } else {
+        write_filter(document.display("Priority", rule.priority).open("Filter"), rule);
+        document.close();
+    }
+    document.word("Status", status(rule.enabled));
+    if form.kms_objects || form.replica_modifications {
+        document.open("SourceSelectionCriteria");
+        write_switch(document, "SseKmsEncryptedObjects", form.kms_objects.then_some(true));
+        write_switch(document, "ReplicaModifications", form.replica_modifications.then_some(false));
+        document.close();
+    }
+    let existing_objects = (form.existing_objects || rule.existing_objects).then_some(rule.existing_objects);
+    write_switch(document, "ExistingObjectReplication", existing_objects);
+    let Destination { target, bucket } = &rule.destination;
+    let arn = match form.destination {
+        DestinationForm::Arn => format!("{CAIRN_ARN}{target}:{bucket}"),
+        DestinationForm::Account | DestinationForm::Implied => format!("{S3_ARN}{bucket}"),
+    };
+    let account = (form.destination == DestinationForm::Account).then_some(target.as_str());
+    document.open("Destination").text("Bucket", &arn).text_opt("Account", account);
+    document.text_opt("StorageClass", rule.storage_class.as_deref());
+    write_switch(document, "Metrics", form.metrics.then_some(false));
+    document.close();
+    write_switch(
+        document,
+        "DeleteMarkerReplication",
+        (form.filter != FilterForm::Legacy).then_some(rule.delete_markers),
+    );
+}
+
+fn write_filter(document: &mut Document, rule: &Rule) {
+    let is_and = rule.form.filter == FilterForm::And;
+    if is_and {
+        document.open("And");
+    }
+    if rule.form.filter == FilterForm::Prefix || !rule.prefix.is_empty() {
+        document.text("Prefix", &rule.prefix);
+    }
+    for (key, value) in &rule.tags {
+        document.open("Tag").text("Key", key).text("Value", value).close();
+    }
+    if is_and {
+        document.close();
+    }
+}
+
+fn write_switch(document: &mut Document, name: &'static str, is_enabled: Option<bool>) {
+    if let Some(is_enabled) = is_enabled {
+        document.open(name).word("Status", status(is_enabled)).close();
+    }
+}
+
+fn status(is_enabled: bool) -> &'static str {
+    if is_enabled { "Enabled" } else { "Disabled" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a rule with the shorthands `ON` and `OFF` for a status, and `TO` for a destination.
+    fn expand(rule: &str) -> String {
+        let rule = rule.replace("TO", "<Destination><Bucket>arn:aws:s3:::bbb</Bucket></Destination>");
+        let rule = rule.replace("ON", "<Status>Enabled</Status>").replace("OFF", "<Status>Disabled</Status>");
+        format!("<Rule>{rule}</Rule>")
+    }
+
+    fn read(rules: &[String], usable: &[&str]) -> Result<Configuration, Code> {
+        let rules: String = rules.iter().map(|rule| expand(rule)).collect();
+        let document = format!("<ReplicationConfiguration><Role>r</Role>{rules}</ReplicationConfiguration>");
+        read_replication(document.as_bytes(), usable).map_err(|error| error.code)
+    }
+
+    fn to(bucket: &str, rest: &str) -> String {
+        let markers = "<DeleteMarkerReplication>ON</DeleteMarkerReplication>";
+        format!("<Filter/>ON<Destination><Bucket>{bucket}</Bucket>{rest}</Destination>{markers}")
+    }
+
+    #[test]
+    fn every_form_of_rule_is_written_as_it_was_read() {
+        let tag = "<Tag><Key>k</Key><Value>v</Value></Tag>";
+        let filtered = |filter: &str, middle: &str| {
+            let markers = "<DeleteMarkerReplication>OFF</DeleteMarkerReplication>";
+            format!("<ID>a</ID><Priority>3</Priority><Filter>{filter}</Filter>ON{middle}{markers}")
+        };
+        for rule in [
+            "<ID>a</ID><Prefix>p&amp;</Prefix>OFFTO".to_owned(),
+            filtered("", "<ExistingObjectReplication>OFF</ExistingObjectReplication>TO"),
+            filtered("<Prefix></Prefix>", "<Destination><Bucket>arn:cairn:replication::t:bbb</Bucket></Destination>"),
+            filtered(
+                tag,
+                "<SourceSelectionCriteria><SseKmsEncryptedObjects>ON</SseKmsEncryptedObjects><ReplicaModifications>OFF\
+                 </ReplicaModifications></SourceSelectionCriteria>TO",
+            ),
+            filtered(
+                &format!("<And><Prefix>p</Prefix>{tag}</And>"),
+                "<Destination><Bucket>arn:aws:s3:::bbb</Bucket><Account>t</Account><StorageClass>GLACIER</StorageClass>\
+                 <Metrics>OFF</Metrics></Destination>",
+            ),
+        ] {
+            let written = write_replication(&read(std::slice::from_ref(&rule), &["t"]).unwrap()).finish();
+            assert!(written.contains(&expand(&rule)), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_rule_without_a_filter_replicates_delete_markers() {
+        assert!(read(&["ONTO".to_owned()], &["t"]).unwrap().rules[0].delete_markers);
+    }
+
+    #[test]
+    fn the_target_is_named_or_the_only_usable_one() {
+        let target = |rule: String, usable| read(&[rule], usable).map(|read| read.rules[0].destination.target.clone());
+        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &["t"]), Ok("t".to_owned()));
+        assert_eq!(target(to("arn:aws:s3:::bbb", "<Account>u</Account>"), &["t", "u"]), Ok("u".to_owned()));
+        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &["t", "u"]), Err(Code::InvalidRequest));
+        assert_eq!(target(to("arn:aws:s3:::bbb", ""), &[]), Err(Code::InvalidRequest));
+        assert_eq!(target(to("arn:cairn:replication::u:bbb", ""), &["t"]), Err(Code::InvalidRequest));
+        assert_eq!(target(to("arn:aws:s3:::b/../c", ""), &["t"]), Err(Code::InvalidArgument));
+    }
+
+    #[test]
+    fn rules_and_destinations_are_bounded() {
+        let many = |count| (0..count).map(|number| to(&format!("arn:aws:s3:::bbb{number}"), "")).collect::<Vec<_>>();
+        assert!(read(&many(MAX_DESTINATIONS), &["t"]).is_ok());
+        assert_eq!(read(&many(MAX_DESTINATIONS + 1), &["t"]), Err(Code::InvalidRequest));
+        assert_eq!(read(&many(MAX_RULES + 1), &["t"]), Err(Code::MalformedXML));
+        assert_eq!(read(&[], &["t"]), Err(Code::MalformedXML));
+    }
+}

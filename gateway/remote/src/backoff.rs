@@ -1,0 +1,73 @@
+//! Retry delays for a store that limits the request rate.
+
+use std::time::Duration;
+
+use http::StatusCode;
+
+use crate::response::ErrorResponse;
+
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+const MAX_DELAY: Duration = Duration::from_secs(30);
+
+/// Maximum retries of a throttled request. The delays add up to about three minutes, which outlasts a rate limit that
+/// is counted per minute.
+const MAX_RETRIES: u32 = 12;
+
+/// Returns whether the store rejected a request for exceeding its rate limit: 429, or S3's 503 `SlowDown`.
+pub fn is_throttled(error: &anyhow::Error) -> bool {
+    let refusal = error.downcast_ref::<ErrorResponse>();
+    refusal.is_some_and(|refusal| refusal.status == StatusCode::TOO_MANY_REQUESTS || refusal.code == "SlowDown")
+}
+
+/// Exponential backoff for one throttled request.
+#[derive(Default)]
+pub struct Backoff {
+    retries: u32,
+}
+
+impl Backoff {
+    /// Waits and returns true if `error` is throttling and the request has retries left.
+    pub async fn wait_if_throttled(&mut self, error: &anyhow::Error) -> bool {
+        let Some(delay) = self.next_delay(error) else { return false };
+        // Jitter keeps the workers from retrying all at once.
+        tokio::time::sleep(delay.mul_f64(1.0 + rand::random::<f64>() / 4.0)).await;
+        true
+    }
+
+    fn next_delay(&mut self, error: &anyhow::Error) -> Option<Duration> {
+        if !is_throttled(error) || self.retries == MAX_RETRIES {
+            return None;
+        }
+        let requested = error.downcast_ref::<ErrorResponse>()?.retry_after.unwrap_or_default();
+        let delay = (FIRST_DELAY * (1 << self.retries)).max(requested).min(MAX_DELAY);
+        self.retries += 1;
+        Some(delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn delays(status: u16, code: &str, retry_after: Option<Duration>) -> Vec<Duration> {
+        let status = StatusCode::from_u16(status).unwrap();
+        let error =
+            anyhow::anyhow!(ErrorResponse { status, code: code.to_owned(), message: String::new(), retry_after });
+        let mut backoff = Backoff::default();
+        std::iter::from_fn(|| backoff.next_delay(&error)).collect()
+    }
+
+    #[test]
+    fn throttling_delays_double_up_to_a_limit_and_then_end() {
+        let all = delays(429, "TooManyRequests", None);
+        assert_eq!((all.len(), all[0], all[1], all[11]), (12, FIRST_DELAY, 2 * FIRST_DELAY, MAX_DELAY));
+        assert_eq!(delays(503, "SlowDown", None), all);
+        assert!(delays(403, "AccessDenied", None).is_empty());
+    }
+
+    #[test]
+    fn retry_after_is_honoured_up_to_the_limit() {
+        assert_eq!(delays(429, "", Some(Duration::from_secs(3)))[0], Duration::from_secs(3));
+        assert_eq!(delays(429, "", Some(Duration::MAX))[0], MAX_DELAY);
+    }
+}

@@ -1,0 +1,9 @@
+//! A small S3 client for other stores. It passes through data that it does not interpret, and needs no AWS SDK.
+
+mod backoff;
+mod response;
+mod store;
+
+pub use self::backoff::{Backoff, is_throttled};
+pub use self::response::{ErrorResponse, Product, code_of, elements, read_bucket_names, short_body, status_of};
+pub use self::store::{MAX_BUCKETS, S3Request, Store, with_md5};

@@ -1,0 +1,125 @@
+//! Reads the responses of a store: errors, XML documents and the name of its software.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use cairn_gateway_protocol::xml::Reader;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use reqwest::Response;
+
+/// Maximum size of an error, or of another response that lists nothing, in bytes.
+const MAX_SHORT_BODY_LEN: usize = 1 << 20;
+
+/// An error response from a store.
+#[derive(Debug, thiserror::Error)]
+#[error("{message} ({code})")]
+pub struct ErrorResponse {
+    pub status: StatusCode,
+    pub code: String,
+    pub message: String,
+    /// The delay in a `Retry-After` header, if it is given in seconds.
+    pub retry_after: Option<Duration>,
+}
+
+impl ErrorResponse {
+    /// Parses an error in XML or JSON. Also returns the region that the store requires, if the error names it.
+    pub fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> (Self, Option<String>) {
+        let retry_after = headers.get(header::RETRY_AFTER);
+        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+        // MinIO's admin API capitalizes the fields, and Cairn's does not.
+        let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let [mut code, mut message] = [["Code", "code"], ["Message", "message"]]
+            .map(|names| names.iter().find_map(|name| json[*name].as_str()).unwrap_or_default().to_owned());
+        let mut region = json["details"]["Region"].as_str().map(str::to_owned);
+        let _ = elements(body, "Error", |name, reader| {
+            match name {
+                "Code" => code = reader.text()?,
+                "Message" => message = reader.text()?,
+                "Region" => region = Some(reader.text()?),
+                _ => reader.skip()?,
+            }
+            Ok(())
+        });
+        if code.is_empty() {
+            code = status.to_string();
+        }
+        (Self { status, code, message, retry_after }, region)
+    }
+}
+
+/// The software of a store, according to its `Server` header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    Cairn,
+    Minio,
+    Seaweedfs,
+    Other,
+}
+
+impl Product {
+    pub fn of(headers: &HeaderMap) -> Self {
+        let server = headers.get(header::SERVER).map_or(&[][..], HeaderValue::as_bytes);
+        let known = [("Cairn", Self::Cairn), ("MinIO", Self::Minio), ("SeaweedFS", Self::Seaweedfs)];
+        known.into_iter().find(|(name, _)| server.starts_with(name.as_bytes())).map_or(Self::Other, |known| known.1)
+    }
+}
+
+/// Reads the body of an error, or of another response that lists nothing.
+///
+/// # Errors
+/// The body is truncated, or longer than 1 MiB.
+pub async fn short_body(mut response: Response) -> Result<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(piece) = response.chunk().await.map_err(reqwest::Error::without_url)? {
+        ensure!(body.len() + piece.len() <= MAX_SHORT_BODY_LEN, "the response is longer than 1 MiB");
+        body.extend_from_slice(&piece);
+    }
+    Ok(body)
+}
+
+/// Appends the names in a page of ListBuckets to `buckets`. Returns the continuation token, which is empty on the last
+/// page.
+pub fn read_bucket_names(page: &[u8], buckets: &mut Vec<String>) -> Result<String> {
+    let mut token = String::new();
+    elements(page, "ListAllMyBucketsResult", |name, reader| {
+        match name {
+            "ContinuationToken" => token = reader.text()?,
+            "Buckets" => {
+                while reader.child()?.is_some() {
+                    while let Some(name) = reader.child()? {
+                        if name == "Name" { buckets.push(reader.text()?) } else { reader.skip()? }
+                    }
+                }
+            }
+            _ => reader.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(token)
+}
+
+/// Returns the HTTP status with which a store rejected a request; `None` if there was no response.
+pub fn status_of(error: &anyhow::Error) -> Option<StatusCode> {
+    error.downcast_ref::<ErrorResponse>().map(|refusal| refusal.status)
+}
+
+/// Returns the S3 error code with which a store rejected a request; `None` if there was no response.
+pub fn code_of(error: &anyhow::Error) -> Option<&str> {
+    error.downcast_ref::<ErrorResponse>().map(|refusal| refusal.code.as_str())
+}
+
+/// Calls `each` for every child of the document's root element.
+pub fn elements(
+    document: &[u8],
+    root: &str,
+    mut each: impl FnMut(&str, &mut Reader<'_>) -> Result<(), cairn_gateway_protocol::error::S3Error>,
+) -> Result<()> {
+    let mut read = || {
+        let mut reader = Reader::new(document, root)?;
+        while let Some(name) = reader.child()? {
+            each(&name, &mut reader)?;
+        }
+        Ok::<_, cairn_gateway_protocol::error::S3Error>(())
+    };
+    read().map_err(|_| anyhow!("the response is not a valid {root} document"))
+}

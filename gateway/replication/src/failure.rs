@@ -1,0 +1,113 @@
+//! Why an entry could not be sent, grouped by what the queue must do about it.
+
+use std::fmt;
+
+use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_remote::{code_of, is_throttled, status_of};
+use http::StatusCode;
+
+/// Error codes that concern every object of a destination.
+const OUTAGE_CODES: [&str; 4] = ["NoSuchBucket", "InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed"];
+
+/// Maximum length of a failure's description, in characters. A target chooses much of its text.
+const MAX_DESCRIPTION_LEN: usize = 400;
+
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// The version cannot be read, or its bucket's owner may not read it.
+    Source(S3Error),
+    /// The target refused a request, or did not respond.
+    Target(anyhow::Error),
+    /// This process may no longer send the queue.
+    LeaseLost,
+}
+
+impl Failure {
+    /// Whether other keys would probably fail as well.
+    pub(crate) fn suggests_outage(&self) -> bool {
+        let Self::Target(error) = self else { return false };
+        let has_outage_code = code_of(error).is_some_and(|code| OUTAGE_CODES.contains(&code));
+        let is_redirect = status_of(error).is_some_and(|status| status.is_redirection());
+        has_outage_code || is_redirect || is_throttled(error) || self.is_ambiguous()
+    }
+
+    /// Whether the target may yet carry out the request.
+    fn is_ambiguous(&self) -> bool {
+        let Self::Target(error) = self else { return false };
+        match status_of(error) {
+            Some(status) => status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED,
+            None => error.downcast_ref::<reqwest::Error>().is_some(),
+        }
+    }
+
+    /// Whether the target responded with 404 for an object or version, as opposed to the bucket.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Target(error)
+            if status_of(error) == Some(StatusCode::NOT_FOUND) && code_of(error) != Some("NoSuchBucket"))
+    }
+
+    /// Whether the request was signed for the wrong region. The client has then learned the right one.
+    pub(crate) fn is_wrong_region(&self) -> bool {
+        matches!(self, Self::Target(error) if code_of(error) == Some("AuthorizationHeaderMalformed"))
+    }
+}
+
+impl From<S3Error> for Failure {
+    fn from(error: S3Error) -> Self {
+        Self::Source(error)
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Target(error)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match self {
+            Self::Source(error) => format!("failed to read the version as the bucket's owner: {error}"),
+            Self::Target(error) => format!("failed to write to the target: {error:#}"),
+            Self::LeaseLost => "the lease on the queue has expired".to_owned(),
+        };
+        let printable = text.chars().map(|character| if character.is_control() { ' ' } else { character });
+        f.write_str(&printable.take(MAX_DESCRIPTION_LEN).collect::<String>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_gateway_protocol::error::Code;
+    use cairn_gateway_remote::ErrorResponse;
+
+    use super::*;
+
+    fn refusal(status: u16, code: &str, message: &str) -> Failure {
+        let (status, code, message) = (StatusCode::from_u16(status).unwrap(), code.to_owned(), message.to_owned());
+        Failure::Target(ErrorResponse { status, code, message, retry_after: None }.into())
+    }
+
+    #[test]
+    fn only_failures_that_concern_all_keys_suggest_an_outage() {
+        for (status, code, is_outage, is_ambiguous) in [
+            (500, "InternalError", true, true),
+            (429, "TooManyRequests", true, false),
+            (404, "NoSuchBucket", true, false),
+            (307, "TemporaryRedirect", true, false),
+            (501, "NotImplemented", false, false),
+            (403, "AccessDenied", false, false),
+        ] {
+            let failure = refusal(status, code, "");
+            assert_eq!((failure.suggests_outage(), failure.is_ambiguous()), (is_outage, is_ambiguous), "{code}");
+        }
+        assert!(!Failure::Source(Code::ServiceUnavailable.into()).suggests_outage());
+    }
+
+    #[test]
+    fn a_targets_message_is_shortened_and_has_no_control_characters() {
+        let text = refusal(400, "Odd", &"\u{1b}[2J\n".repeat(1000)).to_string();
+        assert_eq!(text.chars().count(), MAX_DESCRIPTION_LEN);
+        assert!(!text.contains(char::is_control));
+    }
+}

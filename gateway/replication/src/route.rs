@@ -1,0 +1,95 @@
+//! The state that the sender's tasks share, and the requests that they send to a destination.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::replication::Targets;
+use cairn_gateway_remote::S3Request;
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::record::BucketRecord;
+use cairn_storage_api::meta::replication::Destination;
+use cairn_storage_base::types::{GroupId, UnixMillis};
+use http::{HeaderMap, Method};
+use reqwest::Response;
+use tokio_util::sync::CancellationToken;
+
+use crate::failure::Failure;
+use crate::lease::Lease;
+use crate::link::Link;
+
+/// How long a target may take to respond to a request without object data.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state of a process's sender.
+pub(crate) struct Shared {
+    pub(crate) gateway: Gateway,
+    pub(crate) client: Client,
+    pub(crate) links: Vec<Arc<Link>>,
+    /// A random id that identifies this process as the holder of a lease.
+    pub(crate) server: u64,
+    /// Cancelled at shutdown.
+    pub(crate) stop: CancellationToken,
+}
+
+impl Shared {
+    pub(crate) fn targets(&self) -> &Targets {
+        &self.gateway.settings().replication
+    }
+
+    /// Returns the link to `target`, if the operator lets `bucket` use it.
+    pub(crate) fn link(&self, target: &str, bucket: &str) -> Option<&Arc<Link>> {
+        self.links.iter().find(|link| link.target.name == target).filter(|_| self.targets().allows(target, bucket))
+    }
+}
+
+/// A leased bucket and one of its destinations.
+pub(crate) struct Route {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) group: GroupId,
+    pub(crate) bucket: BucketRecord,
+    pub(crate) destination: Destination,
+    pub(crate) link: Arc<Link>,
+    pub(crate) lease: Lease,
+    /// When this process took the lease.
+    pub(crate) leased_ms: UnixMillis,
+}
+
+impl Route {
+    /// Starts a request for `key` in the destination bucket.
+    pub(crate) fn request<'a>(&'a self, method: Method, key: &'a str) -> S3Request<'a> {
+        S3Request { method, bucket: &self.destination.bucket, key, ..S3Request::default() }
+    }
+
+    /// Sends a request without object data, once.
+    pub(crate) async fn send(&self, request: &S3Request<'_>, body: Vec<u8>) -> Result<Response, Failure> {
+        self.send_within(request, body, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Self::send`], with another timeout.
+    pub(crate) async fn send_within(
+        &self,
+        request: &S3Request<'_>,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
+        let _permit = self.link.permit(0).await?;
+        self.lease.check()?;
+        Ok(self.link.store.send_once(request, body, timeout).await?)
+    }
+
+    /// Returns the headers of a version of `key` at the destination, or of its current version. `None` if there is none.
+    pub(crate) async fn head(&self, key: &str, version: Option<&str>) -> Result<Option<HeaderMap>, Failure> {
+        let query = version.map(|version| ("versionId", version.to_owned())).into_iter().collect();
+        match self.send(&S3Request { query, ..self.request(Method::HEAD, key) }, Vec::new()).await {
+            Ok(response) => Ok(Some(response.headers().clone())),
+            Err(failure) if failure.is_not_found() => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// Returns the value of a response header as text.
+pub(crate) fn header(headers: &HeaderMap, name: &str) -> Option<String> {
+    Some(headers.get(name)?.to_str().ok()?.to_owned())
+}

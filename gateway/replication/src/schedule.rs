@@ -1,0 +1,189 @@
+//! Decides which keys of a queue to send, and when. Does no I/O.
+//!
+//! The queue is read in passes, one page at a time. The only state of a failed key is the flag in its entry: such keys
+//! are tried in retry passes, whose interval grows. Memory therefore does not depend on the length of the queue.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
+
+use cairn_storage_api::meta::replication::Entry;
+use tokio::time::Instant;
+
+/// How many keys of one queue are sent at once.
+const LANES: usize = 32;
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// If this many keys fail for the first time and none succeeds, the target counts as down.
+const OUTAGE_THRESHOLD: u32 = 3;
+
+/// Bounds on the pause between attempts while the target is down.
+const MIN_PROBE_DELAY: Duration = Duration::from_millis(250);
+const MAX_PROBE_DELAY: Duration = Duration::from_secs(10);
+
+/// How the entries of a key ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Sent,
+    /// An entry failed for a reason of its own.
+    Refused,
+    /// An entry failed as all would in an outage. `is_first` tells that it had not failed before.
+    Outage {
+        is_first: bool,
+    },
+}
+
+pub(crate) struct Schedule {
+    /// The entries of keys that are yet to be started, from the last page.
+    ready: VecDeque<Vec<Entry>>,
+    /// The keys in flight.
+    busy: HashSet<String>,
+    /// The last key of the last page, while a pass is under way.
+    cursor: Option<String>,
+    /// Whether the queue may have changed since the last pass began.
+    is_dirty: bool,
+    is_retry_pass: bool,
+    /// Whether this pass has seen a failed entry.
+    saw_failed: bool,
+    /// When the next retry pass is due. `None` if no entry is known to have failed.
+    retry_at: Option<Instant>,
+    retry_delay: Duration,
+    /// Keys that failed for the first time since the last success.
+    outages: u32,
+    down_since: Option<Instant>,
+    paused_until: Instant,
+}
+
+impl Schedule {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            ready: VecDeque::new(),
+            busy: HashSet::new(),
+            cursor: None,
+            is_dirty: true,
+            is_retry_pass: false,
+            saw_failed: false,
+            retry_at: Some(now),
+            retry_delay: FIRST_RETRY_DELAY,
+            outages: 0,
+            down_since: None,
+            paused_until: now,
+        }
+    }
+
+    /// Notes that the queue has changed.
+    pub(crate) fn touch(&mut self) {
+        self.is_dirty = true;
+    }
+
+    pub(crate) fn is_busy(&self, key: &str) -> bool {
+        self.busy.contains(key)
+    }
+
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether the next page is the first of a pass.
+    pub(crate) fn is_between_passes(&self) -> bool {
+        self.cursor.is_none()
+    }
+
+    /// Whether another key may be started. While the target is down, one key at a time probes it.
+    pub(crate) fn has_lane(&self, now: Instant) -> bool {
+        self.busy.len() < if self.down_since.is_some() { 1 } else { LANES } && now >= self.paused_until
+    }
+
+    /// Returns the key after which to read the next page (`Some(None)` for the first page), if one is needed now. No
+    /// key may be started or ended between this call and [`Self::add_page`], or the page could repeat sent entries.
+    pub(crate) fn next_page(&mut self, now: Instant) -> Option<Option<String>> {
+        if !self.ready.is_empty() || !self.has_lane(now) {
+            return None;
+        }
+        if self.cursor.is_none() {
+            self.is_retry_pass = self.down_since.is_some() || self.retry_at.is_some_and(|due| due <= now);
+            if !std::mem::take(&mut self.is_dirty) && !self.is_retry_pass {
+                return None;
+            }
+            self.saw_failed = false;
+        }
+        Some(self.cursor.clone())
+    }
+
+    /// Takes a page. The next one starts after this page's last key, whose remaining entries wait for the next pass, so
+    /// every page begins with a key's oldest entry.
+    pub(crate) fn add_page(&mut self, entries: &[Entry], more: bool, now: Instant) {
+        for of_key in entries.chunk_by(|one, next| one.id.key == next.id.key) {
+            let Some(first) = of_key.first() else { continue };
+            self.saw_failed |= first.failed;
+            if !self.busy.contains(&first.id.key) && (self.is_retry_pass || !first.failed) {
+                self.ready.push_back(of_key.to_vec());
+            }
+        }
+        self.cursor = entries.last().filter(|_| more).map(|last| last.id.key.clone());
+        if self.cursor.is_some() {
+            return;
+        }
+        if self.is_retry_pass {
+            self.retry_delay =
+                if self.saw_failed { MAX_RETRY_DELAY.min(2 * self.retry_delay) } else { FIRST_RETRY_DELAY };
+            self.retry_at = None;
+        }
+        if self.saw_failed {
+            self.retry_at.get_or_insert(now + self.retry_delay);
+        }
+        // With nothing to probe the target with, forget the outage.
+        if self.ready.is_empty() && self.busy.is_empty() && !self.saw_failed {
+            (self.outages, self.down_since) = (0, None);
+        }
+    }
+
+    /// Returns the entries of the next key to send, and marks the key as busy.
+    pub(crate) fn start(&mut self, now: Instant) -> Option<Vec<Entry>> {
+        let entries = self.has_lane(now).then(|| self.ready.pop_front())??;
+        self.busy.extend(entries.first().map(|entry| entry.id.key.clone()));
+        Some(entries)
+    }
+
+    /// Marks `key` as busy with other work than its entries. They are read again afterwards.
+    pub(crate) fn occupy(&mut self, key: &str) {
+        self.ready.retain(|entries| entries.first().is_none_or(|entry| entry.id.key != key));
+        self.busy.insert(key.to_owned());
+    }
+
+    /// Undoes [`Self::occupy`].
+    pub(crate) fn release(&mut self, key: &str) {
+        self.busy.remove(key);
+        self.is_dirty = true;
+    }
+
+    /// Records how the entries from [`Self::start`] ended.
+    pub(crate) fn end(&mut self, key: &str, ending: Ending, now: Instant) {
+        self.release(key);
+        match ending {
+            Ending::Sent => {
+                self.outages = 0;
+                if self.down_since.take().is_some() {
+                    (self.retry_at, self.retry_delay, self.paused_until) = (Some(now), FIRST_RETRY_DELAY, now);
+                }
+                return;
+            }
+            // A key that failed before is no evidence: otherwise a few bad keys would slow down all others.
+            Ending::Outage { is_first } => self.outages = self.outages.saturating_add(is_first.into()),
+            Ending::Refused => {}
+        }
+        self.retry_at.get_or_insert(now + self.retry_delay);
+        if self.outages >= OUTAGE_THRESHOLD {
+            let down_for = now - *self.down_since.get_or_insert(now);
+            self.paused_until = now + (down_for / 2).clamp(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
+            // Entries must not wait here through an outage, during which the rules may change.
+            self.ready.clear();
+            self.cursor = Some(key.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "schedule_test.rs"]
+pub(crate) mod tests;

@@ -1,0 +1,229 @@
+//! Arguments of the history commands. Doc comments on these types are the `--help` text and the man pages.
+
+use std::time::Duration;
+
+use cairn_cli_common::endpoint::Endpoint;
+use clap::{Args, Subcommand};
+
+use super::moment::{Moment, snapshot_name};
+use super::target::{Source, Target, bucket_name};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Take, compare and restore snapshots of a bucket.
+    ///
+    /// Any S3 client can read a snapshot as the read-only bucket `BUCKET_at_NAME`.
+    #[command(subcommand)]
+    Snapshot(Snapshot),
+    /// Show a bucket's history, set how far back it can be rewound, or purge a key from it.
+    #[command(subcommand)]
+    History(History),
+    /// Return a bucket or prefix to its state at any second within the history window.
+    ///
+    /// Takes a snapshot first, so that the rewind can be undone. On a terminal, asks for confirmation.
+    Rewind {
+        /// Bucket to rewind. With a prefix, only the keys that start with it.
+        #[arg(value_name = "s3://BUCKET[/PREFIX]", value_parser = Target::parse)]
+        target: Target,
+        /// A time such as "10 minutes ago", by the server's clock, or 2030-01-31T10:15:00Z.
+        #[arg(long, value_name = "TIME", value_parser = Moment::parse_time)]
+        to: Moment,
+        #[command(flatten)]
+        options: RestoreOptions,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Create a writable, independent copy of a bucket without copying its data.
+    ///
+    /// If the fork is interrupted, run the same command again to resume it.
+    Fork(Fork),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Snapshot {
+    /// Take a snapshot of a bucket.
+    Create {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        /// Lowercase letters, digits and hyphens [default: manual-YYYYMMDD-HHMMSS]
+        #[arg(value_parser = snapshot_name)]
+        name: Option<String>,
+        /// Keep a past state instead: a time within the history window, such as "1 hour ago", or another snapshot.
+        #[arg(long, value_name = "TIME|SNAPSHOT", value_parser = Moment::parse)]
+        at: Option<Moment>,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// List the snapshots of a bucket, oldest first.
+    List {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Delete snapshots. Garbage collection then frees the data that only they kept.
+    Delete {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        #[arg(value_name = "NAME", required = true, value_parser = snapshot_name)]
+        names: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// List the keys that were added, removed or modified between two moments.
+    Diff {
+        /// Bucket to compare. With a prefix, only the keys that start with it.
+        #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Target::parse)]
+        target: Target,
+        /// A snapshot, or a time within the history window, such as "1 hour ago".
+        #[arg(value_parser = Moment::parse)]
+        from: Moment,
+        /// Another snapshot or time.
+        #[arg(default_value = "now", value_parser = Moment::parse)]
+        to: Moment,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Make a bucket or prefix match a snapshot, deleting the keys that the snapshot does not have.
+    ///
+    /// Takes a snapshot first, so that the restore can be undone. On a terminal, asks for confirmation.
+    Restore {
+        /// Bucket to restore. With a prefix, only the keys that start with it.
+        #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Target::parse)]
+        target: Target,
+        /// Snapshot to restore.
+        #[arg(value_parser = snapshot_name)]
+        name: String,
+        #[command(flatten)]
+        options: RestoreOptions,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Take snapshots at regular intervals and keep the newest ones, or change such a schedule.
+    Schedule {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        /// Name of the schedule. Its snapshots are named NAME-YYYYMMDD-HHMMSS.
+        #[arg(value_parser = snapshot_name)]
+        name: String,
+        /// Interval, such as 1h or 1d.
+        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        every: Duration,
+        /// Number of snapshots to keep; older ones are deleted.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        keep: u32,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Remove a schedule. Its snapshots stay.
+    Unschedule {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        /// Name of the schedule.
+        #[arg(value_parser = snapshot_name)]
+        name: String,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum History {
+    /// Show a bucket's history window, schedules and snapshots, and the space that its history holds.
+    Show {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Set how far back a bucket can be rewound.
+    ///
+    /// Shortening the window discards history, and on a terminal asks for confirmation.
+    Window {
+        #[arg(value_parser = bucket_name)]
+        bucket: String,
+        /// A duration such as 7d; `off`; or `default`, to follow the cluster's setting `history-window`.
+        #[arg(value_name = "TIME|off|default", value_parser = Window::parse)]
+        length: Window,
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Remove a key's past states from all snapshots and from the history window. This cannot be undone.
+    ///
+    /// The current object is not affected; delete it first to erase the key completely.
+    Purge {
+        #[arg(value_name = "s3://BUCKET/KEY", value_parser = Target::parse_object)]
+        object: Target,
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Fork {
+    /// Bucket to copy: as it is now, or at a snapshot or a time within its history window.
+    #[arg(value_name = "BUCKET[@SNAPSHOT]", value_parser = Source::parse)]
+    pub source: Source,
+    /// Name of the new bucket.
+    #[arg(value_name = "NEW", required_unless_present = "abort", value_parser = bucket_name)]
+    pub name: Option<String>,
+    /// Delete the unfinished fork NEW instead of resuming it. The source may be omitted.
+    #[arg(long)]
+    pub abort: bool,
+    #[command(flatten)]
+    pub endpoint: Endpoint,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub struct RestoreOptions {
+    /// List the changes without making them.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Take no snapshot of the current state first.
+    #[arg(long)]
+    pub no_undo: bool,
+    /// Print only failures and the summary, not each key.
+    #[arg(short, long)]
+    pub quiet: bool,
+    #[command(flatten)]
+    pub consent: Consent,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Consent {
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// A bucket's history window in milliseconds, where 0 is off; `None` follows the cluster's default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window(pub Option<u64>);
+
+impl Window {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "default" => Ok(Self(None)),
+            "off" => Ok(Self(Some(0))),
+            _ => match humantime::parse_duration(text) {
+                // Rounding must not turn the window off.
+                Ok(length) if length < Duration::from_secs(1) && !length.is_zero() => {
+                    Err("the shortest window is 1s".to_owned())
+                }
+                Ok(length) => Ok(Self(Some(milliseconds(length)))),
+                Err(_) => Err("expected a duration such as 7d, or off".to_owned()),
+            },
+        }
+    }
+}
+
+/// Converts a duration for the API. The server refuses one that is too long.
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

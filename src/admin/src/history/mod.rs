@@ -1,0 +1,57 @@
+//! `cairn snapshot`, `history`, `rewind` and `fork`: clients of the routes below `/_cairn/history`. Bucket owners can
+//! run them with their own keys.
+
+mod api;
+mod arguments;
+mod diff;
+mod fork;
+mod moment;
+mod output;
+mod purge;
+mod restore;
+mod snapshots;
+mod target;
+mod window;
+
+use anyhow::Result;
+
+pub use self::arguments::Command;
+use self::arguments::{History, Snapshot};
+use self::moment::Moment;
+pub(crate) use self::window::describe_default_window;
+pub use self::window::{DEFAULT_WINDOW, set_default_window};
+
+/// Runs one of the history commands.
+///
+/// # Errors
+/// A request fails, the user does not confirm, or a restore or fork could not copy every key.
+pub async fn run(command: Command) -> Result<()> {
+    match command {
+        Command::Snapshot(Snapshot::Create { bucket, name, at, endpoint }) => {
+            snapshots::create(&endpoint, &bucket, name, at.as_ref()).await
+        }
+        Command::Snapshot(Snapshot::List { bucket, endpoint }) => snapshots::list(&endpoint, &bucket).await,
+        Command::Snapshot(Snapshot::Delete { bucket, names, consent, endpoint }) => {
+            snapshots::delete(&endpoint, &bucket, &names, consent).await
+        }
+        Command::Snapshot(Snapshot::Diff { target, from, to, endpoint }) => {
+            diff::run(&endpoint, &target, &from, &to).await
+        }
+        Command::Snapshot(Snapshot::Restore { target, name, options, endpoint }) => {
+            restore::run(&endpoint, &target, &Moment::Snapshot(name), options).await
+        }
+        Command::Snapshot(Snapshot::Schedule { bucket, name, every, keep, endpoint }) => {
+            snapshots::schedule(&endpoint, &bucket, &name, every, keep).await
+        }
+        Command::Snapshot(Snapshot::Unschedule { bucket, name, endpoint }) => {
+            snapshots::unschedule(&endpoint, &bucket, &name).await
+        }
+        Command::History(History::Show { bucket, endpoint }) => window::show(&endpoint, &bucket).await,
+        Command::History(History::Window { bucket, length, consent, endpoint }) => {
+            window::set(&endpoint, &bucket, length, consent).await
+        }
+        Command::History(History::Purge { object, consent, endpoint }) => purge::run(&endpoint, &object, consent).await,
+        Command::Rewind { target, to, options, endpoint } => restore::run(&endpoint, &target, &to, options).await,
+        Command::Fork(arguments) => fork::run(arguments).await,
+    }
+}

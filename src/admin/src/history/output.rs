@@ -1,0 +1,132 @@
+//! Output of the history commands: results on standard output; notes, progress and questions on standard error.
+
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::terminal::printable;
+use indicatif::{HumanCount, ProgressBar};
+use serde_json::{Value, json};
+
+use super::api::Failure;
+use super::arguments::Consent;
+
+pub struct Output {
+    json: bool,
+    /// Drawn only if standard error is a terminal.
+    progress: ProgressBar,
+    is_closed: bool,
+}
+
+impl Output {
+    pub fn new(endpoint: &Endpoint) -> Self {
+        Self { json: endpoint.json, progress: ProgressBar::hidden(), is_closed: false }
+    }
+
+    /// Shows or updates the progress line.
+    pub fn progress(&mut self, message: String) {
+        if self.progress.is_hidden() && !self.json {
+            self.progress = ProgressBar::new_spinner();
+        }
+        self.progress.set_message(message);
+    }
+
+    pub fn end_progress(&mut self) {
+        std::mem::replace(&mut self.progress, ProgressBar::hidden()).finish_and_clear();
+    }
+
+    /// Prints a result as lines of text, or as one line of JSON.
+    pub fn result(&mut self, lines: &[String], json: &Value) -> Result<()> {
+        if self.json { self.print([json.to_string()]) } else { self.print(lines.iter().cloned()) }
+    }
+
+    /// Prints one line of text or JSON for each item.
+    pub fn each<T>(&mut self, items: &[T], text: impl Fn(&T) -> String, json: impl Fn(&T) -> Value) -> Result<()> {
+        let as_json = self.json;
+        self.print(items.iter().map(|item| if as_json { json(item).to_string() } else { text(item) }))
+    }
+
+    /// Reports keys that could not be copied: as JSON on standard output, or as text on standard error.
+    pub fn failures(&mut self, failures: &[Failure]) -> Result<()> {
+        for Failure { key, code, message } in failures {
+            if self.json {
+                self.print([json!({ "action": "failed", "key": key, "code": code, "message": message }).to_string()])?;
+            } else {
+                self.note(&format!("failed: {key}: {message} ({code})"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn note(&self, text: &str) {
+        // There is nowhere to report a failure of standard error.
+        drop(self.progress.suspend(|| writeln!(io::stderr(), "{}", printable(text))));
+    }
+
+    /// Whether the reader of standard output has exited, as `head` does.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// A closed pipe is not an error, so that it never leaves a restore half done.
+    fn print(&mut self, lines: impl IntoIterator<Item = String>) -> Result<()> {
+        let text: String = lines.into_iter().map(|line| printable(&line) + "\n").collect();
+        match self.progress.suspend(|| io::stdout().write_all(text.as_bytes())) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
+            written => written.context("failed to write to standard output")?,
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        self.end_progress();
+    }
+}
+
+/// Whether a destructive command must ask first. Scripts, which have no terminal, are not asked.
+pub fn must_ask(consent: Consent) -> bool {
+    !consent.yes && io::stdin().is_terminal()
+}
+
+/// Prints `warning`, and fails unless the user types `yes`.
+pub fn confirm(warning: &str) -> Result<()> {
+    write!(io::stderr(), "{}\nContinue? Type yes: ", printable(warning))?;
+    let mut response = String::new();
+    io::stdin().read_line(&mut response)?;
+    ensure!(response.trim() == "yes", "canceled; nothing was changed");
+    Ok(())
+}
+
+/// Formats a number with a noun that has a regular plural.
+pub fn count(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", HumanCount(number), if number == 1 { "" } else { "s" })
+}
+
+pub fn duration(milliseconds: u64) -> String {
+    humantime::format_duration(Duration::from_millis(milliseconds)).to_string()
+}
+
+/// Drops the fraction of a second from an RFC 3339 time in UTC.
+pub fn whole_seconds(time: &str) -> String {
+    time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
+}
+
+/// Quotes an argument of a suggested command for a POSIX shell, if it needs that.
+pub fn quoted(argument: &str) -> String {
+    let is_plain = argument.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte));
+    if is_plain { argument.to_owned() } else { format!("'{}'", argument.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suggested_argument_survives_the_shell() {
+        assert_eq!(quoted("s3://b/a-1.txt"), "s3://b/a-1.txt");
+        assert_eq!(quoted("s3://b/it's $HOME"), r"'s3://b/it'\''s $HOME'");
+    }
+}

@@ -1,0 +1,171 @@
+//! `cairn snapshot restore` and `cairn rewind`: repeat the server's bounded restore step until every key is done.
+
+use anyhow::{Context, Result, ensure};
+use bytesize::ByteSize;
+use cairn_cli_common::endpoint::Endpoint;
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::api::{Bucket, Failure, decode};
+use super::arguments::RestoreOptions;
+use super::moment::{Moment, Point};
+use super::output::{Output, confirm, count, must_ask, quoted};
+use super::target::Target;
+
+#[derive(Deserialize)]
+struct Step {
+    changes: Vec<Change>,
+    failures: Vec<Failure>,
+    undo: Option<String>,
+    cursor: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Change {
+    key: String,
+    action: String,
+    size: Option<u64>,
+}
+
+#[derive(Default)]
+struct Totals {
+    restored: u64,
+    bytes: u64,
+    deleted: u64,
+    failed: u64,
+    /// The snapshot of the state before the restore.
+    undo: Option<String>,
+}
+
+impl Totals {
+    fn add(&mut self, step: &Step) {
+        for change in &step.changes {
+            if change.action == "delete" {
+                self.deleted += 1;
+            } else {
+                self.restored += 1;
+                self.bytes = self.bytes.saturating_add(change.size.unwrap_or(0));
+            }
+        }
+        self.failed += step.failures.len() as u64;
+    }
+
+    fn is_empty(&self) -> bool {
+        self.restored + self.deleted + self.failed == 0
+    }
+
+    fn describe(&self, dry_run: bool) -> String {
+        let [restored, deleted, failed] =
+            if dry_run { ["to restore", "to delete", "would fail"] } else { ["restored", "deleted", "failed"] };
+        let failures =
+            if self.failed == 0 { String::new() } else { format!(", {} {failed}", count(self.failed, "key")) };
+        let (objects, others) = (count(self.restored, "object"), count(self.deleted, "object"));
+        format!("{objects} {restored} ({}), {others} {deleted}{failures}", ByteSize(self.bytes))
+    }
+}
+
+struct Restore<'a> {
+    bucket: Bucket<'a>,
+    target: &'a Target,
+    to: Point,
+    output: Output,
+}
+
+pub async fn run(endpoint: &Endpoint, target: &Target, to: &Moment, options: RestoreOptions) -> Result<()> {
+    let bucket = Bucket { endpoint, name: &target.bucket };
+    // Resolve once, so that the preview and the restore use the same second.
+    let to = bucket.resolve(to).await?;
+    let mut restore = Restore { bucket, target, to, output: Output::new(endpoint) };
+    if !options.dry_run && must_ask(options.consent) {
+        let preview = restore.pass(RestoreOptions { dry_run: true, quiet: true, ..options }).await?;
+        if preview.is_empty() {
+            return restore.finish(&preview, false);
+        }
+        let undo = if options.no_undo { " No undo snapshot is taken." } else { "" };
+        confirm(&format!("This returns {target} to {}: {}.{undo}", restore.to, preview.describe(true)))?;
+    }
+    let totals = restore.pass(options).await?;
+    restore.finish(&totals, options.dry_run)
+}
+
+impl Restore<'_> {
+    /// Goes through all keys once, and prints the changes of each step.
+    async fn pass(&mut self, options: RestoreOptions) -> Result<Totals> {
+        let RestoreOptions { dry_run, no_undo, quiet, .. } = options;
+        let mut request =
+            json!({ "to": self.to.encoded(), "prefix": self.target.prefix, "dry_run": dry_run, "no_undo": no_undo });
+        // The first step is not retried: a second undo snapshot could already contain some of the changes.
+        let mut step: Step = decode(self.bucket.send(Method::POST, "/restore", &request).await?)?;
+        let mut totals = Totals::default();
+        loop {
+            totals.add(&step);
+            if let (None, Some(undo)) = (&totals.undo, step.undo) {
+                // Print this early, so that the user has it even after an interruption.
+                if !self.bucket.endpoint.json {
+                    self.output.note(&format!("Saved the previous state as snapshot {undo}."));
+                }
+                totals.undo = Some(undo);
+            }
+            if !quiet {
+                self.print_changes(&step.changes, dry_run)?;
+            }
+            self.output.failures(&step.failures)?;
+            let Some(cursor) = step.cursor else { break };
+            self.output.progress(totals.describe(dry_run));
+            request["cursor"] = Value::String(cursor);
+            let next = self.bucket.step(Method::POST, "/restore", &request).await;
+            step = if dry_run { next? } else { next.with_context(|| self.incomplete(&totals))? };
+        }
+        self.output.end_progress();
+        Ok(totals)
+    }
+
+    fn print_changes(&mut self, changes: &[Change], dry_run: bool) -> Result<()> {
+        let mark = if dry_run { "(dry run) " } else { "" };
+        self.output.each(
+            changes,
+            |change| format!("{mark}{}: {}", change.action, change.key),
+            |change| json!({ "action": change.action, "key": change.key, "size": change.size, "dry_run": dry_run }),
+        )
+    }
+
+    /// Prints the summary, and fails if any key failed.
+    fn finish(&mut self, totals: &Totals, dry_run: bool) -> Result<()> {
+        let (target, to) = (self.target, &self.to);
+        let mut lines = vec![match (totals.is_empty(), dry_run) {
+            (true, _) => format!("{target} already matches {to}; nothing was changed."),
+            (false, true) => format!("{}. This was a dry run; nothing was changed.", totals.describe(true)),
+            (false, false) => format!("{}.", totals.describe(false)),
+        }];
+        if dry_run && !totals.is_empty() && matches!(to, Point::Time(_)) {
+            lines.push(format!("To rewind to the same second: {}", self.command(to)));
+        }
+        lines.extend(totals.undo.clone().map(|undo| format!("To undo: {}", self.command(&Point::Snapshot(undo)))));
+        let summary = json!({
+            "bucket": target.bucket, "prefix": target.prefix, "to": to.to_string(), "dry_run": dry_run,
+            "restored": totals.restored, "bytes": totals.bytes, "deleted": totals.deleted, "failed": totals.failed,
+            "undo": totals.undo,
+        });
+        self.output.result(&lines, &summary)?;
+        let outcome = if dry_run { "cannot" } else { "could not" };
+        ensure!(totals.failed == 0, "{} {outcome} be returned to {to}", count(totals.failed, "key"));
+        Ok(())
+    }
+
+    /// Explains how to go on after a step has failed.
+    fn incomplete(&self, totals: &Totals) -> String {
+        let undo =
+            totals.undo.clone().map(|undo| format!(", or undo it with `{}`", self.command(&Point::Snapshot(undo))));
+        format!("the restore is incomplete; finish it with `{}`{}", self.command(&self.to), undo.unwrap_or_default())
+    }
+
+    /// Returns the command that returns the target to `point`.
+    fn command(&self, point: &Point) -> String {
+        let target = quoted(&self.target.to_string());
+        match point {
+            Point::Time(_) => format!("cairn rewind {target} --to {point}"),
+            _ => format!("cairn snapshot restore {target} {point}"),
+        }
+    }
+}

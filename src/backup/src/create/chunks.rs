@@ -1,0 +1,92 @@
+//! Copies the chunks that the repository lacks.
+
+use anyhow::{Result, bail};
+use cairn_storage_base::types::GroupId;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::session::Session;
+use crate::progress::Progress;
+use crate::repository::{Depth, Fault, Needed, NeededChunk, Repository};
+
+/// The most lost chunks that an error names.
+const MAX_NAMED: usize = 5;
+
+/// The chunks that one run copied.
+#[derive(Debug, Default)]
+pub(crate) struct Copied {
+    pub chunks: u64,
+    pub bytes: u64,
+    /// Of `chunks`, those that replaced a damaged one.
+    pub repaired: u64,
+}
+
+/// The distinct chunks of a backup.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub chunks: u64,
+    pub bytes: u64,
+}
+
+/// Stores every needed chunk that fails a check of the given depth.
+///
+/// # Errors
+/// If the cluster has lost chunks, that is reported after all others were copied, so that the next run is short.
+pub(super) async fn copy(
+    session: &Session,
+    repository: &Repository,
+    mut needed: Needed,
+    depth: Depth,
+    workers: usize,
+) -> Result<(Totals, Copied)> {
+    let mut inventory = repository.inventory().await?;
+    let is_pending = |chunk: &NeededChunk| chunk.fault.is_some() || depth == Depth::Data;
+    let (mut totals, mut pending_bytes) = (Totals::default(), 0);
+    for chunk in needed.compare(&mut inventory)? {
+        let chunk = chunk?;
+        totals.chunks += 1;
+        totals.bytes += u64::from(chunk.entry.len);
+        pending_bytes += if is_pending(&chunk) { u64::from(chunk.entry.len) } else { 0 };
+    }
+
+    let progress = Progress::new("Copying chunks", Some(pending_bytes));
+    let pending = needed.compare(&mut inventory)?.filter(|chunk| chunk.as_ref().map_or(true, is_pending));
+    let mut results = stream::iter(pending)
+        .map(|chunk| async move {
+            let chunk = repository.check_chunk(chunk, depth).await?;
+            let is_stored = chunk.fault.is_none() || copy_one(session, repository, &chunk).await?;
+            anyhow::Ok((chunk, is_stored))
+        })
+        .buffer_unordered(workers);
+    let (mut copied, mut lost, mut named) = (Copied::default(), 0u64, Vec::new());
+    while let Some((NeededChunk { entry, owners, fault }, is_stored)) = results.try_next().await? {
+        progress.add(entry.len.into());
+        if !is_stored {
+            lost += 1;
+            let id = owners.first().map(|group| format!("{group}-{}", hex::encode(entry.hash)));
+            named.extend(id.filter(|_| named.len() < MAX_NAMED));
+        } else if let Some(fault) = fault {
+            copied.chunks += 1;
+            copied.bytes += u64::from(entry.len);
+            copied.repaired += u64::from(matches!(fault, Fault::Damaged(_)));
+        }
+    }
+    if lost > 0 {
+        bail!(
+            "no backup was created, because the cluster has lost {lost} chunks that {repository} does not have, such \
+             as {}. `cairn fsck --verify` names the affected objects: restore or delete them, then repeat the backup",
+            named.join(", ")
+        );
+    }
+    Ok((totals, copied))
+}
+
+/// Copies a chunk from the first group that can supply it. Returns false if none can.
+async fn copy_one(session: &Session, repository: &Repository, chunk: &NeededChunk) -> Result<bool> {
+    for group in &chunk.owners {
+        if let Some(bytes) = session.chunk(GroupId(*group), &chunk.entry).await? {
+            repository.write_chunk(&chunk.entry, bytes).await?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

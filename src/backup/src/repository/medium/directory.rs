@@ -1,0 +1,162 @@
+//! A repository in a directory.
+//!
+//! A file is fsynced before it gets its name, so a name never refers to incomplete data, and a resumed backup can trust
+//! the files that it finds. Directories are fsynced once for a whole backup.
+
+use std::fs::{self, File, ReadDir};
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use anyhow::Result;
+use bytes::Bytes;
+use cairn_storage_base::durable;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use tempfile::TempPath;
+
+use super::Entry;
+use crate::repository::layout::TEMPORARY;
+use crate::task::blocking;
+
+const PAGE_LEN: usize = 1000;
+const TEMPORARY_PREFIX: &str = "cairn-backup-";
+
+/// Returns whether a file in the temporary directory was created by a backup.
+pub(in crate::repository) fn is_temporary(name: &str) -> bool {
+    name.starts_with(TEMPORARY_PREFIX)
+}
+
+#[derive(Clone)]
+pub(in crate::repository) struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.components().collect() }
+    }
+
+    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
+        let path = self.root.join(name);
+        blocking(move || {
+            let Some(file) = if_found(File::open(path))? else { return Ok(None) };
+            let mut bytes = Vec::with_capacity(usize::try_from(file.metadata()?.len()).unwrap_or(limit).min(limit));
+            file.take(limit as u64).read_to_end(&mut bytes)?;
+            Ok(Some(bytes))
+        })
+        .await
+    }
+
+    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let (root, path) = (self.root.clone(), self.root.join(name));
+        blocking(move || Ok(publish(write_temporary(&root, &bytes)?, &path)?)).await
+    }
+
+    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let (root, path) = (self.root.clone(), self.root.join(name));
+        blocking(move || {
+            durable::create_dir(&root)?;
+            match write_temporary(&root, &bytes)?.persist_noclobber(&path) {
+                // Some filesystems have neither an exclusive rename nor hard links.
+                Err(refused) if !path.try_exists()? => Ok(publish(refused.path, &path)?),
+                _ => Ok(()),
+            }
+        })
+        .await
+    }
+
+    pub async fn touch(&self, name: &str) -> Result<()> {
+        let path = self.root.join(name);
+        // Truncating sets the modification time, by the file server's clock if there is one.
+        blocking(move || Ok(creating_parent(&path, || File::create(&path)).map(drop)?)).await
+    }
+
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        let path = self.root.join(name);
+        blocking(move || Ok(durable::remove_if_there(&path)?)).await
+    }
+
+    pub async fn sync(&self, name: &str) -> Result<()> {
+        let path = self.root.join(name);
+        blocking(move || Ok(if_found(durable::sync_dir(&path)).map(drop)?)).await
+    }
+
+    pub fn remove_if_empty(&self, name: &str) {
+        // An empty directory that stays does no harm.
+        let _ = fs::remove_dir(self.root.join(name));
+    }
+
+    pub fn list(&self, name: &str) -> BoxStream<'static, Result<Vec<Entry>>> {
+        let path = self.root.join(name);
+        stream::try_unfold(None, move |open: Option<ReadDir>| {
+            let path = path.clone();
+            blocking(move || {
+                let Some(mut entries) = if_found(open.map_or_else(|| fs::read_dir(path), Ok))? else { return Ok(None) };
+                let page = read_page(&mut entries)?;
+                Ok((!page.is_empty()).then_some((page, Some(entries))))
+            })
+        })
+        .boxed()
+    }
+}
+
+impl std::fmt::Display for Directory {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}", self.root.display())
+    }
+}
+
+fn read_page(entries: &mut ReadDir) -> io::Result<Vec<Entry>> {
+    let mut page = Vec::new();
+    while page.len() < PAGE_LEN
+        && let Some(entry) = entries.next().transpose()?
+    {
+        // Another process may have removed the file meanwhile. Symbolic links are followed, as they are when reading.
+        let Some(metadata) = if_found(fs::metadata(entry.path()))? else { continue };
+        let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        page.push(Entry {
+            name: entry.file_name().to_string_lossy().into_owned(),
+            is_directory: metadata.is_dir(),
+            size: metadata.len(),
+            modified_ms: u64::try_from(modified.as_millis()).unwrap_or(u64::MAX),
+        });
+    }
+    Ok(page)
+}
+
+fn write_temporary(root: &Path, bytes: &[u8]) -> io::Result<TempPath> {
+    let directory = root.join(TEMPORARY);
+    let create = || tempfile::Builder::new().prefix(TEMPORARY_PREFIX).rand_bytes(12).tempfile_in(&directory);
+    let (mut file, path) = creating_parent(&directory.join(TEMPORARY_PREFIX), create)?.into_parts();
+    file.write_all(bytes)?;
+    durable::sync_data(&file)?;
+    Ok(path)
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the directory is fsynced once for many files, before the index is written"
+)]
+fn publish(temporary: TempPath, path: &Path) -> io::Result<()> {
+    creating_parent(path, || fs::rename(&temporary, path))?;
+    temporary.keep().map(drop).map_err(|failed| failed.error)
+}
+
+/// Runs `create`, and runs it again after creating the parents of `path` if they are missing.
+fn creating_parent<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    match (create(), path.parent()) {
+        (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => {
+            fs::create_dir_all(parent)?;
+            create()
+        }
+        (result, _) => result,
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

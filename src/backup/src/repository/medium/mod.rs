@@ -1,0 +1,137 @@
+//! The place that holds a repository's objects. Names use `/` and are relative to the repository.
+
+mod directory;
+mod s3;
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use anyhow::{Context, Error, Result, ensure};
+use bytes::Bytes;
+use cairn_cli_tools::store::status_of;
+use cairn_storage_base::types::UnixMillis;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+use http::StatusCode;
+
+use self::directory::Directory;
+pub(super) use self::directory::is_temporary;
+use self::s3::Bucket;
+use super::RepositoryOptions;
+
+#[derive(Clone)]
+pub(super) enum Medium {
+    Directory(Directory),
+    S3(Arc<Bucket>),
+}
+
+/// A direct child of a directory.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub name: String,
+    pub is_directory: bool,
+    pub size: u64,
+    /// By the clock of the store.
+    pub modified_ms: UnixMillis,
+}
+
+impl Medium {
+    pub fn new(location: &str, options: &RepositoryOptions) -> Result<Self> {
+        if let Some(place) = location.strip_prefix("s3://") {
+            return Ok(Self::S3(Arc::new(Bucket::new(place, options)?)));
+        }
+        let is_url = location.contains("://") || location.to_ascii_lowercase().starts_with("s3:");
+        ensure!(
+            !is_url && !location.is_empty(),
+            "the location of backups must be a directory, or s3://BUCKET/PREFIX with `--s3-endpoint URL`"
+        );
+        Ok(Self::Directory(Directory::new(location.as_ref())))
+    }
+
+    /// Reads at most `limit` bytes of an object; `None` if it does not exist.
+    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
+        match self {
+            Self::Directory(directory) => directory.get(name, limit).await,
+            Self::S3(bucket) => bucket.get(name, limit).await,
+        }
+        .with_context(|| format!("cannot read {self}/{name}"))
+    }
+
+    /// Creates or replaces an object atomically. A crash may undo that until its directory has been synced, but never
+    /// leaves a part of it.
+    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        match self {
+            Self::Directory(directory) => directory.put(name, bytes).await,
+            Self::S3(bucket) => bucket.put(name, bytes).await,
+        }
+        .with_context(|| format!("cannot write {self}/{name}"))
+    }
+
+    /// Like [`Self::put`], but leaves an existing object as it is.
+    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<()> {
+        match self {
+            Self::Directory(directory) => directory.put_if_absent(name, bytes).await,
+            Self::S3(bucket) => bucket.put_if_absent(name, bytes).await,
+        }
+        .with_context(|| format!("cannot write {self}/{name}"))
+    }
+
+    /// Creates an empty object, or renews its modification time.
+    pub async fn touch(&self, name: &str) -> Result<()> {
+        match self {
+            Self::Directory(directory) => directory.touch(name).await,
+            Self::S3(bucket) => bucket.put(name, Bytes::new()).await,
+        }
+        .with_context(|| format!("cannot write {self}/{name}"))
+    }
+
+    /// Deletes an object, and succeeds if it does not exist.
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        match self {
+            Self::Directory(directory) => directory.delete(name).await,
+            Self::S3(bucket) => bucket.delete(name).await,
+        }
+        .with_context(|| format!("cannot delete {self}/{name}"))
+    }
+
+    /// Makes the creation and deletion of a directory's children durable.
+    pub async fn sync(&self, name: &str) -> Result<()> {
+        let Self::Directory(directory) = self else { return Ok(()) };
+        directory.sync(name).await.with_context(|| format!("cannot fsync {self}/{name}"))
+    }
+
+    /// Removes a directory that has no children.
+    pub fn remove_if_empty(&self, name: &str) {
+        if let Self::Directory(directory) = self {
+            directory.remove_if_empty(name);
+        }
+    }
+
+    /// Lists the children of a directory, in any order. A directory that does not exist has none.
+    pub fn list(&self, name: &str) -> BoxStream<'static, Result<Entry>> {
+        let pages = match self {
+            Self::Directory(directory) => directory.list(name),
+            Self::S3(bucket) => bucket.clone().list(name),
+        };
+        let failed = format!("cannot list {self}/{name}");
+        let entries = pages.map_ok(|page| futures::stream::iter(page).map(anyhow::Ok)).try_flatten();
+        entries.map_err(move |error| error.context(failed.clone())).boxed()
+    }
+}
+
+impl fmt::Display for Medium {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(directory) => directory.fmt(formatter),
+            Self::S3(bucket) => bucket.fmt(formatter),
+        }
+    }
+}
+
+/// Returns whether a write failed because the medium is read-only or full.
+pub(super) fn is_unwritable(error: &Error) -> bool {
+    use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+    matches!(kind, Some(PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull))
+        || matches!(status_of(error), Some(StatusCode::FORBIDDEN | StatusCode::INSUFFICIENT_STORAGE))
+}

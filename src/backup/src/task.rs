@@ -1,0 +1,40 @@
+//! Helpers for asynchronous work: retries, and blocking calls.
+
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result};
+use http::StatusCode;
+
+/// The delays between these attempts add up to about a minute, which outlasts an election or the restart of a node.
+const ATTEMPTS: u32 = 10;
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+const MAX_DELAY: Duration = Duration::from_secs(15);
+
+/// Repeats an idempotent request while it fails with a server error, throttling or no response. `status_of` returns
+/// the HTTP status of an error, if it has one.
+pub async fn retry<T, F: Future<Output = Result<T>>>(
+    status_of: fn(&Error) -> Option<StatusCode>,
+    mut request: impl FnMut() -> F,
+) -> Result<T> {
+    let mut delay = FIRST_DELAY;
+    for _ in 1..ATTEMPTS {
+        match request().await {
+            Err(error) if status_of(&error).is_none_or(is_transient) => {}
+            result => return result,
+        }
+        // Jitter keeps the workers from retrying all at once.
+        tokio::time::sleep(delay.mul_f64(1.0 + rand::random::<f64>() / 4.0)).await;
+        delay = (delay * 2).min(MAX_DELAY);
+    }
+    request().await
+}
+
+fn is_transient(status: StatusCode) -> bool {
+    let is_permanent = matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE);
+    status == StatusCode::TOO_MANY_REQUESTS || (status.is_server_error() && !is_permanent)
+}
+
+/// Runs file I/O or a long computation outside the runtime's workers.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.context("a background task failed")?
+}

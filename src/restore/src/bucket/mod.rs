@@ -1,0 +1,149 @@
+//! `cairn restore --bucket`: creates one bucket of a backup in a running cluster, and writes its versions.
+//!
+//! A step whose response is lost may have taken effect, so no step is retried. Instead a new run begins, which fences
+//! the old one and counts the versions that each key already has.
+
+mod copy;
+mod plan;
+mod source;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use bytesize::ByteSize;
+use cairn_cli_backup::repository::{Index, Repository};
+use cairn_cli_backup::task::retry;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::json::show;
+use cairn_gateway_admin::api::restore::key;
+use cairn_gateway_admin::api::restore::wire::{Begin, KeyRequest, Owner, Restored, Step, WrappedKey};
+use cairn_storage::seal::PortableKey;
+use cairn_storage::seal::transport::Receiver;
+use cairn_storage_api::meta::record::Setting;
+use serde_json::json;
+
+use self::copy::{Copier, Totals};
+use self::source::Source;
+use crate::arguments::Restore;
+use crate::{api, rules};
+
+/// The settings of the new bucket.
+#[derive(Default)]
+struct Settings {
+    at_begin: Vec<(Setting, Bytes)>,
+    at_finish: Vec<(Setting, Bytes)>,
+    is_lifecycle_disabled: bool,
+    /// The kinds of rules that the bucket had, and does not get.
+    left_out: Vec<&'static str>,
+}
+
+pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &str) -> Result<()> {
+    let (endpoint, name) = (&arguments.endpoint, new_name(arguments, old_name)?);
+    api::status(endpoint).await?;
+    let index = repository.select(arguments.backup.as_deref()).await?;
+    let source = Source::open(repository, &index, old_name).await?;
+    let settings = settings(&source, name, arguments.keep_lifecycle)?;
+    let totals = Totals::new();
+    let run = || async {
+        let begin = begin(arguments, &index, &source, &settings).await?;
+        let begun = api::post(endpoint, &format!("buckets/{name}"), &begin).await?;
+        let copier = Copier::new(endpoint, name, begun, (repository, &source), &totals);
+        Box::pin(copier.copy_all()).await?.ensure_none(
+            &format!("keys whose data is damaged or missing in backup {}", index.name),
+            "All other keys are restored. Repair the repository and repeat the restore, or repeat it with --abandon to \
+             open the bucket as it is.",
+        )?;
+        copier.step::<()>(Step::Finish { settings: settings.at_finish.clone(), quota: source.quota }).await
+    };
+    retry(api::retry_status, || Box::pin(run())).await.with_context(|| format!("bucket {name} was not restored"))?;
+
+    let (versions, bytes) = totals.get();
+    let report = json!({
+        "bucket": name,
+        "backup": index.name,
+        "time": index.time(),
+        "versions_written": versions,
+        "bytes_written": bytes,
+        "lifecycle_disabled": settings.is_lifecycle_disabled,
+        "left_out": settings.left_out,
+    });
+    show(endpoint, &report, || {
+        println!("Restored bucket {name} from backup {} of {}.", index.name, index.time());
+        println!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
+        if settings.is_lifecycle_disabled {
+            println!("Its lifecycle rules were disabled, so that nothing expires before you enable them.");
+        }
+        if !settings.left_out.is_empty() {
+            println!("Its {} rules were not restored.", settings.left_out.join(" and "));
+        }
+    });
+    Ok(())
+}
+
+pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
+    let name = new_name(arguments, old_name)?;
+    api::delete(&arguments.endpoint, &format!("buckets/{name}")).await?;
+    show(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
+        println!(
+            "Bucket {name} is open, and incomplete. It may lack versions, its quota, and its versioning, Object Lock, \
+             lifecycle and inventory settings."
+        );
+    });
+    Ok(())
+}
+
+/// Returns the name of the restored bucket, which is safe to use in a URL. The server checks the other naming rules.
+fn new_name<'a>(arguments: &'a Restore, old_name: &'a str) -> Result<&'a str> {
+    let name = arguments.new_name.as_deref().unwrap_or(old_name);
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+    ensure!(is_plain && name.len() >= 3, "{name} is not a valid bucket name");
+    Ok(name)
+}
+
+fn settings(source: &Source, name: &str, keeps_lifecycle: bool) -> Result<Settings> {
+    let (mut settings, old_name) = (Settings::default(), &source.entry.name);
+    for (setting, value) in &source.settings {
+        let mut value = value.clone();
+        match setting {
+            Setting::Policy if name != old_name => {
+                value = rules::rename_in_policy(&value, old_name, name).with_context(|| {
+                    format!("the policy of {old_name} cannot be given to another bucket, so restore it without --as")
+                })?;
+            }
+            Setting::Lifecycle if !keeps_lifecycle => {
+                if let Some(disabled) = rules::disable_lifecycle(&value)? {
+                    (value, settings.is_lifecycle_disabled) = (disabled, true);
+                }
+            }
+            Setting::Notification => settings.left_out.push("notification"),
+            Setting::Replication => settings.left_out.push("replication"),
+            _ => {}
+        }
+        match Restored::of(*setting) {
+            Restored::AtBegin => settings.at_begin.push((*setting, value)),
+            Restored::AtFinish => settings.at_finish.push((*setting, value)),
+            Restored::Never => {}
+        }
+    }
+    Ok(settings)
+}
+
+async fn begin(arguments: &Restore, index: &Index, source: &Source, settings: &Settings) -> Result<Begin> {
+    let entry = &source.entry;
+    let is_encrypted = settings.at_begin.iter().any(|(setting, _)| *setting == Setting::Keys);
+    Ok(Begin {
+        source: format!("bucket {} in backup {} of cluster {}", entry.name, index.name, index.cluster),
+        id: entry.id,
+        group: entry.group,
+        owner: arguments.owner.clone().map_or_else(|| source.owner.clone(), Owner::Named),
+        region: entry.region.clone(),
+        settings: settings.at_begin.clone(),
+        key: if is_encrypted { Some(wrap_key(&arguments.endpoint, index).await?) } else { None },
+    })
+}
+
+async fn wrap_key(endpoint: &Endpoint, index: &Index) -> Result<WrappedKey> {
+    let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
+    let receiver = Receiver::new()?;
+    let agreed = api::post(endpoint, "key", &KeyRequest { public_key: receiver.public_key() }).await?;
+    key::wrap(receiver, agreed, &old).context("failed to encrypt the backup's master key for the cluster")
+}

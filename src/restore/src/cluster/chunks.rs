@@ -1,0 +1,64 @@
+//! Stores the chunks that the loaded metadata needs. Each pass is fsck's check of the metadata against the disks, and
+//! stores what that finds incomplete. The restore ends with a pass that finds nothing.
+
+use anyhow::{Context, Result, bail};
+use cairn_cli_backup::progress::Progress;
+use cairn_cli_backup::repository::{Index, Repository};
+use cairn_gateway_admin::api::restore::offline::check_chunks;
+use cairn_gateway_data::{DataPath, DataSettings};
+use cairn_storage::client::Client;
+use cairn_storage::types::ChunkId;
+use futures::{StreamExt, stream};
+
+use crate::faults::Faults;
+
+const CONCURRENT_CHUNKS: usize = 16;
+/// A write gives up on a slow disk once it has a quorum, so more than one pass may store chunks.
+const MAX_PASSES: u32 = 6;
+
+/// Returns the number of chunks, all of which are then complete on their assigned disks.
+pub async fn store(client: &Client, repository: &Repository, index: &Index) -> Result<u64> {
+    let defaults = DataSettings::default();
+    let data = DataPath::new(client.clone(), DataSettings { background_bytes: defaults.pool_bytes, ..defaults });
+    let progress = Progress::new("Storing chunks", Some(index.chunk_bytes));
+    for _ in 0..MAX_PASSES {
+        let (mut complete, mut is_clean, mut faults) = (0, true, Faults::default());
+        for group in client.map().metadata_groups() {
+            let mut after = None;
+            loop {
+                let page = check_chunks(client, group, after).await.context("failed to check the stored chunks")?;
+                complete += page.complete as u64;
+                is_clean &= page.incomplete.is_empty();
+                let copies = stream::iter(page.incomplete).map(|id| copy(repository, &data, id));
+                let mut copies = copies.buffer_unordered(CONCURRENT_CHUNKS);
+                while let Some(copied) = copies.next().await {
+                    match copied {
+                        Ok(len) => progress.add(len),
+                        Err(error) => faults.add_if_of_repository(error)?,
+                    }
+                }
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        faults.ensure_none(
+            &format!("chunks of backup {} that are damaged or missing", index.name),
+            "Repair the repository from a copy and repeat the restore, or choose another backup with --backup.",
+        )?;
+        if is_clean {
+            return Ok(complete);
+        }
+    }
+    bail!("some disks keep failing to store chunks; check that each works and has free space, then repeat the restore")
+}
+
+/// Copies a chunk from the repository to its disks, and returns its length.
+async fn copy(repository: &Repository, data: &DataPath, id: ChunkId) -> Result<u64> {
+    let bytes = repository.read_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))?;
+    let len = bytes.len();
+    let stored = data.restore_chunk(id, len, stream::iter([Ok(bytes)])).await;
+    stored.with_context(|| format!("failed to store chunk {id}"))?;
+    Ok(len as u64)
+}

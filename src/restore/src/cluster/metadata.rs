@@ -1,0 +1,147 @@
+//! Loads a backup's metadata through the new cluster's logs, and disables the rules that would act on it at once.
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use cairn_cli_backup::progress::Progress;
+use cairn_cli_backup::repository::{Index, Repository};
+use cairn_storage::client::{Client, ServiceError};
+use cairn_storage::types::{BucketId, GroupId, ROOT_GROUP};
+use cairn_storage_api::meta::backup::BackupCommand;
+use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::replication::{MAX_ENTRIES, ReplicationAnswer, ReplicationCommand, ReplicationQuery};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::summary::Summary;
+use crate::arguments::Restore;
+use crate::rules;
+
+/// The number of groups that are loaded concurrently.
+const CONCURRENT_GROUPS: usize = 4;
+/// How often a command is sent to a group that is slow to respond. Each attempt waits for about five seconds.
+const ATTEMPTS: u32 = 24;
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
+
+pub async fn load(client: &Client, repository: &Repository, index: &Index) -> Result<()> {
+    let progress = &Progress::new("Loading metadata", Some(index.metadata_bytes()));
+    let load_group = |group: GroupId| async move {
+        let step = |step| send(client, group, Command::Backup(Box::new(step)));
+        step(BackupCommand::BeginLoad).await?;
+        let mut frames = repository.frames(index, group);
+        while let Some(frame) = frames.try_next().await? {
+            let len = frame.len() as u64;
+            step(BackupCommand::Load { frame }).await?;
+            progress.add(len);
+        }
+        step(BackupCommand::FinishLoad).await.map(drop)
+    };
+    let groups = stream::iter(&index.groups).map(|group| Ok(group.group));
+    let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
+    groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await
+}
+
+/// Disables lifecycle and replication rules unless the operator keeps them, and describes the loaded metadata.
+pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
+    let Answer::Users(users) = client.query(ROOT_GROUP, Query::Users).await? else { bail!(unexpected(ROOT_GROUP)) };
+    let mut summary = Summary { users: users.len() as u64, ..Summary::default() };
+    for group in client.map().metadata_groups() {
+        if !arguments.keep_lifecycle {
+            disable_lifecycle(client, group, &mut summary).await?;
+        }
+        if !arguments.keep_replication {
+            disable_replication(client, group, &mut summary).await?;
+        }
+        let Answer::Statistics(counts) = client.query(group, Query::Statistics).await? else {
+            bail!(unexpected(group))
+        };
+        summary.buckets = summary.buckets.saturating_add(counts.buckets);
+        summary.versions = summary.versions.saturating_add(counts.objects);
+        summary.bytes = summary.bytes.saturating_add(counts.object_bytes);
+        let Answer::EventQueues(queues) = client.query(group, Query::EventQueues).await? else {
+            bail!(unexpected(group))
+        };
+        let queued = queues.iter().map(|(_, queue)| queue.waiting());
+        summary.queued_events = queued.fold(summary.queued_events, u64::saturating_add);
+    }
+    summary.lifecycle_disabled.sort();
+    summary.replication_disabled.sort();
+    Ok(summary)
+}
+
+async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
+    for bucket in buckets_with(client, group, Setting::Lifecycle).await? {
+        if let Some((name, value)) = setting_of(client, group, bucket, Setting::Lifecycle).await?
+            && let value @ Some(_) = rules::disable_lifecycle(&value)?
+        {
+            send(client, group, Command::SetBucketSetting { bucket, setting: Setting::Lifecycle, value }).await?;
+            summary.lifecycle_disabled.push(name);
+        }
+    }
+    Ok(())
+}
+
+async fn disable_replication(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
+    summary.replication_dropped = summary.replication_dropped.saturating_add(queued(client, group).await?);
+    for bucket in buckets_with(client, group, Setting::Replication).await? {
+        let Some((name, value)) = setting_of(client, group, bucket, Setting::Replication).await? else { continue };
+        let disabled = rules::disable_replication(&value).with_context(|| format!("bucket {name}"))?;
+        let set =
+            |value| send(client, group, Command::SetBucketSetting { bucket, setting: Setting::Replication, value });
+        // A queue is dropped only when no rule names its destination.
+        set(None).await?;
+        let scan = Command::Replication(Box::new(ReplicationCommand::Scan { bucket, limit: MAX_ENTRIES as u32 }));
+        while let Outcome::Progress { more: true, .. } = send(client, group, scan.clone()).await? {}
+        set(Some(disabled)).await?;
+        summary.replication_disabled.push(name);
+    }
+    Ok(())
+}
+
+/// Returns the number of entries in the group's replication queues.
+async fn queued(client: &Client, group: GroupId) -> Result<u64> {
+    if let Answer::Replication(answer) =
+        client.query(group, Query::Replication(Box::new(ReplicationQuery::Backlogs))).await?
+        && let ReplicationAnswer::Backlogs(backlogs) = *answer
+    {
+        return Ok(backlogs.iter().map(|backlog| backlog.entries).fold(0, u64::saturating_add));
+    }
+    bail!(unexpected(group))
+}
+
+async fn buckets_with(client: &Client, group: GroupId, setting: Setting) -> Result<Vec<BucketId>> {
+    match client.query(group, Query::BucketsWith { setting }).await? {
+        Answer::Buckets(buckets) => Ok(buckets),
+        _ => bail!(unexpected(group)),
+    }
+}
+
+/// Returns a bucket's name and the value of one of its settings; `None` if the bucket was deleted.
+async fn setting_of(
+    client: &Client,
+    group: GroupId,
+    bucket: BucketId,
+    wanted: Setting,
+) -> Result<Option<(String, Bytes)>> {
+    let record = client.query(group, Query::Bucket { bucket }).await?;
+    let settings = client.query(group, Query::BucketSettings { bucket }).await?;
+    let (Answer::Bucket(record), Answer::BucketSettings { values, .. }) = (record, settings) else {
+        bail!(unexpected(group))
+    };
+    let value = values.into_iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
+    Ok(record.map(|(record, _)| record.name).zip(value))
+}
+
+/// Sends an idempotent command, and repeats it while the group is busy.
+async fn send(client: &Client, group: GroupId, command: Command) -> Result<Outcome> {
+    for _ in 1..ATTEMPTS {
+        match client.command(group, command.clone()).await {
+            Err(ServiceError::Unavailable | ServiceError::Busy) => tokio::time::sleep(RETRY_DELAY).await,
+            result => return Ok(result??),
+        }
+    }
+    Ok(client.command(group, command).await??)
+}
+
+fn unexpected(group: GroupId) -> String {
+    format!("unexpected response from metadata group {group}")
+}

@@ -1,0 +1,44 @@
+//! Makes the secrets in the loaded metadata usable in the new cluster.
+
+use anyhow::{Context, Result, bail};
+use cairn_cli_backup::repository::Index;
+use cairn_gateway_admin::api::restore::offline;
+use cairn_storage::cluster::RootCredentials;
+use cairn_storage::node::Node;
+use cairn_storage::seal::PortableKey;
+use cairn_storage::types::ROOT_GROUP;
+use cairn_storage_api::meta::{Answer, Query};
+
+use crate::faults::Faults;
+
+/// Re-encrypts users' secret keys and bucket keys under the new cluster's master key, after which the old cluster's is
+/// no longer needed. Returns the number of keys that cannot be decrypted.
+pub async fn reseal(node: &Node, index: &Index, allows_locked: bool) -> Result<u64> {
+    let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
+    let keyring = node.keyring().with_portable_key(&old)?;
+    let mut locked = Faults::default();
+    for name in offline::reseal_secrets(&node.client(), &keyring).await.context("failed to re-encrypt the secrets")? {
+        locked.add(&name);
+    }
+    if !allows_locked {
+        locked.ensure_none(
+            "secrets in the backup that are encrypted under a master key that was not given",
+            "Pass the old cluster's master keys with --master-key-file, --master-key-command or CAIRN_MASTER_KEY. If \
+             they are lost, --allow-locked-keys restores everything else.",
+        )?;
+    }
+    Ok(locked.count())
+}
+
+/// Returns root's keys, and whether they are new because the old ones cannot be decrypted. A server makes the keys in
+/// `root-credentials` root's when it starts.
+pub async fn root_credentials(node: &Node) -> Result<(RootCredentials, bool)> {
+    let Answer::Users(users) = node.client().query(ROOT_GROUP, Query::Users).await? else {
+        bail!("unexpected response from the root group")
+    };
+    let old = users.iter().find(|user| user.root).and_then(|root| {
+        let secret_key = node.keyring().open_secret_key(&root.access_key, &root.secret_key).ok()?;
+        Some(RootCredentials::new(&root.access_key, &secret_key))
+    });
+    Ok(old.map_or_else(|| (RootCredentials::random(), true), |old| (old, false)))
+}

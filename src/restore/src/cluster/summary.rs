@@ -1,0 +1,112 @@
+//! What a restored cluster holds, and what the operator must know before starting it.
+
+use std::path::PathBuf;
+
+use bytesize::ByteSize;
+use cairn_cli_backup::repository::Index;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::json::show;
+use cairn_storage::cluster::secret::{ROOT_FILE, SECRET_FILE};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The most bucket names in one line of text. The JSON has all.
+const MAX_NAMES: usize = 20;
+
+/// Also the output of `--json`, and stored in the markers of an unfinished restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    pub users: u64,
+    pub buckets: u64,
+    pub versions: u64,
+    pub bytes: u64,
+    pub chunks: u64,
+    /// The buckets whose rules were disabled.
+    pub lifecycle_disabled: Vec<String>,
+    pub replication_disabled: Vec<String>,
+    /// The number of entries that were removed from replication queues.
+    pub replication_dropped: u64,
+    pub queued_events: u64,
+    /// The number of secret keys and bucket keys that cannot be decrypted.
+    pub locked_keys: u64,
+    pub root_access_key: String,
+    /// Whether root's keys in the backup cannot be decrypted, and are replaced.
+    pub is_root_new: bool,
+    /// Whether root's keys were written to the directories.
+    pub is_root_saved: bool,
+}
+
+impl Summary {
+    pub fn print(&self, output: &Endpoint, index: &Index, directories: &[PathBuf], has_secret: bool) {
+        let mut report = json!(self);
+        (report["backup"], report["time"]) = (json!(index.name), json!(index.time()));
+        if !self.is_root_saved {
+            // The server will give root the keys in the environment.
+            report["root_access_key"] = json!(null);
+        }
+        show(output, &report, || {
+            let Self { users, buckets, versions, bytes, chunks, .. } = self;
+            println!(
+                "Restored backup {} of {}: {users} users, {buckets} buckets, {versions} object versions ({}).",
+                index.name,
+                index.time(),
+                ByteSize(*bytes)
+            );
+            println!("All {chunks} chunks are on their disks.");
+            self.print_warnings();
+            self.print_next_steps(directories, has_secret);
+        });
+    }
+
+    fn print_warnings(&self) {
+        if !self.lifecycle_disabled.is_empty() {
+            let buckets = names(&self.lifecycle_disabled);
+            println!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
+        }
+        if !self.replication_disabled.is_empty() {
+            let (buckets, dropped) = (names(&self.replication_disabled), self.replication_dropped);
+            println!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
+        }
+        if self.queued_events > 0 {
+            println!(
+                "{} events are queued. A server with their targets delivers them, possibly for the second time.",
+                self.queued_events
+            );
+        }
+        if self.locked_keys > 0 {
+            println!(
+                "{} secret keys or bucket keys cannot be decrypted. `cairn key rotate` lists them.",
+                self.locked_keys
+            );
+        }
+    }
+
+    fn print_next_steps(&self, directories: &[PathBuf], has_secret: bool) {
+        let file = |name| directories.first().map(|first| first.join(name).display().to_string()).unwrap_or_default();
+        match (self.is_root_saved, self.is_root_new) {
+            (true, false) => println!("Root has its old keys, which are in {}.", file(ROOT_FILE)),
+            (true, true) => println!("Root has new keys, which are in {}.", file(ROOT_FILE)),
+            (false, false) => println!("Root has its old keys, until a server starts with others in its environment."),
+            (false, true) => println!("Root's old keys cannot be decrypted. Start the server with a new access key."),
+        }
+        match has_secret {
+            true => println!("Start the cluster with the same CAIRN_CLUSTER_SECRET and master keys:"),
+            false => println!(
+                "The new cluster secret is in {}. Start the cluster without another one, and with the same master keys \
+                 if you gave any:",
+                file(SECRET_FILE)
+            ),
+        }
+        let directories: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
+        println!("  cairn server {}", directories.join(" "));
+    }
+}
+
+fn names(buckets: &[String]) -> String {
+    match buckets.split_at_checked(MAX_NAMES) {
+        Some((listed, rest)) if !rest.is_empty() => {
+            format!("{} and {} more with such rules", listed.join(", "), rest.len())
+        }
+        _ => buckets.join(", "),
+    }
+}

@@ -1,0 +1,49 @@
+//! `cairn restore`: forms a new cluster from a backup, or puts a bucket or lost chunks back into a running one.
+
+mod api;
+mod arguments;
+mod bucket;
+mod cluster;
+mod damaged;
+mod faults;
+mod rules;
+
+use anyhow::Result;
+use cairn_cli_backup::repository::{Purpose, Repository};
+
+pub use self::arguments::Restore;
+pub use self::cluster::NewNode;
+
+/// Forms a new cluster on the directories of `node`.
+///
+/// # Errors
+/// The backup is incomplete or damaged, its secrets cannot be decrypted, or a directory is not empty or fails.
+pub async fn new_cluster(arguments: &Restore, node: NewNode) -> Result<()> {
+    with_repository(arguments, async |repository| Box::pin(cluster::restore(repository, arguments, node)).await).await
+}
+
+/// Restores a bucket, or lost chunks, through the admin API.
+///
+/// # Errors
+/// The cluster refuses, or the repository lacks some of the data.
+pub async fn into_running_cluster(arguments: &Restore) -> Result<()> {
+    match &arguments.bucket {
+        Some(name) if arguments.abandon => bucket::abandon(arguments, name).await,
+        Some(name) => {
+            with_repository(arguments, async |repository| Box::pin(bucket::restore(repository, arguments, name)).await)
+                .await
+        }
+        None => {
+            with_repository(arguments, async |repository| Box::pin(damaged::restore(repository, arguments)).await).await
+        }
+    }
+}
+
+/// Runs `work` under a lock that keeps the repository from being pruned.
+async fn with_repository(arguments: &Restore, work: impl AsyncFnOnce(&Repository) -> Result<()>) -> Result<()> {
+    let repository = Repository::open(&arguments.source, &arguments.repository).await?;
+    let lock = repository.lock(Purpose::Restore).await?;
+    let result = lock.guard(work(&repository)).await;
+    lock.release().await;
+    result
+}

@@ -1,0 +1,274 @@
+//! The cluster's side of a backup: holds garbage collection, and captures all groups at one moment.
+//!
+//! A capture pauses the state machine of every group's leader, and only then opens each paused state. A leader opens
+//! its state only if it has applied nothing since its pause and has led without interruption. So at the moment of the
+//! last pause, every change that any client had seen was in those states. And every change in them was committed
+//! before that moment. A write that followed another is therefore never captured without it.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_storage_base::types::{DiskId, GroupId, Level, LevelTooLow, ROOT_GROUP, ReplicaId, UnixMillis, now_ms};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Client, ServiceError};
+use crate::meta::backup::{BackupCommand, BackupStatus, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt};
+use crate::meta::{Answer, Command, Query, Rejection};
+
+/// How long a backup holds the cluster without a renewal, in milliseconds.
+pub const LEASE_MS: u64 = 5 * 60 * 1000;
+
+/// When the pauses of a capture's first attempt expire, in milliseconds. Each further attempt doubles it, up to
+/// [`MAX_PAUSE_MS`]. A pause normally ends much sooner, after two round trips.
+const FIRST_PAUSE_MS: u32 = 250;
+const MAX_PAUSE_MS: u32 = 2_000;
+/// How long new attempts of a capture may begin. Longer than an election or the pause of a metadata repair.
+const CAPTURE_WINDOW: Duration = Duration::from_secs(20);
+/// How long [`frame`] waits for a slow frame.
+const FRAME_WINDOW: Duration = Duration::from_secs(15);
+
+/// Why a step of a backup failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Level(#[from] LevelTooLow),
+    #[error("{MAX_HOLDS} backups are running, or were interrupted within the last five minutes")]
+    TooMany,
+    #[error("the backup has ended, or its hold on metadata group {0} has lapsed")]
+    Lapsed(GroupId),
+    #[error("the metadata groups could not all be paused at one moment")]
+    Unsettled,
+    #[error("metadata group {group} cannot be backed up: {cause}")]
+    Failed { group: GroupId, cause: String },
+    /// The step may be repeated.
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+}
+
+/// Where the export of a group is open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Source {
+    replica: ReplicaId,
+    disk: DiskId,
+    attempt: u32,
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.replica, self.disk, self.attempt)
+    }
+}
+
+impl FromStr for Source {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (replica, rest) = text.split_once('.').ok_or(())?;
+        let (disk, attempt) = rest.split_once('.').ok_or(())?;
+        let replica = ReplicaId(replica.parse().map_err(drop)?);
+        Ok(Self { replica, disk: disk.parse().map_err(drop)?, attempt: attempt.parse().map_err(drop)? })
+    }
+}
+
+/// A running backup. Its exports stay open until [`end`], or until it goes [`LEASE_MS`] without [`renew`].
+#[derive(Debug, Clone)]
+pub struct Session {
+    pub id: u64,
+    /// The captured moment, by this process's clock.
+    pub time_ms: UnixMillis,
+    /// Every group, the root group included.
+    pub groups: Vec<(GroupId, Source)>,
+}
+
+/// Holds all groups and opens their exports at one moment.
+///
+/// # Errors
+/// See [`BackupError`]. The holds are then released, or lapse.
+pub async fn begin(client: &Client) -> Result<Session, BackupError> {
+    require_level(client)?;
+    let id = rand::random();
+    let captured = async {
+        hold(client, id, false).await?;
+        capture(client, id).await
+    };
+    let session = captured.await;
+    if session.is_err() {
+        release(client, id).await.ok();
+    }
+    session
+}
+
+/// Extends the holds of a backup. Success proves that none of them has ever lapsed, so no chunk that the exports list
+/// has been collected.
+///
+/// # Errors
+/// [`BackupError::Lapsed`], [`BackupError::Service`].
+pub async fn renew(client: &Client, id: u64) -> Result<(), BackupError> {
+    require_level(client)?;
+    hold(client, id, true).await
+}
+
+/// Ends a backup, and records it as the last completed one if `completed` gives its name. Can be repeated.
+///
+/// # Errors
+/// [`BackupError::Lapsed`] if it cannot be recorded for that reason; [`BackupError::Service`].
+pub async fn end(client: &Client, id: u64, completed: Option<&str>) -> Result<(), BackupError> {
+    require_level(client)?;
+    let recorded = match completed {
+        Some(name) => send(client, ROOT_GROUP, BackupCommand::Complete { id, name: name.to_owned() }).await,
+        None => Ok(()),
+    };
+    // A retry needs the root group's hold.
+    if !matches!(recorded, Err(BackupError::Service(_))) {
+        release(client, id).await?;
+    }
+    recorded
+}
+
+/// Returns frame `number` of a group's export, or `None` after the last. Frames must be requested in order from 0, and
+/// the last request may be repeated.
+///
+/// # Errors
+/// [`BackupError::Failed`] if the export is gone or unreadable; [`BackupError::Service`].
+pub async fn frame(
+    client: &Client,
+    id: u64,
+    (group, source): (GroupId, Source),
+    number: u64,
+) -> Result<Option<Bytes>, BackupError> {
+    require_level(client)?;
+    let Source { replica, disk, attempt } = source;
+    let deadline = Instant::now() + FRAME_WINDOW;
+    while Instant::now() < deadline {
+        match export(client, group, (id, attempt), ExportStep::Frame { replica, disk, number }).await? {
+            ExportAnswer::Frame(frame) => return Ok(Some(frame)),
+            ExportAnswer::End => return Ok(None),
+            ExportAnswer::Pending => {}
+            _ => return Err(unexpected(group)),
+        }
+    }
+    Err(ServiceError::Busy.into())
+}
+
+/// Returns the running backups and the last completed one. Below cluster level 4 there are none.
+///
+/// # Errors
+/// The root group does not respond.
+pub async fn status(client: &Client) -> Result<BackupStatus, BackupError> {
+    if client.level() < Level::V4 {
+        return Ok(BackupStatus::default());
+    }
+    let Answer::Backup(mut status) = client.query(ROOT_GROUP, Query::Backup).await? else {
+        return Err(unexpected(ROOT_GROUP));
+    };
+    status.holds.retain(|hold| hold.until_ms > now_ms());
+    Ok(*status)
+}
+
+fn require_level(client: &Client) -> Result<(), LevelTooLow> {
+    client.level().require(Level::V4, "Online backup")
+}
+
+fn groups(client: &Client) -> Vec<GroupId> {
+    std::iter::once(ROOT_GROUP).chain(client.map().metadata_groups()).collect()
+}
+
+async fn hold(client: &Client, id: u64, renew: bool) -> Result<(), BackupError> {
+    send_to_all(client, BackupCommand::Hold { id, lease_ms: LEASE_MS, renew }).await
+}
+
+async fn release(client: &Client, id: u64) -> Result<(), BackupError> {
+    send_to_all(client, BackupCommand::Release { id }).await
+}
+
+async fn send_to_all(client: &Client, command: BackupCommand) -> Result<(), BackupError> {
+    join_all(groups(client).into_iter().map(|group| send(client, group, command.clone()))).await.into_iter().collect()
+}
+
+async fn send(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), BackupError> {
+    match client.command(group, Command::Backup(Box::new(command))).await? {
+        Ok(_) => Ok(()),
+        Err(Rejection::PreconditionFailed) => Err(BackupError::Lapsed(group)),
+        Err(Rejection::LimitExceeded) => Err(BackupError::TooMany),
+        Err(rejection) => Err(BackupError::Failed { group, cause: rejection.to_string() }),
+    }
+}
+
+async fn capture(client: &Client, id: u64) -> Result<Session, BackupError> {
+    let (groups, deadline) = (groups(client), Instant::now() + CAPTURE_WINDOW);
+    let (mut attempt, mut pause_ms) = (0, FIRST_PAUSE_MS);
+    loop {
+        let failure = match try_capture(client, &groups, (id, attempt), pause_ms).await {
+            Err(failure @ (BackupError::Unsettled | BackupError::Service(_))) => failure,
+            result => return result,
+        };
+        let resumes = groups.iter().map(|group| export(client, *group, (id, attempt), ExportStep::Resume));
+        // A pause that is not ended here expires.
+        drop(timeout(Duration::from_millis(pause_ms.into()), join_all(resumes)).await);
+        if Instant::now() >= deadline {
+            return Err(failure);
+        }
+        // Let writes catch up. The random part separates two backups that interrupt each other.
+        sleep(Duration::from_millis(rand::random_range(pause_ms / 2..=pause_ms).into())).await;
+        (attempt, pause_ms) = (attempt + 1, MAX_PAUSE_MS.min(pause_ms * 2));
+    }
+}
+
+async fn try_capture(
+    client: &Client,
+    groups: &[GroupId],
+    (id, attempt): (u64, u32),
+    pause_ms: u32,
+) -> Result<Session, BackupError> {
+    // Find every leader first, so that no group is paused while another holds an election.
+    for answer in join_all(groups.iter().map(|group| client.query(*group, Query::Level))).await {
+        answer?;
+    }
+    let pauses = join_all(groups.iter().map(|group| pause(client, *group, (id, attempt), pause_ms)));
+    let paused = timeout(Duration::from_millis(pause_ms.into()), pauses).await.map_err(|_| BackupError::Unsettled)?;
+    let paused = paused.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let time_ms = now_ms();
+    let opens = groups.iter().zip(paused).map(|(group, paused)| open(client, *group, (id, attempt), paused));
+    Ok(Session { id, time_ms, groups: join_all(opens).await.into_iter().collect::<Result<_, _>>()? })
+}
+
+async fn pause(client: &Client, group: GroupId, attempt: (u64, u32), pause_ms: u32) -> Result<PausedAt, BackupError> {
+    match export(client, group, attempt, ExportStep::Pause { pause_ms }).await? {
+        ExportAnswer::Paused(paused) => Ok(paused),
+        _ => Err(unexpected(group)),
+    }
+}
+
+async fn open(
+    client: &Client,
+    group: GroupId,
+    (id, attempt): (u64, u32),
+    paused: PausedAt,
+) -> Result<(GroupId, Source), BackupError> {
+    match export(client, group, (id, attempt), ExportStep::Open(paused)).await? {
+        ExportAnswer::Done => Ok((group, Source { replica: paused.replica, disk: paused.disk, attempt })),
+        _ => Err(unexpected(group)),
+    }
+}
+
+/// Runs a step of an export, and converts the answers that report a failure into errors.
+async fn export(
+    client: &Client,
+    group: GroupId,
+    (id, attempt): (u64, u32),
+    step: ExportStep,
+) -> Result<ExportAnswer, BackupError> {
+    match client.query(group, Query::Export(Box::new(ExportRequest { id, attempt, step }))).await? {
+        Answer::Export(ExportAnswer::Interrupted) => Err(BackupError::Unsettled),
+        Answer::Export(ExportAnswer::Failed(cause)) => Err(BackupError::Failed { group, cause }),
+        Answer::Export(answer) => Ok(answer),
+        _ => Err(unexpected(group)),
+    }
+}
+
+fn unexpected(group: GroupId) -> BackupError {
+    BackupError::Failed { group, cause: "its leader gave an unexpected response".to_owned() }
+}

@@ -1,0 +1,90 @@
+//! The kinds of bucket configuration.
+
+use cairn_storage_base::types::Level;
+use serde::{Deserialize, Serialize};
+
+/// A kind of bucket configuration. Encoded by position: add new variants at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[repr(u8)]
+pub enum Setting {
+    Policy,
+    PublicAccessBlock,
+    OwnershipControls,
+    Acl,
+    Tagging,
+    Cors,
+    /// The bucket's [`Versioning`] state. The state machine enforces this setting and `ObjectLock`.
+    Versioning,
+    /// Enables Object Lock. It cannot be removed, and it keeps versioning enabled.
+    ObjectLock,
+    /// Lifecycle rules; see the `lifecycle` module.
+    Lifecycle,
+    Grants,
+    /// The default encryption for new objects.
+    Encryption,
+    /// The bucket's encryption keys, stored encrypted. They encrypt the data keys of its objects.
+    Keys,
+    /// Server access logging.
+    Logging,
+    Website,
+    /// Notification rules, which the state machine evaluates; see the `notification` module.
+    Notification,
+    Inventory,
+    Metrics,
+    Analytics,
+    /// Has an empty value; present while the bucket has a [`Feed`] of events for listeners.
+    Listened,
+    /// Has an empty value; present if policies can use the bucket's tags.
+    Abac,
+    /// Replication rules; see the `replication` module.
+    Replication,
+    /// Present while the bucket is being filled as a fork of another. The gateway defines its contents.
+    Fork,
+}
+
+impl Setting {
+    pub const ALL: [Self; 22] = [
+        Self::Policy,
+        Self::PublicAccessBlock,
+        Self::OwnershipControls,
+        Self::Acl,
+        Self::Tagging,
+        Self::Cors,
+        Self::Versioning,
+        Self::ObjectLock,
+        Self::Lifecycle,
+        Self::Grants,
+        Self::Encryption,
+        Self::Keys,
+        Self::Logging,
+        Self::Website,
+        Self::Notification,
+        Self::Inventory,
+        Self::Metrics,
+        Self::Analytics,
+        Self::Listened,
+        Self::Abac,
+        Self::Replication,
+        Self::Fork,
+    ];
+
+    /// The lowest cluster level at which the setting may be stored or named in a query.
+    pub fn level(self) -> Level {
+        if self > Self::Abac { Level::V4 } else { Level::V1 }
+    }
+
+    /// The byte that identifies this setting in stored keys.
+    #[inline]
+    pub fn tag(self) -> u8 {
+        self as u8
+    }
+
+    /// The inverse of [`Self::tag`].
+    #[inline]
+    pub fn from_tag(tag: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|setting| setting.tag() == tag)
+    }
+}
+
+/// The maximum size of a setting's value, in bytes. The gateway defines its contents.
+pub const MAX_SETTING_LEN: usize = 256 << 10;

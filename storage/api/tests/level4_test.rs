@@ -1,0 +1,59 @@
+//! Pins the encoding of everything that cluster level 4 added. A difference is a format change, which needs a new level.
+
+use std::fmt::{Debug, Write};
+
+use bytes::Bytes;
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::record::{Attributes, Label};
+use cairn_storage_base::types::Level;
+use cairn_storage_testing::{level4, samples};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Appends a line for each value: its kind, its number and its encoding in hexadecimal.
+fn list<T: Serialize + DeserializeOwned + PartialEq + Debug>(out: &mut String, kind: &str, values: &[T]) {
+    for (number, value) in values.iter().enumerate() {
+        let bytes = postcard::to_extend(value, Vec::new()).unwrap();
+        assert_eq!(postcard::from_bytes::<T>(&bytes).unwrap(), *value);
+        writeln!(out, "{kind} {number} {}", hex::encode(bytes)).unwrap();
+    }
+}
+
+#[test]
+fn the_messages_of_level_4_keep_their_bytes() {
+    let mut found = String::new();
+    list(&mut found, "command", &level4::commands());
+    list(&mut found, "result", &level4::results());
+    list(&mut found, "query", &level4::queries());
+    list(&mut found, "answer", &level4::answers());
+    let pinned = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/level4.hex")).unwrap();
+    assert!(found == pinned, "the encodings differ from level4.hex; they are now:\n{found}");
+}
+
+#[test]
+fn the_new_commands_need_level_4() {
+    for command in level4::commands() {
+        assert_eq!(command.level(), Level::V4, "{command:?}");
+    }
+}
+
+#[test]
+fn a_replication_label_raises_the_level_of_an_older_command() {
+    let mark = |attributes: &mut Attributes| attributes.set_label(Label::Replication, Some(Bytes::new()));
+    let mut marked = 0;
+    for mut command in samples::commands() {
+        assert!(command.level() < Level::V4, "{command:?}");
+        match &mut command {
+            Command::PutObject { attributes, .. }
+            | Command::CreateUpload { attributes, .. }
+            | Command::CreateUploadWithin { attributes, .. }
+            | Command::CreateUploadBy { attributes, .. } => mark(attributes),
+            Command::CopyObject { labels, .. } => labels.push((Label::Replication, Bytes::new())),
+            Command::PutAnnotated(put) => mark(&mut put.object.attributes),
+            _ => continue,
+        }
+        assert_eq!(command.level(), Level::V4, "{command:?}");
+        marked += 1;
+    }
+    assert!(marked >= 4, "only {marked} samples carry labels");
+}

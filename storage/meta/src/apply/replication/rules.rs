@@ -1,0 +1,95 @@
+//! Loads and changes a bucket's replication rules, and decides which versions they cover.
+
+use bytes::Bytes;
+use cairn_storage_api::meta::command::Rejection;
+use cairn_storage_api::meta::record::{Label, Setting, VersionRecord};
+use cairn_storage_api::meta::replication::{
+    Change, Configuration, Destination, MAX_DESTINATIONS, MAX_RULES, Rule, Status, has_customer_key,
+};
+use cairn_storage_base::types::BucketId;
+
+use super::super::{Applied, Applier, require};
+use crate::error::MetaError;
+use crate::overlay::Read;
+use crate::schema::replication::QueueId;
+use crate::stored::StoredSetting;
+use crate::stored::replication::{Queue, ScanCursor};
+
+/// The most queues of one bucket, including those of removed destinations that still have entries.
+const MAX_QUEUES: usize = 4 * MAX_DESTINATIONS;
+
+/// Returns the rule by which a version or a delete marker is sent to `destination`, and the kind of its entry.
+pub(super) fn covering<'a>(
+    rules: &'a Configuration,
+    destination: &Destination,
+    (key, record): (&str, &VersionRecord),
+) -> Option<(&'a Rule, Change)> {
+    let attributes = &record.attributes;
+    if has_customer_key(attributes) || matches!(Status::of(attributes), Some(Status::Replica { .. })) {
+        return None;
+    }
+    let rule = rules.rule_for(destination, key, attributes.label(Label::Tags))?;
+    match record.is_delete_marker() {
+        true => rule.delete_markers.then_some((rule, Change::DeleteMarker)),
+        false => Some((rule, Change::Version)),
+    }
+}
+
+impl Applier<'_> {
+    /// Returns a bucket's rules, which are empty if it has no configuration.
+    pub(super) fn replication_rules(&self, bucket: BucketId) -> Result<Configuration, MetaError> {
+        let slot = self.keys.setting(bucket, Setting::Replication);
+        let Some(StoredSetting(value)) = self.overlay.load(&slot)? else { return Ok(Configuration::default()) };
+        Configuration::decode(&value).ok_or_else(|| MetaError::corrupt("replication rules", &slot.bytes))
+    }
+
+    /// Creates and retires queues for new rules, before `value` replaces the stored ones. A destination whose rules
+    /// have changed, and include existing objects, is scanned from the start.
+    ///
+    /// `Rejection::LimitExceeded` if a destination is added while too many removed ones still have entries.
+    pub(in super::super) fn change_replication_rules(
+        &mut self,
+        bucket: BucketId,
+        value: Option<&Bytes>,
+    ) -> Applied<()> {
+        let new = match value {
+            Some(value) => {
+                Configuration::decode(value).filter(|new| !new.rules.is_empty()).ok_or(Rejection::Invalid)?
+            }
+            None => Configuration::default(),
+        };
+        let mut added = new.destinations();
+        require(new.rules.len() <= MAX_RULES && added.len() <= MAX_DESTINATIONS)?;
+        let old = self.replication_rules(bucket)?;
+        let mut replicated = self.replicated(bucket)?.unwrap_or_default();
+        let (mut queues, removed): (Vec<_>, Vec<_>) =
+            replicated.queues.into_iter().partition(|queue| added.remove(&queue.destination));
+        let (empty, retired): (Vec<_>, Vec<_>) = removed.into_iter().partition(|queue| queue.entries == 0);
+        replicated.retired.extend(retired);
+        if queues.len() + added.len() + replicated.retired.len() > MAX_QUEUES {
+            return Err(Rejection::LimitExceeded.into());
+        }
+
+        for queue in empty {
+            self.overlay.drop_range(self.keys.queue_records(queue.id));
+        }
+        for (number, destination) in (0..).zip(added) {
+            queues.push(Queue::new(QueueId { bucket, created: self.place, number }, destination.clone()));
+        }
+        for queue in &mut queues {
+            let destination = &queue.destination;
+            if !new.enabled(destination).any(|rule| rule.existing_objects) {
+                queue.scan = None;
+            } else if !new.enabled(destination).map(selection).eq(old.enabled(destination).map(selection)) {
+                queue.scan = Some(ScanCursor::default());
+            }
+        }
+        replicated.queues = queues;
+        Ok(self.put_replicated(bucket, &replicated)?)
+    }
+}
+
+/// The parts of a rule that decide which versions it selects.
+fn selection(rule: &Rule) -> impl PartialEq + '_ {
+    (rule.priority, &rule.prefix, &rule.tags, rule.delete_markers, rule.existing_objects)
+}

@@ -1,0 +1,143 @@
+//! The background work of replication, in bounded steps: queues existing versions, and empties retired queues.
+//!
+//! A destination orders a key's versions by arrival, so they must be sent oldest first. The scan therefore goes through
+//! a key newest first and stops at a version that was sent already, and no entry of the key is offered until it is done.
+
+use std::cmp::Reverse;
+
+use cairn_storage_api::meta::command::Outcome;
+use cairn_storage_api::meta::record::VersionRecord;
+use cairn_storage_api::meta::replication::{Configuration, MAX_ENTRIES};
+use cairn_storage_base::types::BucketId;
+
+use super::super::{Applied, Applier};
+use super::rules::covering;
+use crate::error::MetaError;
+use crate::overlay::Read;
+use crate::schema::{current_key, versioned_key};
+use crate::stored;
+use crate::stored::replication::{Queue, QueuedEntry, Replicated, ScanCursor};
+
+impl Applier<'_> {
+    /// Applies `ReplicationCommand::Scan`: does one step of one queue's work.
+    pub(super) fn scan_for_replication(&mut self, bucket: BucketId, limit: u32) -> Applied<Outcome> {
+        self.check_bucket(bucket)?;
+        let Some(mut replicated) = self.replicated(bucket)? else {
+            return Ok(Outcome::Progress { taken: 0, more: false });
+        };
+        let limit = (limit as usize).clamp(1, MAX_ENTRIES);
+        let taken = match replicated.retired.pop() {
+            Some(queue) => self.empty_retired(&mut replicated, queue, limit)?,
+            None => self.queue_existing(&mut replicated.queues, limit)?,
+        };
+        self.put_replicated(bucket, &replicated)?;
+        let more = !replicated.retired.is_empty() || replicated.queues.iter().any(|queue| queue.scan.is_some());
+        Ok(Outcome::Progress { taken: u32::try_from(taken).unwrap_or(u32::MAX), more })
+    }
+
+    /// Removes up to `limit` entries of a retired queue, and puts the queue back unless that empties it.
+    fn empty_retired(
+        &mut self,
+        replicated: &mut Replicated,
+        mut queue: Queue,
+        limit: usize,
+    ) -> Result<usize, MetaError> {
+        let entries = self.first_entries(&queue, limit)?;
+        for (key, version, entry) in &entries {
+            self.dequeue(&mut queue, (key, *version), entry);
+            self.update_status(&replicated.queues, (queue.id.bucket, key), *version)?;
+        }
+        if queue.entries == 0 || entries.is_empty() {
+            self.overlay.drop_range(self.keys.queue_records(queue.id));
+        } else {
+            self.update_bounds(&mut queue)?;
+            replicated.retired.push(queue);
+        }
+        Ok(entries.len())
+    }
+
+    /// Examines up to `limit` versions for the first queue that is being scanned.
+    fn queue_existing(&mut self, queues: &mut [Queue], limit: usize) -> Result<usize, MetaError> {
+        let Some((queue, mut cursor)) = queues.iter_mut().find_map(|queue| queue.scan.take().map(|at| (queue, at)))
+        else {
+            return Ok(0);
+        };
+        let bucket = queue.id.bucket;
+        let rules = self.replication_rules(bucket)?;
+        let mut versions = self.versions_from(bucket, &cursor, limit + 1)?;
+        let more = versions.len() > limit;
+        versions.truncate(limit);
+        let mut queued = Vec::new();
+        for (key, record) in &versions {
+            if *key < cursor.key {
+                continue;
+            }
+            if self.was_sent(queue, key, record.version)? {
+                cursor = ScanCursor { key: format!("{key}\0"), examined: None };
+                continue;
+            }
+            if self.queue_if_existing(queue, &rules, (key, record))? {
+                queued.push((key, record.version));
+            }
+            cursor = ScanCursor { key: key.clone(), examined: Some(record.version) };
+        }
+        queue.scan = more.then_some(cursor);
+        for (key, version) in queued {
+            self.update_status(queues, (bucket, key), version)?;
+        }
+        Ok(versions.len())
+    }
+
+    /// Queues a version if a rule for existing objects covers it. Returns whether it added an entry.
+    fn queue_if_existing(
+        &mut self,
+        queue: &mut Queue,
+        rules: &Configuration,
+        (key, record): (&str, &VersionRecord),
+    ) -> Result<bool, MetaError> {
+        let slot = queue.entry(&self.keys, key, record.version);
+        if let Some(entry) = self.overlay.load::<QueuedEntry>(&slot)? {
+            // An attempt may be in flight since before the scan. It must be repeated after the older versions.
+            self.overlay.put(slot, &QueuedEntry { first_revision: self.place, revision: self.place, ..entry })?;
+            return Ok(false);
+        }
+        match covering(rules, &queue.destination, (key, record)) {
+            Some((rule, change)) if rule.existing_objects => {
+                self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Returns the next `limit` versions and delete markers after `cursor`, by key and then newest first.
+    fn versions_from(
+        &self,
+        bucket: BucketId,
+        cursor: &ScanCursor,
+        limit: usize,
+    ) -> Result<Vec<(String, VersionRecord)>, MetaError> {
+        let key = cursor.key.as_bytes();
+        let current = self.keys.current_of(bucket, b"").starting_at(self.keys.current(bucket, key).bytes);
+        let others = self.keys.versions_of(bucket, b"").starting_at(match cursor.examined {
+            Some(version) => [&self.keys.version(bucket, key, version).bytes[..], &[0]].concat(),
+            None => self.keys.versions_to(bucket, key).from,
+        });
+        let mut versions = Vec::new();
+        // One more of the current versions, since the first may have been examined.
+        for (range, limit, is_current) in [(current, limit + 1, true), (others, limit, false)] {
+            for (raw, value) in self.overlay.scan(&range, limit)? {
+                let key = if is_current { current_key(&raw) } else { versioned_key(&raw) };
+                let key = key.and_then(|key| String::from_utf8(key.into_owned()).ok());
+                let key = key.ok_or_else(|| MetaError::corrupt("key", &raw))?;
+                let record: VersionRecord = stored::decode(&value, &raw)?;
+                if key != cursor.key || cursor.examined.is_none_or(|examined| record.version < examined) {
+                    versions.push((key, record));
+                }
+            }
+        }
+        versions.sort_by(|one, other| (&one.0, Reverse(one.1.version)).cmp(&(&other.0, Reverse(other.1.version))));
+        versions.truncate(limit);
+        Ok(versions)
+    }
+}

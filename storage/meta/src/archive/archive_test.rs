@@ -1,0 +1,345 @@
+//! Tests of exporting a group and loading it, and of the other backup commands.
+
+use std::collections::BTreeSet;
+
+use cairn_storage_api::meta::backup::{MAX_HOLD_MS, MAX_HOLDS};
+use cairn_storage_api::meta::command::{Outcome, Rejection, RootCommand, WriteCondition};
+use cairn_storage_api::meta::query::Wanted;
+use cairn_storage_api::meta::record::{Setting, UserRecord, VersionSelector};
+use cairn_storage_base::types::{BucketId, ManifestId, ROOT_GROUP, UserId, VersionId};
+use tempfile::TempDir;
+
+use super::*;
+use crate::check::check;
+use crate::schema::backup::is_portable;
+use crate::testing::{BUCKET, Dump, Rig, START_MS, create_bucket, dump, hash, open_db};
+
+const MINUTE_MS: u64 = 60 * 1000;
+
+fn run(rig: &mut Rig, command: BackupCommand) -> Result<(), Rejection> {
+    rig.run(Command::Backup(Box::new(command))).map(drop)
+}
+
+fn at_level_4(mut rig: Rig) -> Rig {
+    rig.run(Command::SetLevel { level: Level::V4 }).unwrap();
+    rig
+}
+
+/// The same group in a new cluster.
+fn new_cluster(dir: &TempDir, group: GroupId) -> Rig {
+    at_level_4(Rig::over(GroupStore::open(open_db(dir.path()), group).unwrap()))
+}
+
+fn export(rig: &Rig) -> Vec<Vec<u8>> {
+    rig.store.export_reader().collect::<Result<_, _>>().unwrap()
+}
+
+fn load_frame(rig: &mut Rig, frame: &[u8]) -> Result<(), Rejection> {
+    run(rig, BackupCommand::Load { frame: Bytes::copy_from_slice(frame) })
+}
+
+fn restore(rig: &mut Rig, frames: &[Vec<u8>]) {
+    run(rig, BackupCommand::BeginLoad).unwrap();
+    for frame in frames {
+        load_frame(rig, frame).unwrap();
+    }
+    run(rig, BackupCommand::FinishLoad).unwrap();
+}
+
+fn contents(rig: &Rig) -> Dump {
+    let mut all = dump(&rig.store);
+    all.retain(|(cf, key), _| is_portable(Cf::from_tag(*cf).unwrap(), key));
+    all
+}
+
+fn version(rig: &Rig, key: &str) -> VersionId {
+    rig.read(key, Wanted::Nothing, 0).unwrap().0.version
+}
+
+/// Puts an object of single-chunk parts, and returns the hashes of its chunks.
+fn put_parts(rig: &mut Rig, key: &str, count: u16) -> Vec<[u8; 32]> {
+    let upload = rig.create_upload(key);
+    let parts: Vec<_> = (1..=count).map(|number| rig.put_part(key, upload, number, &[6 << 20])).collect();
+    let hashes = parts.iter().map(|part| hash(part.id, 0)).collect();
+    rig.complete(key, upload, parts, u64::from(count) * (6 << 20)).unwrap();
+    hashes
+}
+
+/// Appends a part to a copy of a multipart object. The copy gets a new manifest, which shares the parts.
+fn copy_and_append(rig: &mut Rig, source: &str, key: &str) -> ManifestId {
+    let copy = Command::CopyObject {
+        source_bucket: BUCKET,
+        source_key: source.to_owned(),
+        source_version: version(rig, source),
+        bucket: BUCKET,
+        key: key.to_owned(),
+        condition: WriteCondition::Always,
+        owner: UserId([9; 16]),
+        attributes: None,
+        labels: Vec::new(),
+        inline_id: rig.id(),
+        checksum: None,
+    };
+    rig.run(copy).unwrap();
+    let id = rig.id();
+    let append = Command::AppendObject {
+        bucket: BUCKET,
+        key: key.to_owned(),
+        condition: WriteCondition::Always,
+        version: version(rig, key),
+        moved: None,
+        size: 3,
+        part_checksum: None,
+        body: crate::testing::chunks(id, &[3]).0,
+        manifest: rig.id(),
+        etag: crate::testing::etag(1),
+        checksum: None,
+    };
+    rig.run(append).unwrap();
+    id
+}
+
+/// A group with every kind of body, live and deleted, and the chunks that it needs.
+fn rich_group() -> (Rig, BTreeSet<[u8; 32]>) {
+    let mut rig = at_level_4(Rig::with_bucket());
+    let mut needed = BTreeSet::new();
+    rig.put_chunks("deleted", &[5, 6]);
+    put_parts(&mut rig, "deleted parts", 11);
+    needed.extend(put_parts(&mut rig, "shared parts", 3));
+    needed.insert(hash(copy_and_append(&mut rig, "shared parts", "appended"), 0));
+    needed.extend(put_parts(&mut rig, "parts", 2));
+    put_parts(&mut rig, "half collected", 6);
+    rig.delete("half collected").unwrap();
+    rig.run(Command::CollectGarbage { limit: 2, grace_ms: 0 }).unwrap();
+    for key in ["deleted", "deleted parts", "shared parts"] {
+        rig.delete(key).unwrap();
+    }
+
+    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
+    let long = rig.put_chunks("long", &[7; 9_000]);
+    needed.extend((0..9_000).map(|place| hash(long, place)));
+    rig.put_bytes("long", b"a newer version");
+    rig.put_bytes("hidden", b"behind a marker");
+    rig.delete("hidden").unwrap();
+    let upload = rig.create_upload("open");
+    needed.insert(hash(rig.put_part("open", upload, 1, &[8]).id, 0));
+    rig.run(Command::QueueRepair { hashes: vec![hash(long, 0)], known: Vec::new() }).unwrap();
+    (rig, needed)
+}
+
+#[test]
+fn an_export_lists_exactly_the_needed_chunks_and_ignores_later_changes() {
+    let (mut rig, needed) = rich_group();
+    let frames = export(&rig);
+    assert!(frames.len() > 4, "one manifest must span several frames");
+    let mut scanner = ChunkScanner::default();
+    let mut listed = BTreeSet::new();
+    for frame in &frames {
+        assert!(scanner.finish().is_err() && frame.len() < 2 * crate::FRAME_LEN);
+        assert_eq!(scanner.push(frame).unwrap(), chunks_in(frame).unwrap());
+        listed.extend(chunks_in(frame).unwrap().iter().map(|chunk| chunk.hash));
+    }
+    scanner.finish().unwrap();
+    assert_eq!(listed, needed);
+    assert!(ChunkScanner::default().push(&frames[1]).is_err());
+
+    let other = GroupStore::open(rig.store.db.clone(), rig.store.group()).unwrap();
+    let reader = other.export_reader();
+    rig.put_bytes("later", b"later");
+    rig.collect_all(1_000, 0);
+    assert!(reader.map(Result::unwrap).eq(frames));
+}
+
+#[test]
+fn a_loaded_group_equals_the_old_one_after_collection_and_issues_greater_versions() {
+    let (mut old, needed) = rich_group();
+    old.run(Command::Listen { buckets: vec![BUCKET] }).unwrap();
+    run(&mut old, BackupCommand::Hold { id: 1, lease_ms: 1, renew: false }).unwrap();
+    let dir = TempDir::new().unwrap();
+    let mut new = new_cluster(&dir, old.store.group());
+    new.run(Command::SetGrace { grace_ms: 5 }).unwrap();
+    restore(&mut new, &export(&old));
+    assert_eq!(check(&new.store), needed.len());
+
+    old.now += 2;
+    old.collect_all(1_000, 0);
+    assert!(contents(&new) == contents(&old));
+    let statistics = cairn_storage_api::meta::query::GroupStatistics { queued_repairs: 0, ..old.statistics() };
+    assert_eq!(new.statistics(), statistics);
+    assert_eq!(new.ask(Query::Clock), Answer::Clock { time_ms: START_MS, grace_ms: 5 });
+    assert_eq!(new.ask(Query::Backup), Answer::Backup(Box::default()));
+    let Answer::BucketSettings { values, .. } = new.ask(Query::BucketSettings { bucket: BUCKET }) else { panic!() };
+    assert_eq!(values.iter().map(|(setting, _)| *setting).collect::<Vec<_>>(), [Setting::Versioning]);
+
+    old.put_bytes("long", b"written after the backup");
+    let mut newest = version(&old, "long");
+    for _ in 0..2 {
+        new.put_bytes("long", b"written after the restore");
+        assert!(version(&new, "long") > newest);
+        newest = version(&new, "long");
+        check(&new.store);
+        new.store = GroupStore::open(new.store.db.clone(), new.store.group()).unwrap();
+    }
+    let dir = TempDir::new().unwrap();
+    let mut third = new_cluster(&dir, new.store.group());
+    restore(&mut third, &export(&new));
+    third.put_bytes("long", b"written after a second restore");
+    assert!(version(&third, "long") > newest);
+}
+
+#[test]
+fn a_loaded_root_group_keeps_its_users_and_never_reuses_a_bucket_id() {
+    let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
+    let [mut old, mut new] = [&dirs[0], &dirs[1]].map(|dir| new_cluster(dir, ROOT_GROUP));
+    let (owner, text) = (UserId([1; 16]), str::to_owned);
+    let user = UserRecord {
+        id: owner,
+        name: text("anna"),
+        display_name: text("Anna"),
+        access_key: text("AK"),
+        secret_key: text("secret"),
+        root: false,
+        created_ms: 0,
+    };
+    let reserve = |rig: &mut Rig, name: &str| {
+        let command = RootCommand::ReserveBucket { name: text(name), owner, region: text("r"), group: GroupId(1) };
+        let Ok(Outcome::Directory(entry)) = rig.run(Command::Root(command)) else { panic!("not reserved") };
+        entry.id
+    };
+    old.now += 3 * MINUTE_MS;
+    old.run(Command::Root(RootCommand::AddUser { user })).unwrap();
+    assert_eq!(run(&mut old, BackupCommand::BeginLoad), Err(Rejection::InUse));
+    assert_eq!(reserve(&mut old, "first"), BucketId(1));
+
+    restore(&mut new, &export(&old));
+    assert_eq!(new.ask(Query::Users), old.ask(Query::Users));
+    let epoch = new.log.len() as u64;
+    assert_eq!(new.ask(Query::UserEpoch { known: 0 }), Answer::UserTable { epoch, table: None });
+    assert_eq!(new.ask(Query::Clock), old.ask(Query::Clock), "the time does not go back");
+    assert_eq!(reserve(&mut new, "second"), BucketId(2));
+}
+
+#[test]
+fn a_load_takes_only_a_whole_stream_in_order_into_an_unused_group() {
+    let (mut old, _) = rich_group();
+    let frames = export(&old);
+    assert_eq!(run(&mut old, BackupCommand::BeginLoad), Err(Rejection::InUse));
+    assert_eq!(load_frame(&mut old, &frames[0]), Err(Rejection::InUse));
+    assert_eq!(run(&mut old, BackupCommand::FinishLoad), Err(Rejection::InUse));
+
+    let dir = TempDir::new().unwrap();
+    let mut new = new_cluster(&dir, old.store.group());
+    run(&mut new, BackupCommand::BeginLoad).unwrap();
+    let local = vec![(Cf::General as u8, Bytes::from_static(&[0x04]), Bytes::from_static(&[1, 9]))];
+    let local =
+        Frame { schema: 1, group: old.store.group(), after: Chain::default(), content: Content::Records(local) };
+    let foreign = export(&Rig::with_bucket());
+    for invalid in [&[][..], &frames[0][..100], &foreign[0], &local.encode().unwrap()] {
+        assert_eq!(load_frame(&mut new, invalid), Err(Rejection::Invalid));
+    }
+    assert_eq!(load_frame(&mut new, &frames[1]), Err(Rejection::PreconditionFailed));
+    for frame in &frames[..frames.len() - 1] {
+        assert_eq!((load_frame(&mut new, frame), load_frame(&mut new, frame)), (Ok(()), Ok(())));
+        assert_eq!(run(&mut new, BackupCommand::FinishLoad), Err(Rejection::PreconditionFailed));
+    }
+    old.put_bytes("another moment", b"bytes");
+    assert_eq!(load_frame(&mut new, export(&old).last().unwrap()), Err(Rejection::PreconditionFailed));
+
+    new.store = GroupStore::open(new.store.db.clone(), new.store.group()).unwrap();
+    for command in [create_bucket(BucketId(8)), Command::CollectGarbage { limit: 10, grace_ms: 0 }] {
+        assert_eq!(new.run(command), Err(Rejection::InUse));
+    }
+    restore(&mut new, &frames);
+    check(&new.store);
+    assert_eq!(run(&mut new, BackupCommand::FinishLoad), Ok(()));
+    assert_eq!(run(&mut new, BackupCommand::BeginLoad), Err(Rejection::InUse));
+    assert_eq!(load_frame(&mut new, &frames[0]), Err(Rejection::InUse));
+    new.run(create_bucket(BucketId(8))).unwrap();
+}
+
+#[test]
+fn an_archive_answers_queries_and_keeps_nothing_of_a_truncated_stream() {
+    let (rig, _) = rich_group();
+    let (group, frames, dir) = (rig.store.group(), export(&rig), TempDir::new().unwrap());
+    let archive = Archive::open(dir.path()).unwrap();
+    let (key, which) = ("appended".to_owned(), VersionSelector::Current);
+    let query = Query::Object { bucket: BUCKET, key, which, wanted: Wanted::All, limit: 10 };
+    archive.install(group, frames.iter().cloned().map(Ok)).unwrap();
+    assert_eq!(archive.query(group, &query).unwrap(), rig.ask(query.clone()));
+    assert!(archive.install(GroupId(u32::MAX >> 8), frames.iter().cloned().map(Ok)).is_err());
+    assert!(archive.install(group, frames[..frames.len() - 1].iter().cloned().map(Ok)).is_err());
+    assert_eq!(archive.query(group, &query).unwrap(), Answer::Object { settings: None, object: None, marker: None });
+}
+
+#[test]
+fn a_hold_stops_collection_until_it_is_released_or_lapses_for_good() {
+    let mut rig = at_level_4(Rig::with_bucket());
+    let hold = |id, renew| BackupCommand::Hold { id, lease_ms: 5 * MINUTE_MS, renew };
+    let garbage_after_collection = |rig: &mut Rig| {
+        rig.put_chunks("key", &[5]);
+        rig.delete("key").unwrap();
+        rig.collect_all(100, 0);
+        rig.statistics().garbage_manifests
+    };
+    assert_eq!(run(&mut rig, hold(1, true)), Err(Rejection::PreconditionFailed));
+    run(&mut rig, hold(1, false)).unwrap();
+    run(&mut rig, hold(2, false)).unwrap();
+    run(&mut rig, BackupCommand::Release { id: 2 }).unwrap();
+    for garbage in 1..=2 {
+        rig.now += 4 * MINUTE_MS;
+        assert_eq!(garbage_after_collection(&mut rig), garbage);
+        run(&mut rig, hold(1, true)).unwrap();
+    }
+    rig.now += 5 * MINUTE_MS;
+    assert_eq!(garbage_after_collection(&mut rig), 0);
+    rig.now -= 10 * MINUTE_MS;
+    assert_eq!(run(&mut rig, hold(1, true)), Err(Rejection::PreconditionFailed), "the clock went back");
+
+    for id in 0..MAX_HOLDS as u64 {
+        run(&mut rig, hold(id, false)).unwrap();
+    }
+    assert_eq!(run(&mut rig, hold(99, false)), Err(Rejection::LimitExceeded));
+    assert_eq!(run(&mut rig, hold(0, true)), Ok(()));
+    let endless = BackupCommand::Hold { id: 0, lease_ms: MAX_HOLD_MS + 1, renew: true };
+    assert_eq!(run(&mut rig, endless), Err(Rejection::Invalid));
+}
+
+#[test]
+fn only_a_backup_that_still_holds_the_root_group_is_recorded_as_completed() {
+    let dir = TempDir::new().unwrap();
+    let mut root = new_cluster(&dir, ROOT_GROUP);
+    let complete = |id, name: &str| BackupCommand::Complete { id, name: name.to_owned() };
+    assert_eq!(run(&mut root, complete(1, "first")), Err(Rejection::PreconditionFailed));
+    run(&mut root, BackupCommand::Hold { id: 1, lease_ms: MINUTE_MS, renew: false }).unwrap();
+    assert_eq!(run(&mut root, complete(1, "")), Err(Rejection::Invalid));
+    for _ in 0..2 {
+        run(&mut root, complete(1, "first")).unwrap();
+        root.now += 1;
+    }
+    let Answer::Backup(status) = root.ask(Query::Backup) else { panic!("not a status") };
+    let last = status.last_completed.unwrap();
+    assert_eq!((status.holds.len(), last.name.as_str(), last.time_ms), (0, "first", START_MS));
+}
+
+#[test]
+fn the_time_of_any_version_can_be_set_but_not_to_the_future() {
+    let mut rig = at_level_4(Rig::with_bucket());
+    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
+    let versions = [(); 2].map(|()| {
+        rig.put_bytes("key", b"bytes");
+        version(&rig, "key")
+    });
+    let set =
+        |version, modified_ms| BackupCommand::SetModified { bucket: BUCKET, key: "key".into(), version, modified_ms };
+    for (version, modified_ms) in versions.into_iter().zip([5, 6]) {
+        run(&mut rig, set(version, modified_ms)).unwrap();
+        let (key, which) = ("key".to_owned(), VersionSelector::Id(version));
+        let answer = rig.ask(Query::Object { bucket: BUCKET, key, which, wanted: Wanted::Nothing, limit: 0 });
+        assert!(
+            matches!(answer, Answer::Object { object: Some(object), .. } if object.record.modified_ms == modified_ms)
+        );
+    }
+    assert_eq!(run(&mut rig, set(VersionId::default(), 5)), Err(Rejection::NoSuchKey));
+    assert_eq!(run(&mut rig, set(versions[0], START_MS + 60 * MINUTE_MS)), Err(Rejection::Invalid));
+    check(&rig.store);
+}

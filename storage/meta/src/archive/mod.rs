@@ -1,0 +1,166 @@
+//! The metadata in a backup: exports a group's state as frames, lists their chunks, and answers queries from them.
+//!
+//! An export omits the records that describe the cluster itself, and the manifests that only await garbage collection.
+//! So every chunk that its frames list is needed by an object, an upload or a bucket's history: if one cannot be read,
+//! data is lost. A group that loads the frames starts with an empty garbage queue.
+
+mod dead;
+mod export;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_storage_api::meta::backup::BackupCommand;
+use cairn_storage_api::meta::command::{Batch, Command, Envelope};
+use cairn_storage_api::meta::query::{Answer, Query};
+use cairn_storage_api::meta::record::ChunkEntry;
+use cairn_storage_base::types::{GroupId, Level, OperationId};
+use rocksdb::{Cache, DB, Options};
+
+pub use self::export::ExportReader;
+use crate::error::MetaError;
+use crate::schema::{Cf, column_families};
+use crate::store::GroupStore;
+use crate::stored::backup::{Chain, Content, Frame};
+use crate::stored::{self, ChunkPage, ManifestHeader, ManifestKind};
+
+/// The block cache of an [`Archive`], in bytes.
+const CACHE_LEN: usize = 32 << 20;
+
+/// Returns the chunks that one frame of an export lists, with the lengths that their manifests record. A chunk may
+/// appear several times, and in several frames.
+///
+/// # Errors
+/// The frame is malformed, or was written by a newer release.
+pub fn chunks_in(frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
+    chunks_of(&Frame::decode(frame)?)
+}
+
+/// A frame repeats a manifest's header before that manifest's first page in the frame.
+fn chunks_of(frame: &Frame) -> Result<Vec<ChunkEntry>, MetaError> {
+    let Content::Records(records) = &frame.content else { return Ok(Vec::new()) };
+    let mut chunks = Vec::new();
+    let mut manifest: Option<(&[u8; 16], ManifestKind)> = None;
+    for (_, key, value) in records.iter().filter(|(cf, ..)| *cf == Cf::Manifests as u8) {
+        let (id, place) = key.split_first_chunk().ok_or_else(|| MetaError::corrupt("manifest key", key))?;
+        if place.is_empty() {
+            manifest = Some((id, stored::decode::<ManifestHeader>(value, key)?.kind));
+            continue;
+        }
+        match manifest.as_ref().filter(|(current, _)| *current == id) {
+            Some((_, ManifestKind::Chunks)) => chunks.extend(stored::decode::<ChunkPage>(value, key)?.0),
+            Some((_, ManifestKind::Parts { .. })) => {}
+            None => return Err(MetaError::BadSnapshot("a manifest's page has no header")),
+        }
+    }
+    Ok(chunks)
+}
+
+/// Lists the chunks of one group's frames, as [`chunks_in`] does, and checks that the frames are a whole export.
+#[derive(Debug, Default)]
+pub struct ChunkScanner {
+    chain: Chain,
+    has_ended: bool,
+}
+
+impl ChunkScanner {
+    /// Takes the next frame, and returns its chunks.
+    ///
+    /// # Errors
+    /// As [`chunks_in`], or the frame does not follow the previous one.
+    pub fn push(&mut self, frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
+        chunks_of(&self.check(frame)?)
+    }
+
+    /// Checks that the last frame of the export was pushed.
+    ///
+    /// # Errors
+    /// [`MetaError::BadSnapshot`].
+    pub fn finish(&self) -> Result<(), MetaError> {
+        if self.has_ended { Ok(()) } else { Err(MetaError::BadSnapshot("it is truncated")) }
+    }
+
+    fn check(&mut self, bytes: &[u8]) -> Result<Frame, MetaError> {
+        let frame = Frame::decode(bytes)?;
+        if self.has_ended || frame.after != self.chain {
+            return Err(MetaError::BadSnapshot("a frame is missing, repeated or changed"));
+        }
+        self.chain.push(bytes);
+        self.has_ended = matches!(frame.content, Content::End(_));
+        Ok(frame)
+    }
+}
+
+/// A scratch database that answers queries from the groups of a backup. All calls block.
+pub struct Archive {
+    db: Arc<DB>,
+}
+
+impl Archive {
+    /// Creates the database in `dir`, which the caller removes after dropping the archive.
+    ///
+    /// # Errors
+    /// [`MetaError::Database`].
+    pub fn open(dir: impl AsRef<Path>) -> Result<Self, MetaError> {
+        let mut options = Options::default();
+        options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        let families = column_families(&Cache::new_lru_cache(CACHE_LEN));
+        Ok(Self { db: Arc::new(DB::open_cf_with_opts(&options, dir, families)?) })
+    }
+
+    /// Replaces the state of `group` with the export in `frames`.
+    ///
+    /// # Errors
+    /// The frames cannot be read, or are not one whole export of that group. The group is then empty.
+    pub fn install(
+        &self,
+        group: GroupId,
+        frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>,
+    ) -> Result<(), MetaError> {
+        let store = GroupStore::open(self.db.clone(), group)?;
+        store.wipe()?;
+        let loaded = load(&store, frames);
+        if loaded.is_err() {
+            store.wipe()?;
+        }
+        loaded
+    }
+
+    /// Evaluates a query against an installed group. Any other group is empty.
+    ///
+    /// # Errors
+    /// The database failed, or a record is corrupt.
+    pub fn query(&self, group: GroupId, query: &Query) -> Result<Answer, MetaError> {
+        GroupStore::open(self.db.clone(), group)?.query(query)
+    }
+}
+
+/// Loads the frames with the commands that a restored cluster applies.
+fn load(store: &GroupStore, frames: impl IntoIterator<Item = std::io::Result<Vec<u8>>>) -> Result<(), MetaError> {
+    let mut index = 0;
+    let mut run = |command: Command| -> Result<(), MetaError> {
+        index += 1;
+        let operation = OperationId { issued_ms: 0, random: index };
+        let envelopes = vec![Envelope { operation, command, judged: Vec::new(), author: None }];
+        let results = store.apply(&[(index, Batch { stamped_ms: 0, envelopes })], &[])?;
+        let is_accepted = results.iter().flatten().all(Result::is_ok);
+        if is_accepted { Ok(()) } else { Err(MetaError::BadSnapshot("a frame is invalid or of another Raft group")) }
+    };
+    let backup = |command| Command::Backup(Box::new(command));
+    run(Command::SetLevel { level: Level::NEWEST })?;
+    run(backup(BackupCommand::BeginLoad))?;
+    let mut scanner = ChunkScanner::default();
+    for frame in frames {
+        let frame = Bytes::from(frame?);
+        scanner.check(&frame)?;
+        run(backup(BackupCommand::Load { frame }))?;
+    }
+    scanner.finish()?;
+    run(backup(BackupCommand::FinishLoad))
+}
+
+#[cfg(test)]
+#[path = "archive_test.rs"]
+mod tests;

@@ -1,0 +1,179 @@
+//! Compares two points of a bucket. A key can differ only if it has a row from the earlier mark on and before the later
+//! one, so unchanged keys are never read.
+
+use std::collections::BTreeSet;
+
+use cairn_storage_api::meta::history::{Difference, MAX_KEYS};
+use cairn_storage_api::meta::query::ListFrom;
+use cairn_storage_api::meta::record::{Attributes, Label, VersionRecord};
+use cairn_storage_base::types::BucketId;
+
+use super::cursor::{Cursor, reach};
+use crate::error::MetaError;
+use crate::list::text;
+use crate::schema::history::{Mark, indexed, row_key, row_mark};
+use crate::view::View;
+
+/// The most keys or index entries that one search for a page examines. Lower in tests.
+const MAX_EXAMINED: usize = if cfg!(test) { 12 } else { 10_000 };
+/// A page is full once its keys and attributes have this many bytes.
+const MAX_PAGE_LEN: usize = 1 << 20;
+
+/// Selects a page of a comparison.
+pub(super) struct Page<'a> {
+    pub bucket: BucketId,
+    pub prefix: &'a str,
+    pub after: Option<&'a str>,
+    pub limit: usize,
+}
+
+impl Page<'_> {
+    fn limit(&self) -> usize {
+        self.limit.clamp(1, MAX_KEYS)
+    }
+}
+
+/// The entries of a page, and the key after which the next page starts.
+type Found = (Vec<Difference>, Option<String>);
+
+/// Keys in byte order, and the last key examined if there may be more.
+type Candidates = (Vec<String>, Option<String>);
+
+/// Returns a page of all keys at `mark` (now, if `None`).
+pub(super) fn everything(view: &View<'_>, page: &Page<'_>, mark: Option<Mark>) -> Result<Found, MetaError> {
+    let from = page.after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
+    let mut cursor = Cursor::new(view, (page.bucket, page.prefix), &from, mark)?;
+    let (mut entries, mut len, mut examined, mut last) = (Vec::new(), 0, 0, None);
+    while let Some((key, version)) = cursor.step::<VersionRecord>()? {
+        if entries.len() == page.limit() || len >= MAX_PAGE_LEN || examined == MAX_EXAMINED {
+            return Ok((entries, last));
+        }
+        let key = text(&key, &key)?;
+        if let Some(version) = version {
+            let entry = Difference { key: key.clone(), from: None, to: Some(Box::new(version)) };
+            len += len_of(&entry);
+            entries.push(entry);
+        }
+        (examined, last) = (examined + 1, Some(key));
+    }
+    Ok((entries, None))
+}
+
+/// Returns a page of the keys that differ between two marks, where `None` is the present.
+pub(super) fn between(
+    view: &View<'_>,
+    page: &Page<'_>,
+    from: Option<Mark>,
+    to: Option<Mark>,
+) -> Result<Found, MetaError> {
+    let (first, end) = match (from, to) {
+        (Some(from), Some(to)) => (from.min(to), Some(from.max(to))),
+        (Some(mark), None) | (None, Some(mark)) => (mark, None),
+        (None, None) => return Ok((Vec::new(), None)),
+    };
+    let (keys, next) = match search_index(view, page, first, end)? {
+        Some(candidates) => candidates,
+        None => search_rows(view, page, first, end)?,
+    };
+    let mut rows = view.iter(&view.keys.rows_of(page.bucket, page.prefix.as_bytes()))?;
+    let (mut entries, mut len) = (Vec::<Difference>::new(), 0);
+    for key in keys {
+        if len >= MAX_PAGE_LEN {
+            let last = entries.last().map(|entry| entry.key.clone());
+            return Ok((entries, last));
+        }
+        let from = Cursor::state_of(view, &mut rows, (page.bucket, &key), from)?;
+        let to = Cursor::state_of(view, &mut rows, (page.bucket, &key), to)?;
+        let is_same = match (&from, &to) {
+            (Some(from), Some(to)) => is_same_state(from, to),
+            (from, to) => from.is_none() && to.is_none(),
+        };
+        if !is_same {
+            let entry = Difference { key, from: from.map(Box::new), to: to.map(Box::new) };
+            len += len_of(&entry);
+            entries.push(entry);
+        }
+    }
+    Ok((entries, next))
+}
+
+/// Finds the page's keys that have a row in `first..end`, by merging the index entries of those marks. Returns `None`
+/// if they are spread over too many marks for that.
+fn search_index(
+    view: &View<'_>,
+    page: &Page<'_>,
+    first: Mark,
+    end: Option<Mark>,
+) -> Result<Option<Candidates>, MetaError> {
+    let at = |mark, key: &str| view.keys.row_index(page.bucket, mark, key.as_bytes()).bytes;
+    let start = page.after.map(|key| format!("{key}\0")).unwrap_or_default().max(page.prefix.to_owned());
+    let mut index = view.iter(&view.keys.row_index_of(page.bucket).starting_at(at(first, &start)))?;
+    // One key more than a page holds shows that there is a next page.
+    let mut keys = BTreeSet::<String>::new();
+    for _ in 0..MAX_EXAMINED {
+        index.status()?;
+        let entry = index.key().map(|raw| indexed(raw).ok_or_else(|| MetaError::corrupt("row index", raw)));
+        let Some((mark, key)) = entry.transpose()?.filter(|(mark, _)| end.is_none_or(|end| *mark < end)) else {
+            let has_more = keys.len() > page.limit() && keys.pop_last().is_some();
+            let next = keys.last().filter(|_| has_more).cloned();
+            return Ok(Some((keys.into_iter().collect(), next)));
+        };
+        let is_beyond = keys.len() > page.limit() && keys.last().is_some_and(|last| key >= last.as_str());
+        if key < start.as_str() {
+            reach(&mut index, &at(mark, &start));
+        } else if is_beyond || !key.starts_with(page.prefix) {
+            reach(&mut index, &at(mark.next(), &start));
+        } else {
+            keys.insert(key.to_owned());
+            if keys.len() > page.limit() + 1 {
+                keys.pop_last();
+            }
+            index.next();
+        }
+    }
+    Ok(None)
+}
+
+/// Finds the page's keys that have a row in `first..end`, by examining each key that has any row.
+fn search_rows(view: &View<'_>, page: &Page<'_>, first: Mark, end: Option<Mark>) -> Result<Candidates, MetaError> {
+    let bucket = page.bucket;
+    let start = page.after.map(|key| view.keys.rows_to(bucket, key.as_bytes()).to).unwrap_or_default();
+    let mut rows = view.iter(&view.keys.rows_of(bucket, page.prefix.as_bytes()).starting_at(start))?;
+    let (mut keys, mut examined, mut last) = (Vec::new(), 0, None);
+    while let Some(raw) = rows.key() {
+        if keys.len() == page.limit() || examined == MAX_EXAMINED {
+            return Ok((keys, last));
+        }
+        let key = text(&row_key(raw).ok_or_else(|| MetaError::corrupt("history row", raw))?, raw)?;
+        let past = view.keys.rows_to(bucket, key.as_bytes()).to;
+        reach(&mut rows, &view.keys.row(bucket, key.as_bytes(), first).bytes);
+        let mark = rows.key().filter(|raw| *raw < past.as_slice()).and_then(row_mark);
+        if mark.is_some_and(|mark| end.is_none_or(|end| mark < end)) {
+            keys.push(key.clone());
+        }
+        reach(&mut rows, &past);
+        (examined, last) = (examined + 1, Some(key));
+    }
+    rows.status()?;
+    Ok((keys, None))
+}
+
+/// Whether two versions have the same content and metadata. A restore does not bring back a lock or a replication
+/// status, so those are ignored.
+fn is_same_state(one: &VersionRecord, other: &VersionRecord) -> bool {
+    let restorable = |record: &VersionRecord| {
+        let mut attributes = record.attributes.clone();
+        attributes.labels.retain(|(label, _)| !matches!(label, Label::Lock | Label::Replication));
+        attributes
+    };
+    (one.size, one.etag, &one.checksum, one.owner) == (other.size, other.etag, &other.checksum, other.owner)
+        && restorable(one) == restorable(other)
+}
+
+/// Returns the size of the parts of an entry that vary in length, in bytes.
+fn len_of(entry: &Difference) -> usize {
+    let encoded_len = |attributes: &Attributes| {
+        postcard::serialize_with_flavor(attributes, postcard::ser_flavors::Size::default()).unwrap_or(MAX_PAGE_LEN)
+    };
+    entry.key.len() + entry.from.iter().chain(&entry.to).map(|record| encoded_len(&record.attributes)).sum::<usize>()
+}

@@ -1,0 +1,188 @@
+//! The model of bucket history: a clone of the bucket's objects for each snapshot and for each second.
+
+use std::collections::BTreeMap;
+
+use cairn_storage_api::meta::command::{DeleteTarget, Deletion, Outcome, Rejection, WriteCondition};
+use cairn_storage_api::meta::history::{
+    Copied, CopyKey, HistoryCommand, HistoryError, HistoryOutcome, Point, Snapshot,
+};
+use cairn_storage_api::meta::record::{Body, Label, VersionRecord, VersionSelector};
+use cairn_storage_base::types::{BucketId, ManifestId, UserId, VersionId};
+
+use super::{Answer, Content, Model};
+
+/// The current versions of a bucket at one moment.
+pub(crate) type Objects = BTreeMap<String, (VersionRecord, Content)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub snapshots: BTreeMap<String, (Snapshot, Objects)>,
+    /// The objects at the start of each second that had a log entry.
+    pub seconds: BTreeMap<u64, Objects>,
+    window_ms: Option<u64>,
+    /// The earliest second that could be read when a window last changed.
+    since_s: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Histories {
+    pub buckets: BTreeMap<BucketId, History>,
+    default_window_ms: u64,
+    /// Whether any history command was applied.
+    is_used: bool,
+}
+
+impl Model {
+    pub(super) fn begin_second(&mut self) {
+        for bucket in self.buckets.keys().copied().collect::<Vec<_>>() {
+            let objects = self.objects(bucket);
+            self.history.buckets.entry(bucket).or_default().seconds.entry(self.time_ms / 1000).or_insert(objects);
+        }
+    }
+
+    fn objects(&self, bucket: BucketId) -> Objects {
+        let keys = self.versions.keys().filter(|(of, _)| *of == bucket);
+        keys.filter_map(|at| Some((at.1.clone(), self.current(at)?.clone()))).collect()
+    }
+
+    /// Hides the id of a manifest once history is used: whether an append keeps the id then depends on how far garbage
+    /// collection has come. The tests still compare the manifest's chunks.
+    pub fn comparable(&self, record: &VersionRecord) -> VersionRecord {
+        match record.body {
+            Body::Manifest(_) if self.history.is_used => {
+                VersionRecord { body: Body::Manifest(ManifestId([0; 16])), ..record.clone() }
+            }
+            _ => record.clone(),
+        }
+    }
+
+    pub fn window_ms(&self, bucket: BucketId) -> u64 {
+        let own = self.history.buckets.get(&bucket).and_then(|history| history.window_ms);
+        own.unwrap_or(self.history.default_window_ms)
+    }
+
+    /// The second from which on every second must be readable; `None` without a window.
+    pub fn oldest_s(&self, bucket: BucketId) -> Option<u64> {
+        let window_ms = Some(self.window_ms(bucket)).filter(|window_ms| *window_ms > 0)?;
+        let since_s = self.history.buckets.get(&bucket).map_or(0, |history| history.since_s);
+        let created_s = self.buckets.get(&bucket)?.created_ms / 1000;
+        // The second in which a bucket is created has no clone.
+        Some(since_s.max(created_s + 1).max((self.time_ms - window_ms) / 1000))
+    }
+
+    /// Returns a bucket's objects at `point`. A time must be within the window.
+    pub fn objects_at(&self, bucket: BucketId, point: &Point) -> Result<Objects, HistoryError> {
+        let history = self.history.buckets.get(&bucket);
+        Ok(match point {
+            Point::Now => self.objects(bucket),
+            Point::Snapshot(name) => {
+                history.and_then(|history| history.snapshots.get(name)).ok_or(HistoryError::NoSuchSnapshot)?.1.clone()
+            }
+            Point::Time(time_ms) => match history.and_then(|history| history.seconds.range(time_ms / 1000..).next()) {
+                Some((_, objects)) => objects.clone(),
+                None => self.objects(bucket),
+            },
+        })
+    }
+
+    pub(super) fn check_no_snapshots(&self, bucket: BucketId) -> Result<(), HistoryError> {
+        match self.history.buckets.get(&bucket).map_or(0, |history| history.snapshots.len()) {
+            0 => Ok(()),
+            count => Err(HistoryError::HasSnapshots { count: count as u32 }),
+        }
+    }
+
+    fn history_of(&mut self, bucket: BucketId) -> Result<&mut History, Rejection> {
+        self.live(bucket)?;
+        Ok(self.history.buckets.entry(bucket).or_default())
+    }
+
+    /// Keeps what can be read of a bucket before its window changes.
+    fn pin_window(&mut self, bucket: BucketId) {
+        let since_s = self.oldest_s(bucket).unwrap_or(self.time_ms / 1000 + 1);
+        self.history.buckets.entry(bucket).or_default().since_s = since_s;
+    }
+
+    pub(super) fn history_command(&mut self, place: VersionId, command: HistoryCommand) -> Answer {
+        self.history.is_used = true;
+        match command {
+            HistoryCommand::CreateSnapshot { bucket, name, at, kind, lifetime_ms: None } => {
+                if self.history_of(bucket)?.snapshots.contains_key(&name) {
+                    return Err(Rejection::Exists);
+                }
+                let objects = self.objects_at(bucket, &at)?;
+                let at_ms = match at {
+                    Point::Now => self.time_ms,
+                    Point::Time(time_ms) => time_ms / 1000 * 1000,
+                    Point::Snapshot(other) => self.history_of(bucket)?.snapshots[&other].0.at_ms,
+                };
+                let snapshot = Snapshot { name: name.clone(), at_ms, id: place, kind, expires_ms: None };
+                self.history_of(bucket)?.snapshots.insert(name, (snapshot.clone(), objects));
+                return Ok(Outcome::History(Box::new(HistoryOutcome::Snapshot(snapshot))));
+            }
+            HistoryCommand::DeleteSnapshot { bucket, name } => {
+                self.history_of(bucket)?.snapshots.remove(&name).ok_or(HistoryError::NoSuchSnapshot)?;
+            }
+            HistoryCommand::SetWindow { bucket, window_ms } => {
+                self.live(bucket)?;
+                self.pin_window(bucket);
+                self.history_of(bucket)?.window_ms = window_ms;
+            }
+            HistoryCommand::SetDefaultWindow { window_ms } => {
+                self.buckets.keys().copied().collect::<Vec<_>>().into_iter().for_each(|bucket| self.pin_window(bucket));
+                self.history.default_window_ms = window_ms;
+            }
+            HistoryCommand::Copy { source, at, bucket, owner, keys } => {
+                self.live(source)?;
+                self.live(bucket)?;
+                let mut objects = self.objects_at(source, &at)?;
+                let results = keys.into_iter().map(|copy| {
+                    let from = objects.remove(&copy.key);
+                    self.copy(place, (bucket, owner, source != bucket), copy, from)
+                });
+                return Ok(Outcome::History(Box::new(HistoryOutcome::Copied(results.collect()))));
+            }
+            HistoryCommand::Purge { bucket, key, .. } => {
+                let History { snapshots, seconds, .. } = self.history_of(bucket)?;
+                for objects in snapshots.values_mut().map(|(_, objects)| objects).chain(seconds.values_mut()) {
+                    objects.remove(&key);
+                }
+                // The tests purge with a limit that is never reached.
+                return Ok(Outcome::Progress { taken: 0, more: false });
+            }
+            other => panic!("{other:?}"),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn copy(
+        &mut self,
+        place: VersionId,
+        (bucket, owner, is_fork): (BucketId, UserId, bool),
+        CopyKey { key, source, replaces }: CopyKey,
+        from: Option<(VersionRecord, Content)>,
+    ) -> Result<Copied, Rejection> {
+        let at = (bucket, key);
+        let old = self.current(&at).map(|(record, _)| record.version);
+        if (from.as_ref().map(|(record, _)| record.version), old) != (source, replaces) {
+            return Err(Rejection::SourceChanged);
+        }
+        let Some((mut record, content)) = from else {
+            let target = DeleteTarget { key: at.1, condition: WriteCondition::Always, modified_ms: None, size: None };
+            return Ok(Copied::Deleted(match old {
+                Some(_) => self.delete(place, (bucket, owner, false), (target, VersionSelector::Current))?,
+                None => Deletion::Nothing,
+            }));
+        };
+        record.version = place;
+        record.attributes.set_label(Label::Lock, None);
+        if is_fork {
+            record.owner = owner;
+            record.attributes.set_label(Label::Acl, None);
+        } else {
+            record.modified_ms = self.time_ms;
+        }
+        let VersionRecord { version, null, size, .. } = self.write(at, record, content);
+        Ok(Copied::Written { version, null, size })
+    }
+}

@@ -1,0 +1,254 @@
+//! Runs random logs with snapshots, windows, restores and forks, and compares every readable point with the model.
+
+use cairn_storage_api::meta::Answer as Reply;
+use cairn_storage_api::meta::history::{
+    CopyKey, HistoryAnswer, HistoryCommand, HistoryQuery, Overview, Point, SnapshotKind,
+};
+
+use super::steps::step;
+use super::*;
+use crate::model::history::Objects;
+use crate::schema::{Cf, Table};
+
+const NAMES: [&str; 5] = ["s0", "s1", "s2", "s3", "s4"];
+const WINDOWS: [u64; 4] = [0, 2_500, 9_000, 3_600_000];
+
+fn history(command: HistoryCommand) -> Command {
+    Command::History(Box::new(command))
+}
+
+fn history_entry() -> impl Strategy<Value = (u64, Vec<Step>)> {
+    let byte = any::<u8>;
+    // Only a quota without limits, whose usage `check` verifies: when a limit is reached depends on garbage collection.
+    let other = step().prop_map(|step| match step {
+        Step::Quota { bucket, .. } => Step::Quota { bucket, objects: 0, bytes: 0 },
+        step => step,
+    });
+    let versioning = (byte(), 1..3u8).prop_map(|(bucket, value)| Step::Setting {
+        bucket,
+        setting: Setting::Versioning.tag(),
+        value,
+    });
+    let step = prop_oneof![
+        56 => other,
+        20 => (byte(), byte(), byte(), byte())
+            .prop_map(|(bucket, what, point, pick)| Step::History { bucket, what, point, pick }),
+        5 => (1..12u32).prop_map(|limit| Step::Collect { limit, grace_ms: 0 }),
+        1 => versioning,
+    ];
+    (prop_oneof![2 => 0..300u64, 1 => 0..2500u64], prop::collection::vec(step, 1..5))
+}
+
+impl Run {
+    /// Picks a snapshot, which may not exist, a time within the window, or the present.
+    fn point(&self, bucket: BucketId, point: u8) -> Point {
+        let now_s = self.now / 1000;
+        match (point % 8, self.model.oldest_s(bucket).filter(|oldest_s| *oldest_s <= now_s)) {
+            (0, _) => Point::Now,
+            (1..=4, Some(oldest_s)) => Point::Time((now_s - u64::from(point / 8) % (now_s - oldest_s + 1)) * 1000 + 7),
+            _ => Point::Snapshot(NAMES[usize::from(point / 8) % NAMES.len()].to_owned()),
+        }
+    }
+
+    pub(super) fn history_step(&self, bucket: BucketId, what: u8, point: u8, pick: u8) -> Command {
+        let name = NAMES[usize::from(pick) % NAMES.len()].to_owned();
+        let window_ms = WINDOWS[usize::from(pick) % WINDOWS.len()];
+        let at = self.point(bucket, point);
+        history(match what % 20 {
+            what @ 0..=6 => {
+                let at = if what < 5 { Point::Now } else { at };
+                HistoryCommand::CreateSnapshot { bucket, name, at, kind: SnapshotKind::Manual, lifetime_ms: None }
+            }
+            7..=10 => HistoryCommand::DeleteSnapshot { bucket, name },
+            11 | 12 => HistoryCommand::SetWindow { bucket, window_ms: (point > 60).then_some(window_ms) },
+            13 => HistoryCommand::SetDefaultWindow { window_ms },
+            14 => HistoryCommand::Purge { bucket, key: place_of(pick).1, limit: 10_000 },
+            what => {
+                let target = if what < 18 { bucket } else { BUCKETS[usize::from(pick % 3)] };
+                let objects = self.model.objects_at(bucket, &at).unwrap_or_default();
+                let copy = |(place, key): (u8, &str)| CopyKey {
+                    key: key.to_owned(),
+                    // Sometimes name the wrong version.
+                    source: objects.get(key).map(|(record, _)| record.version).filter(|_| pick % 16 != place),
+                    replaces: self.model.current(&(target, key.to_owned())).map(|(record, _)| record.version),
+                };
+                let keys = (0..).zip(KEYS).map(copy).collect();
+                HistoryCommand::Copy { source: bucket, at, bucket: target, owner: UserId([6; 16]), keys }
+            }
+        })
+    }
+
+    fn ask_history(&self, query: HistoryQuery) -> HistoryAnswer {
+        match self.store.query(&Query::History(Box::new(query))).unwrap() {
+            Reply::History(answer) => *answer,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn overview(&self, bucket: BucketId) -> Overview {
+        match self.ask_history(HistoryQuery::Overview { bucket }) {
+            HistoryAnswer::Overview { overview, .. } => overview,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Compares the snapshots and some seconds of the window with the model's clones.
+    fn compare_history(&self) {
+        for (bucket, modeled) in self.model.history.buckets.iter().filter(|(id, _)| self.model.live(**id).is_ok()) {
+            let mut overview = self.overview(*bucket);
+            overview.snapshots.sort_by(|one, other| one.name.cmp(&other.name));
+            let expected: Vec<_> = modeled.snapshots.values().map(|(snapshot, _)| snapshot.clone()).collect();
+            assert_eq!(overview.snapshots, expected);
+            let oldest_s = overview.oldest_ms.map(|oldest_ms| oldest_ms / 1000);
+            assert_eq!(oldest_s.is_some(), self.model.oldest_s(*bucket).is_some());
+            assert!(oldest_s <= self.model.oldest_s(*bucket), "the window is too short");
+
+            let mut points: Vec<_> = modeled.snapshots.keys().cloned().map(Point::Snapshot).collect();
+            if let Some(oldest_s) = oldest_s {
+                assert!(oldest_s >= (self.now - self.model.window_ms(*bucket)) / 1000, "the window is too long");
+                let created_s = self.model.buckets[bucket].created_ms / 1000;
+                let seconds = oldest_s.max(created_s + 1)..=self.now / 1000;
+                let some = seconds.clone().take(3).chain(seconds.rev().take(3));
+                points.extend(some.map(|second| Point::Time(second * 1000 + 999)));
+            }
+            points.push(Point::Now);
+            let clones: Vec<_> = points.iter().map(|point| self.model.objects_at(*bucket, point).unwrap()).collect();
+            for (place, (point, objects)) in points.iter().zip(&clones).enumerate() {
+                self.compare_point(*bucket, point, objects);
+                self.compare_diff(*bucket, (None, &Objects::new()), (point, objects), place);
+                for other in [(place + 1) % points.len(), points.len() - 1] {
+                    self.compare_diff(*bucket, (Some(&points[other]), &clones[other]), (point, objects), place + other);
+                }
+            }
+        }
+    }
+
+    fn compare_point(&self, bucket: BucketId, point: &Point, objects: &Objects) {
+        let ask = |query: Query| self.store.query(&query.at(point.clone()).unwrap()).unwrap();
+        for key in KEYS.map(str::to_owned) {
+            let expected = objects.get(&key).map(|(record, content)| (self.model.comparable(record), content.clone()));
+            let query =
+                Query::Object { bucket, key, which: VersionSelector::Current, wanted: Wanted::All, limit: 1000 };
+            let Reply::Object { object, .. } = ask(query) else { panic!("{point:?}") };
+            let read = object.map(|object| (self.model.comparable(&object.record), content_read(object.bytes)));
+            assert_eq!(read, expected, "{point:?}");
+        }
+        for (prefix, delimiter, limit) in
+            [("", None, 1000), ("", Some("/"), 1), ("a", Some("\0"), 2), ("", Some("a"), 1)]
+        {
+            let entry = |(key, (record, _)): (&String, &(VersionRecord, Content))| {
+                let rest = key.strip_prefix(prefix)?;
+                Some(match delimiter.and_then(|delimiter| rest.find(delimiter)) {
+                    Some(at) => (key[..=prefix.len() + at].to_owned(), None),
+                    None => (key.clone(), Some(record.version)),
+                })
+            };
+            let mut expected: Vec<_> = objects.iter().filter_map(entry).collect();
+            expected.dedup();
+            let (mut listed, mut from) = (Vec::new(), ListFrom::Start);
+            loop {
+                let (prefix, delimiter) = (prefix.to_owned(), delimiter.map(str::to_owned));
+                let Reply::List { entries, more, .. } = ask(Query::List { bucket, prefix, delimiter, from, limit })
+                else {
+                    panic!("{point:?}")
+                };
+                listed.extend(entries.into_iter().map(|entry| match entry {
+                    ListEntry::Key(key, record) => (key, Some(record.version)),
+                    ListEntry::CommonPrefix(prefix) => (prefix, None),
+                }));
+                assert_eq!(more, listed.len() < expected.len(), "{point:?}");
+                from = match listed.last().filter(|_| more) {
+                    Some((key, Some(_))) => ListFrom::AfterKey(key.clone()),
+                    Some((prefix, None)) => ListFrom::AfterPrefix(prefix.clone()),
+                    None => break,
+                };
+            }
+            assert_eq!(listed, expected, "{point:?}");
+        }
+    }
+
+    fn compare_diff(&self, bucket: BucketId, from: (Option<&Point>, &Objects), to: (&Point, &Objects), variant: usize) {
+        let (prefix, limit) = [("", 1), ("", 1000), ("a", 2), ("a/", 1), ("ÿ", 1)][variant % 5];
+        let state = |objects: &Objects, key: &str| {
+            objects.get(key).cloned().map(|(mut record, _)| {
+                record.attributes.set_label(Label::Lock, None);
+                (record.size, record.etag, record.checksum, record.owner, record.attributes)
+            })
+        };
+        let version = |objects: &Objects, key: &str| objects.get(key).map(|(record, _)| record.version);
+        let differing =
+            KEYS.into_iter().filter(|key| key.starts_with(prefix) && state(from.1, key) != state(to.1, key));
+        let mut expected: Vec<_> =
+            differing.map(|key| (key.to_owned(), version(from.1, key), version(to.1, key))).collect();
+        expected.sort();
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let (from, to, prefix) = (from.0.cloned(), to.0.clone(), prefix.to_owned());
+            let answer = self.ask_history(HistoryQuery::Diff { bucket, from, to, prefix, after, limit });
+            let HistoryAnswer::Diff { entries, next, .. } = answer else { panic!("{answer:?}") };
+            assert!(entries.len() <= limit as usize);
+            let version = |record: Option<Box<VersionRecord>>| record.map(|record| record.version);
+            found.extend(entries.into_iter().map(|entry| (entry.key, version(entry.from), version(entry.to))));
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+        assert_eq!(found, expected, "from {:?} to {:?}", from.0, to.0);
+    }
+
+    fn collect(&mut self) {
+        // A pass may span a command for each bucket, and the first may have begun earlier.
+        self.commands(vec![Command::CollectGarbage { limit: 100_000, grace_ms: 0 }; 2 * BUCKETS.len()]);
+    }
+
+    fn end_history(&mut self) {
+        let mut commands = vec![history(HistoryCommand::SetDefaultWindow { window_ms: 0 })];
+        for (&bucket, modeled) in &self.model.history.buckets {
+            commands.push(history(HistoryCommand::SetWindow { bucket, window_ms: None }));
+            let names = modeled.snapshots.keys().cloned();
+            commands.extend(names.map(|name| history(HistoryCommand::DeleteSnapshot { bucket, name })));
+        }
+        self.commands(commands);
+        self.collect();
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn every_point_in_history_equals_its_clone_and_deleted_history_leaves_nothing(
+        entries in prop::collection::vec(history_entry(), 1..70),
+        cut in 1..9usize,
+    ) {
+        let mut run = Run::new();
+        for (place, (tick, steps)) in entries.into_iter().enumerate() {
+            run.now += tick;
+            run.steps(steps);
+            if place % 12 == 11 {
+                check(&run.store);
+                run.compare_history();
+            }
+        }
+        run.collect();
+        check(&run.store);
+        run.compare_history();
+        run.end_history();
+        run.compare();
+        check(&run.store);
+        run.tear_down();
+        prop_assert_eq!(check(&run.store), 0);
+        let tables = [Table::History, Table::HistoryRecords, Table::HistoryWork].map(|table| table as u8);
+        for (cf, key) in dump(&run.store).into_keys() {
+            prop_assert!(cf != Cf::Inline as u8 && (cf != Cf::General as u8 || !tables.contains(&key[0])), "{key:?}");
+        }
+
+        let again = fresh_store();
+        for entries in run.log.chunks(cut) {
+            let (last, _) = entries.last().unwrap();
+            again.apply(entries, &last.to_be_bytes()).unwrap();
+        }
+        prop_assert_eq!(dump(&again), dump(&run.store));
+    }
+}

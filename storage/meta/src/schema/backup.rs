@@ -1,0 +1,54 @@
+//! Database keys of backups and restores, and the choice of the records that a backup carries.
+
+use cairn_storage_api::meta::record::Setting;
+
+use super::{Cf, Key, Keys, Table};
+
+/// The tables that describe one cluster's disks, logs, clocks and clients rather than its contents. The garbage queue
+/// is among them, because a backup omits the manifests in it.
+const LOCAL: [Table; 15] = [
+    Table::Pointer,
+    Table::State,
+    Table::Marker,
+    Table::Level,
+    Table::Garbage,
+    Table::Repair,
+    Table::RepairOrder,
+    Table::Map,
+    Table::Pressure,
+    Table::Feed,
+    Table::FeedEvent,
+    Table::BackupHold,
+    Table::Loading,
+    Table::VersionBase,
+    Table::Backup,
+];
+
+/// Whether a record belongs in a backup. `suffix` is its key without the group and generation prefix.
+pub(crate) fn is_portable(cf: Cf, suffix: &[u8]) -> bool {
+    match (cf, suffix) {
+        (Cf::Operations, _) | (_, []) => false,
+        // Only the expiry of a feed would remove this setting.
+        (Cf::General, [table, .., setting]) if *table == Table::Setting as u8 => *setting != Setting::Listened.tag(),
+        (Cf::General, [table, ..]) => LOCAL.iter().all(|local| *local as u8 != *table),
+        _ => true,
+    }
+}
+
+impl Keys {
+    pub(crate) fn backup_holds(&self) -> Key {
+        self.general(Table::BackupHold, &[])
+    }
+
+    pub(crate) fn loading(&self) -> Key {
+        self.general(Table::Loading, &[])
+    }
+
+    pub(crate) fn version_base(&self) -> Key {
+        self.general(Table::VersionBase, &[])
+    }
+
+    pub(crate) fn last_backup(&self) -> Key {
+        self.general(Table::Backup, &[&[0]])
+    }
+}

@@ -1,0 +1,148 @@
+//! The frames of a backup, and the stored records of holds and loads.
+
+use bytes::Bytes;
+use cairn_storage_api::meta::backup::{CompletedBackup, Hold};
+use cairn_storage_base::types::GroupId;
+use serde::{Deserialize, Serialize};
+
+use super::{GroupState, Stored, decode, exact, stored};
+use crate::error::MetaError;
+use crate::schema::SCHEMA;
+
+/// The first bytes of a frame: a letter that sets it apart from a Raft snapshot's, and the format version.
+const FRAME_HEAD: [u8; 2] = [b'B', 1];
+
+/// One database record: its column family, its key without the group and generation prefix, and its value.
+pub(crate) type Record = (u8, Bytes, Bytes);
+
+/// One frame of a group's export. Each holds the hash of the one before, so a reader needs only a [`Chain`] to detect a
+/// missing, changed or foreign frame.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Frame {
+    pub schema: u32,
+    pub group: GroupId,
+    /// The position of the stream before this frame.
+    pub after: Chain,
+    pub content: Content,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Content {
+    Records(Vec<Record>),
+    End(End),
+}
+
+/// The content of an export's last frame.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct End {
+    /// The stored form of the group's [`GroupState`], whose statistics describe the export.
+    pub state: Bytes,
+    pub version_base: u64,
+}
+
+impl End {
+    pub(crate) fn state(&self) -> Result<GroupState, MetaError> {
+        decode(&self.state, &[])
+    }
+}
+
+/// A position in a stream of frames: their number, and the BLAKE3 hash of the last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    pub frames: u64,
+    pub digest: [u8; 32],
+}
+
+impl Chain {
+    pub(crate) fn push(&mut self, frame: &[u8]) {
+        *self = Self { frames: self.frames.saturating_add(1), digest: *blake3::hash(frame).as_bytes() };
+    }
+}
+
+impl Frame {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, MetaError> {
+        postcard::to_extend(self, FRAME_HEAD.to_vec()).map_err(|_| MetaError::BadSnapshot("failed to encode a frame"))
+    }
+
+    /// The inverse of [`Frame::encode`]. Rejects a frame whose records this release cannot read.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
+        let rest = bytes.strip_prefix(&FRAME_HEAD).ok_or(MetaError::BadSnapshot("a frame has an unknown version"))?;
+        let frame: Self = exact(rest).ok_or(MetaError::BadSnapshot("failed to decode a frame"))?;
+        if frame.schema > SCHEMA {
+            return Err(MetaError::NewerSchema { found: frame.schema, known: SCHEMA });
+        }
+        Ok(frame)
+    }
+}
+
+/// The backups that forbid the collection of manifests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Holds(pub Vec<Hold>);
+
+/// The progress of loading a backup into the group. It stays after the load, so that there is no second one.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Loading {
+    pub chain: Chain,
+    pub end: Option<End>,
+    pub is_finished: bool,
+}
+
+/// The number added to a log index to give the index in a version id. Absent unless the group was restored.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct VersionBase(pub u64);
+
+/// What every command must know of [`Loading`] and [`VersionBase`]. It is kept in memory, to save their lookups.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Origin {
+    pub is_loading: bool,
+    pub version_base: u64,
+}
+
+stored! {
+    Holds, "backup holds";
+    Loading, "load progress";
+    VersionBase, "version base";
+    CompletedBackup, "completed backup";
+}
+
+/// A value of any type in its stored form, which includes its own version byte.
+pub(crate) struct Verbatim(pub Bytes);
+
+impl Stored for Verbatim {
+    const TYPE_NAME: &'static str = "loaded record";
+
+    fn write(&self, mut out: Vec<u8>) -> postcard::Result<Vec<u8>> {
+        out.clear();
+        out.extend_from_slice(&self.0);
+        Ok(out)
+    }
+
+    fn read(version: u8, bytes: &[u8]) -> Option<Self> {
+        Some(Self([&[version], bytes].concat().into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stored::encode;
+
+    #[test]
+    fn the_formats_of_frames_and_records_are_pinned() {
+        let after = Chain { frames: 5, digest: [0xab; 32] };
+        let digest = "ab".repeat(32);
+        let frame = |content| hex::encode(Frame { schema: 1, group: GroupId(3), after, content }.encode().unwrap());
+        let records = vec![(6, Bytes::from_static(b"k"), Bytes::from_static(b"va"))];
+        assert_eq!(frame(Content::Records(records)), format!("4201010305{digest}000106016b027661"));
+        let end = End { state: Bytes::from_static(b"s"), version_base: 7 };
+        assert_eq!(frame(Content::End(end.clone())), format!("4201010305{digest}01017307"));
+
+        let loading = Loading { chain: after, end: Some(end), is_finished: true };
+        assert_eq!(hex::encode(encode(&loading).unwrap()), format!("0105{digest}0101730701"));
+        assert_eq!(encode(&Holds(vec![Hold { id: 2, until_ms: 3 }])).unwrap(), [1, 1, 2, 3]);
+        assert_eq!(encode(&VersionBase(300)).unwrap(), [1, 0xac, 2]);
+        let completed = CompletedBackup { id: 2, name: "n".to_owned(), time_ms: 3 };
+        assert_eq!(encode(&completed).unwrap(), [1, 2, 1, b'n', 3]);
+        assert_eq!(encode(&Verbatim(Bytes::from_static(&[9, 8]))).unwrap(), [9, 8]);
+    }
+}

@@ -1,0 +1,160 @@
+//! The stored records of replication. `schema/replication` has their keys.
+
+use cairn_storage_api::meta::replication::{Change, Destination};
+use cairn_storage_base::types::{UnixMillis, VersionId};
+use serde::{Deserialize, Serialize};
+
+use super::stored;
+use crate::schema::replication::{Age, QueueId};
+use crate::schema::{Key, KeyRange, Keys};
+
+stored! {
+    Replicated, "replicated bucket";
+    QueuedEntry, "replication entry";
+    SentVersion, "replicated version";
+}
+
+/// The replication state of a bucket. It exists while the bucket has rules, or entries of removed destinations.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replicated {
+    /// One queue for each destination of the rules.
+    pub queues: Vec<Queue>,
+    /// The queues of removed destinations, until their entries are gone.
+    pub retired: Vec<Queue>,
+    /// The process that holds the lease, and when the lease ends.
+    pub server: u64,
+    pub until_ms: UnixMillis,
+}
+
+/// The counters and bounds of one queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Queue {
+    pub id: QueueId,
+    pub destination: Destination,
+    pub entries: u64,
+    pub bytes: u64,
+    pub failed: u64,
+    /// The object key and version of the first entry. Scans start here, after the tombstones of earlier entries.
+    pub first: Option<(String, VersionId)>,
+    /// The age of the oldest entry.
+    pub oldest: Option<Age>,
+    /// The number for the age of the next entry.
+    pub next_number: u64,
+    /// Part of each entry's database key. A new generation leaves the tombstones of the previous one behind.
+    pub generation: u64,
+    /// How many entries were removed in this generation.
+    pub removed: u64,
+    /// Where the scan of existing versions continues, while it runs.
+    pub scan: Option<ScanCursor>,
+}
+
+impl Queue {
+    pub(crate) fn new(id: QueueId, destination: Destination) -> Self {
+        Self {
+            id,
+            destination,
+            entries: 0,
+            bytes: 0,
+            failed: 0,
+            first: None,
+            oldest: None,
+            next_number: 0,
+            generation: 0,
+            removed: 0,
+            scan: None,
+        }
+    }
+
+    /// Returns the database key of a version's entry.
+    pub(crate) fn entry(&self, keys: &Keys, key: &str, version: VersionId) -> Key {
+        keys.queue_entry(self.id, self.generation, key, version)
+    }
+
+    /// Returns the key range from the first entry on; `None` if the queue is empty.
+    pub(crate) fn range(&self, keys: &Keys) -> Option<KeyRange> {
+        let (key, version) = self.first.as_ref()?;
+        Some(keys.queue_entries(self.id, self.generation).starting_at(self.entry(keys, key, *version).bytes))
+    }
+}
+
+/// The scan has examined all keys before `key`, and the versions of `key` from `examined` on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScanCursor {
+    pub key: String,
+    pub examined: Option<VersionId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QueuedEntry {
+    pub change: Change,
+    pub age: Age,
+    /// The bytes to send.
+    pub size: u64,
+    /// Reports for revisions before this one are ignored.
+    pub first_revision: VersionId,
+    pub revision: VersionId,
+    pub failed: bool,
+    pub storage_class: Option<String>,
+}
+
+/// Records that a destination has received a version or a delete marker, and its id there. It is removed with the
+/// version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SentVersion(pub Option<String>);
+
+#[cfg(test)]
+mod tests {
+    use cairn_storage_base::types::{BucketId, GroupId};
+
+    use super::*;
+    use crate::schema::replication::{age_in, entry_in};
+    use crate::stored::encode;
+
+    const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
+    const ID: QueueId = QueueId { bucket: BucketId(7), created: VERSION, number: 1 };
+
+    #[test]
+    fn the_stored_values_keep_their_bytes() {
+        let queue = Queue {
+            entries: 3,
+            bytes: 4,
+            failed: 5,
+            first: Some(("k".into(), VERSION)),
+            oldest: Some((6, 7)),
+            next_number: 8,
+            generation: 9,
+            removed: 10,
+            scan: Some(ScanCursor { key: "s".into(), examined: Some(VERSION) }),
+            ..Queue::new(ID, Destination { target: "t".into(), bucket: "b".into() })
+        };
+        let replicated = Replicated { queues: vec![queue], retired: Vec::new(), server: 11, until_ms: 12 };
+        assert_eq!(
+            hex::encode(encode(&replicated).unwrap()),
+            "010107ac0202010174016203040501016bac020201060708090a01017301ac0202000b0c"
+        );
+        let entry = QueuedEntry {
+            change: Change::Metadata,
+            age: (3, 4),
+            size: 5,
+            first_revision: VersionId::default(),
+            revision: VERSION,
+            failed: true,
+            storage_class: Some("c".into()),
+        };
+        assert_eq!(hex::encode(encode(&entry).unwrap()), "01020304050000ac020201010163");
+        assert_eq!(hex::encode(encode(&SentVersion(Some("v".into()))).unwrap()), "01010176");
+    }
+
+    #[test]
+    fn the_database_keys_keep_their_bytes_and_decode() {
+        let keys = Keys::new(GroupId(1), 2);
+        let (group, bucket, version) = ("0000000100000002", "0000000000000007", "000000000000012c00000002");
+        let queue = format!("{group}91{bucket}{version}01");
+        let (entry, age) = (keys.queue_entry(ID, 3, "k\0", VERSION).bytes, keys.queue_age(ID, (4, 5)).bytes);
+        assert_eq!(hex::encode(keys.replicated(ID.bucket).bytes), format!("{group}90{bucket}"));
+        assert_eq!(hex::encode(&entry), format!("{queue}0100000000000000036b00ff0001{version}"));
+        assert_eq!(hex::encode(&age), format!("{queue}0200000000000000040000000000000005"));
+        assert_eq!(hex::encode(keys.sent_version(ID, "k", VERSION).bytes), format!("{queue}036b0001{version}"));
+        assert_eq!((entry_in(&entry), age_in(&age)), (Some(("k\0".to_owned(), VERSION)), Some((4, 5))));
+    }
+}

@@ -1,0 +1,208 @@
+//! A replica's part in a backup: pausing as the leader, opening the paused state, and serving its frames.
+//! `cairn_storage_api::client::backup` explains why these steps capture one moment.
+//!
+//! An export stays open for as long as its backup holds the group, so the limit on holds bounds the exports too.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_storage_api::meta::backup::{ExportAnswer, ExportRequest, ExportStep, PausedAt};
+use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::types::{DiskId, ReplicaId, now_ms};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+
+use super::read::read_index;
+use super::replica::Replica;
+use crate::proposer::RequestFailure;
+use crate::store::SnapshotFrames;
+
+/// The longest pause that an export may request.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// How long a request waits for a frame before it is told to ask again. Below the timeouts of remote calls.
+const FRAME_WAIT: Duration = Duration::from_secs(1);
+/// How often a replica with an open export checks whether the backup has ended.
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long past its end, by this node's clock, a hold still keeps its export open. Exceeds the allowed clock skew.
+const HOLD_SLACK_MS: u64 = 6 * 60 * 1000;
+
+/// A replica's open exports.
+#[derive(Default)]
+pub(super) struct Exports(Mutex<Open>);
+
+#[derive(Default)]
+struct Open {
+    by_backup: BTreeMap<u64, Export>,
+    /// Set when the replica stops, because an export keeps the database open.
+    is_closed: bool,
+}
+
+struct Export {
+    attempt: u32,
+    frames: Arc<Mutex<Box<dyn SnapshotFrames>>>,
+    /// The number of the last requested frame, and its read.
+    current: Option<(u64, FrameRead)>,
+}
+
+type FrameRead = Shared<BoxFuture<'static, ExportAnswer>>;
+
+impl Exports {
+    /// Drops all exports, and accepts no more.
+    pub(super) fn close(&self) {
+        *self.0.lock() = Open { is_closed: true, ..Open::default() };
+    }
+
+    fn attempt_of(&self, id: u64) -> Option<u32> {
+        self.0.lock().by_backup.get(&id).map(|export| export.attempt)
+    }
+
+    /// Adds an export in place of that of an earlier attempt. Returns whether this attempt's export is now open.
+    fn insert(&self, id: u64, attempt: u32, frames: Box<dyn SnapshotFrames>) -> bool {
+        let mut open = self.0.lock();
+        if !open.is_closed && open.by_backup.get(&id).is_none_or(|export| export.attempt < attempt) {
+            open.by_backup.insert(id, Export { attempt, frames: Arc::new(Mutex::new(frames)), current: None });
+        }
+        open.by_backup.get(&id).is_some_and(|export| export.attempt == attempt)
+    }
+
+    /// Returns the read of frame `number`, after starting it if that is the next frame.
+    fn read(&self, id: u64, attempt: u32, number: u64) -> Result<FrameRead, &'static str> {
+        let mut open = self.0.lock();
+        let export = open.by_backup.get_mut(&id).filter(|export| export.attempt == attempt);
+        let export = export.ok_or("its export is no longer open")?;
+        let is_next = match &export.current {
+            Some((current, read)) if *current == number => return Ok(read.clone()),
+            Some((current, read)) => *current + 1 == number && matches!(read.peek(), Some(ExportAnswer::Frame(_))),
+            None => number == 0,
+        };
+        if !is_next {
+            return Err("its frames must be requested in order");
+        }
+        let frames = export.frames.clone();
+        let read = tokio::task::spawn_blocking(move || frames.lock().next_frame()).map(|read| match read {
+            Ok(Ok(Some(frame))) => ExportAnswer::Frame(Bytes::from(frame)),
+            Ok(Ok(None)) => ExportAnswer::End,
+            Ok(Err(error)) => ExportAnswer::Failed(error.to_string()),
+            Err(error) => ExportAnswer::Failed(error.to_string()),
+        });
+        Ok(export.current.insert((number, read.boxed().shared())).1.clone())
+    }
+}
+
+/// Returns the replica that must serve `query`, if it requests a frame. The leader serves all other queries.
+pub(super) fn source_of(query: &Query) -> Option<(ReplicaId, DiskId)> {
+    let Query::Export(request) = query else { return None };
+    let ExportStep::Frame { replica, disk, .. } = request.step else { return None };
+    Some((replica, disk))
+}
+
+/// Serves the steps of an export that go to the leader.
+pub(super) async fn serve(
+    leader: &Arc<Replica>,
+    replicas: &[Arc<Replica>],
+    ExportRequest { id, attempt, step }: ExportRequest,
+) -> Result<ExportAnswer, RequestFailure> {
+    let holder = id.wrapping_add(attempt.into());
+    let answer = match step {
+        ExportStep::Pause { pause_ms } => {
+            return pause(leader, replicas, holder, MAX_PAUSE.min(Duration::from_millis(pause_ms.into()))).await;
+        }
+        ExportStep::Open(paused) => open(leader, replicas, (id, attempt), paused).await,
+        ExportStep::Resume => Ok(ExportAnswer::Done),
+        ExportStep::Frame { .. } => return Err(RequestFailure::Refused("only its source serves a frame".to_owned())),
+    };
+    leader.gate.resume_after_export(holder);
+    answer
+}
+
+async fn pause(
+    leader: &Replica,
+    replicas: &[Arc<Replica>],
+    holder: u64,
+    timeout: Duration,
+) -> Result<ExportAnswer, RequestFailure> {
+    let term = leader.leads().ok_or(RequestFailure::NotLeader(None))?;
+    let barrier = read_index(leader, replicas).await?;
+    let Some(index) = leader.gate.pause_for_export(holder, barrier, timeout) else {
+        return Ok(ExportAnswer::Interrupted);
+    };
+    leader.applied(index).await?;
+    Ok(ExportAnswer::Paused(PausedAt { replica: leader.id, disk: leader.disk.disk(), term, index }))
+}
+
+async fn open(
+    leader: &Arc<Replica>,
+    replicas: &[Arc<Replica>],
+    (id, attempt): (u64, u32),
+    paused: PausedAt,
+) -> Result<ExportAnswer, RequestFailure> {
+    if leader.id != paused.replica {
+        return Ok(ExportAnswer::Interrupted);
+    }
+    if leader.exports.attempt_of(id) == Some(attempt) {
+        return Ok(ExportAnswer::Done);
+    }
+    read_index(leader, replicas).await?;
+    if !leader.drop_unheld_exports().await?.contains(&id) {
+        return Ok(ExportAnswer::Failed("the backup does not hold it".to_owned()));
+    }
+    let store = leader.store.clone();
+    let frames = match tokio::task::spawn_blocking(move || store.export()).await {
+        Ok(Ok(frames)) => frames,
+        Ok(Err(error)) => return Ok(ExportAnswer::Failed(error.to_string())),
+        Err(_) => return Err(RequestFailure::Unavailable),
+    };
+    // Checked last, so that it covers the view and the confirmation above. A pause that has expired does no harm as
+    // long as no entry has passed it.
+    let is_intact = leader.leads() == Some(paused.term) && !leader.gate.has_passed(paused.index);
+    if !is_intact || !leader.exports.insert(id, attempt, frames) {
+        return Ok(ExportAnswer::Interrupted);
+    }
+    tokio::spawn(watch_hold(Arc::downgrade(leader), id, attempt));
+    Ok(ExportAnswer::Done)
+}
+
+/// Drops an export once its backup has ended or was abandoned.
+async fn watch_hold(replica: Weak<Replica>, id: u64, attempt: u32) {
+    loop {
+        tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
+        let replica = replica.upgrade().filter(|replica| replica.exports.attempt_of(id) == Some(attempt));
+        let Some(replica) = replica else { return };
+        if replica.drop_unheld_exports().await.is_err() {
+            replica.exports.0.lock().by_backup.remove(&id);
+        }
+    }
+}
+
+impl Replica {
+    /// Drops the exports of backups that no longer hold the group. Returns the ids of those that do.
+    async fn drop_unheld_exports(&self) -> Result<Vec<u64>, RequestFailure> {
+        // An export that opens during the query may have a newer hold.
+        let before: Vec<u64> = self.exports.0.lock().by_backup.keys().copied().collect();
+        let Answer::Backup(status) = self.query(Query::Backup).await? else {
+            return Err(RequestFailure::Refused("the state machine does not support backups".to_owned()));
+        };
+        // A replica that is cut off from its group never learns that a hold has ended, so the clock counts too.
+        let active = status.holds.iter().filter(|hold| hold.until_ms.saturating_add(HOLD_SLACK_MS) > now_ms());
+        let held: Vec<u64> = active.map(|hold| hold.id).collect();
+        self.exports.0.lock().by_backup.retain(|id, _| held.contains(id) || !before.contains(id));
+        Ok(held)
+    }
+
+    /// Serves a query for which [`source_of`] names this replica.
+    pub(super) async fn export_frame(&self, query: &Query) -> Answer {
+        let Query::Export(request) = query else { return Answer::Invalid };
+        let ExportStep::Frame { number, .. } = request.step else { return Answer::Invalid };
+        Answer::Export(match self.exports.read(request.id, request.attempt, number) {
+            Ok(read) => tokio::time::timeout(FRAME_WAIT, read).await.unwrap_or(ExportAnswer::Pending),
+            Err(cause) => ExportAnswer::Failed(cause.to_owned()),
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "export_test.rs"]
+mod tests;

@@ -1,0 +1,99 @@
+"""The console's timeline of a bucket, and its page about backup and replication."""
+
+import datetime
+import time
+
+from browser import chromium  # noqa: F401
+from console_site import fill, go, name, page, press, s3, site  # noqa: F401
+from playwright.sync_api import expect
+
+
+def contents(s3, bucket):
+    keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
+
+
+def follow(page, text):
+    with page.expect_navigation():
+        page.get_by_role("link", name=text, exact=True).first.click()
+
+
+def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, s3, name):
+    before = {"<b>kept": b"same", "changed.txt": b"old text", "removed": b"gone"}
+    for key, body in before.items():
+        s3.put_object(Bucket=name, Key=key, Body=body, ContentType="text/plain")
+    go(page, "objects", bucket=name)
+    follow(page, "History")
+    page.get_by_text("New snapshot").click()
+    fill(page, {"Snapshot name": "monday"})
+    press(page, "Take snapshot")
+    s3.put_object(Bucket=name, Key="changed.txt", Body=b"the new text")
+    s3.put_object(Bucket=name, Key="<i>added", Body=b"new")
+    s3.delete_object(Bucket=name, Key="removed")
+    page.reload()
+    page.look("timeline")
+
+    follow(page, "Browse")
+    expect(page.get_by_text(f"read-only view of {name} at monday")).to_be_visible()
+    expect(page.get_by_text("Upload files")).to_have_count(0)
+    follow(page, "changed.txt")
+    expect(page.locator("pre")).to_have_text("old text")
+
+    follow(page, "History")
+    follow(page, "Compare or restore…")
+    expect(page.locator("tbody td.name")).to_have_text(["<i>added", "changed.txt", "removed"])
+    expect(page.locator("tbody .badge")).to_have_text(["added", "changed", "deleted"])
+    page.look("timeline-compare")
+    page.get_by_text("Fork into a new bucket…").click()
+    fill(page, {"Name of the new bucket": f"{name}-fork"})
+    press(page, "Fork")
+    expect(page.get_by_text("Bucket created.")).to_be_visible()
+    assert contents(s3, f"{name}-fork") == before
+
+    go(page, "history", bucket=name, **{"from": "monday"})
+    page.get_by_text("Undo these changes…").click()
+    press(page, "Restore")
+    expect(page.get_by_text("taken before a restore")).to_be_visible()
+    assert contents(s3, name) == before
+
+    row = page.get_by_role("listitem").filter(has_text="monday")
+    row.get_by_text("Delete…").click()
+    with page.expect_navigation():
+        row.get_by_role("button", name="Yes, delete it").click()
+    expect(page.get_by_text("monday")).to_have_count(0)
+
+
+def test_a_window_allows_a_rewind_to_a_time(page, s3, name):
+    go(page, "history", bucket=name)
+    fill(page, {"Window length": "2"})
+    press(page, "Save")
+    expect(page.get_by_label("Window length")).to_have_value("2")
+    s3.put_object(Bucket=name, Key="key", Body=b"good")
+    # A time names the start of a second, so the two writes need one between them.
+    moment = int(time.time()) + 1
+    time.sleep(moment + 0.1 - time.time())
+    s3.put_object(Bucket=name, Key="key", Body=b"spoiled")
+    typed = datetime.datetime.fromtimestamp(moment, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S")
+    # Browsers normalize a time with zero seconds.
+    fill(page, {"Time (UTC)": typed.removesuffix(":00")})
+    press(page, "Compare or rewind…")
+    page.get_by_text("Undo these changes…").click()
+    press(page, "Restore")
+    expect(page.get_by_text("taken before a restore")).to_be_visible()
+    assert contents(s3, name) == {"key": b"good"}
+
+
+def test_a_schedule_is_added_and_removed(page, name):
+    go(page, "history", bucket=name)
+    fill(page, {"Schedule name": "weekly", "Interval": "7", "Snapshots to keep": "4"})
+    press(page, "Add")
+    expect(page.get_by_text("every 7 days, keeping 4")).to_be_visible()
+    press(page, "Remove")
+    expect(page.get_by_text("every 7 days")).to_have_count(0)
+
+
+def test_only_an_administrator_sees_backup_and_replication(page, site):
+    assert go(page, "protection").status == (200 if site.is_root else 403)
+    expect(page.get_by_text("No backup of this cluster has completed.")).to_have_count(int(site.is_root))
+    expect(page.get_by_text("name no replication target")).to_have_count(int(site.is_root))
+    page.look("protection")

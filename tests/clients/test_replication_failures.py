@@ -1,0 +1,235 @@
+"""Replication through outages and crashes, into other stores, and by the commands of its pages."""
+
+import concurrent.futures
+import datetime
+import hashlib
+import http.client
+import http.server
+import json
+import os
+import threading
+
+import botocore.auth
+import botocore.credentials
+import pytest
+from botocore.awsrequest import AWSRequest
+
+from conftest import REGION, Keys
+from pages import DOCS, follow, section
+from sites import Site, history, put_in_parts, replicate, rule, status, versioned_bucket
+from test_migration import minio, webhook
+from tools import eventually
+
+# The number of versions and delete markers that are queued while the target is stopped.
+BACKLOG = int(os.environ.get("REPLICATION_BACKLOG", "400"))
+WRITERS = 16
+
+
+@pytest.fixture
+def near(tmp_path):
+    site = Site(tmp_path / "near")
+    yield site
+    site.kill()
+
+
+@pytest.fixture
+def far(tmp_path):
+    site = Site(tmp_path / "far")
+    yield site
+    site.kill()
+
+
+def write_share(site, bucket, numbers):
+    """Writes three versions and a marker of each numbered key, on one connection. Returns what `history` must show."""
+    signer = botocore.auth.S3SigV4Auth(botocore.credentials.Credentials(site.keys.access_key, site.keys.secret_key), "s3", REGION)
+    connection, expected = http.client.HTTPConnection("127.0.0.1", site.port, timeout=120), {}
+    for number in numbers:
+        key = f"key-{number:06}"
+        for step in range(4):
+            body = None if step == number % 3 + 1 else f"{key}/{step}".encode()
+            request = AWSRequest("PUT" if body else "DELETE", f"{site.url}/{bucket}/{key}", data=body)
+            signer.add_auth(request)
+            connection.request(request.method, f"/{bucket}/{key}", body, dict(request.headers))
+            response = connection.getresponse()
+            assert (response.read(), response.status) == (b"", 200 if body else 204)
+            expected.setdefault(key, []).insert(0, body and f'"{hashlib.md5(body).hexdigest()}"')
+    connection.close()
+    return expected
+
+
+@pytest.mark.timeout(600 + BACKLOG // 50)
+def test_both_sides_converge_after_the_target_was_stopped_and_the_source_killed(near, far):
+    near.add_target("far", far.url, far.keys)
+    bucket = versioned_bucket(near.start().s3, far.start().s3)
+    replicate(near.s3, bucket, rule("far", bucket))
+    far.stop()
+
+    keys, expected = range(BACKLOG // 4), {}
+    with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        for share in pool.map(lambda first: write_share(near, bucket, keys[first::WRITERS]), range(WRITERS)):
+            expected |= share
+    eventually(lambda: near.backlog(bucket)["failed"])
+    near.kill()
+    assert near.start().backlog(bucket)["entries"] == 4 * len(keys)
+
+    far.start()
+    near.wait_until_sent(bucket, 120 + BACKLOG // 100)
+    assert history(far.s3, bucket) == expected
+    assert history(near.s3, bucket) == expected
+
+
+@pytest.mark.full
+def test_another_gateway_takes_over_from_one_that_is_killed_while_it_sends(near, far):
+    near.add_target("far", far.url, far.keys)
+    # Only the gateways know the target.
+    flags, near.flags = near.flags, []
+    bucket = versioned_bucket(near.start().s3, far.start().s3)
+    near.flags = flags
+    gateway = near.start_gateway()
+    expected = write_share(near, bucket, range(500))
+    replicate(gateway, bucket, rule("far", bucket, existing=True))
+    eventually(lambda: far.s3.list_object_versions(Bucket=bucket, MaxKeys=1).get("Versions"))
+    near.processes.pop().kill()
+    assert near.backlog(bucket)["entries"]
+    near.start_gateway()
+    near.wait_until_sent(bucket, 180)
+    assert history(far.s3, bucket) == expected
+
+
+class OtherStore(http.server.BaseHTTPRequestHandler):
+    """An unversioned store of one object. Its first PUT gets no response, and is carried out after the third."""
+
+    def reply(self, code, **headers):
+        self.send_response_only(code)
+        for name, value in (headers | {"Content-Length": 0}).items():
+            self.send_header(name, value)
+        self.end_headers()
+
+    def do_PUT(self):
+        store = self.server
+        store.puts.append(body := self.rfile.read(int(self.headers["Content-Length"])))
+        if store.redirect:
+            self.reply(307, Location="/elsewhere")
+        elif len(store.puts) > 1:
+            store.content = store.puts[0] if len(store.puts) == 3 else body
+            self.reply(200, ETag=f'"{hashlib.md5(body).hexdigest()}"')
+        store.paths.add(self.path)
+
+    def do_HEAD(self):
+        self.reply(200, ETag=f'"{hashlib.md5(self.server.content).hexdigest()}"')
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def other(near):
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), OtherStore) as store:
+        store.puts, store.paths, store.content, store.redirect = [], set(), b"", False
+        threading.Thread(target=store.serve_forever, args=[0.02], daemon=True).start()
+        near.add_target("other", f"http://127.0.0.1:{store.server_port}", Keys("access", "secret"))
+        store.bucket = versioned_bucket(near.start().s3)
+        replicate(near.s3, store.bucket, rule("other", "copy"))
+        yield store
+        store.shutdown()
+
+
+def test_a_redirect_is_a_failure(near, other):
+    other.redirect = True
+    near.s3.put_object(Bucket=other.bucket, Key="key")
+    assert "307" in eventually(lambda: near.backlog(other.bucket)["last_error"])
+    assert eventually(lambda: other.paths) == {"/copy/key"}
+
+
+@pytest.mark.full
+def test_a_delayed_put_that_overtakes_its_successor_is_corrected(near, other):
+    for body in (b"old", b"new"):
+        near.s3.put_object(Bucket=other.bucket, Key="key", Body=body)
+    near.wait_until_sent(other.bucket)
+    eventually(lambda: other.content == b"new", 120)
+    assert other.puts == [b"old", b"old", b"new", b"new"]
+
+
+@pytest.mark.full
+def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio):
+    near.add_target("minio", minio.url, minio.keys)
+    there = minio.client()
+    bucket = versioned_bucket(near.start().s3, there, lock=True)
+    near.s3.put_object(Bucket=bucket, Key="existing", Body=b"before the rule")
+    replicate(near.s3, bucket, rule("minio", bucket, existing=True))
+    until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
+    key, parts = "a b+c%25/ä", [os.urandom(5 << 20), b"tail"]
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
+    first = near.s3.put_object(Bucket=bucket, Key=key, Body=b"first", Tagging="a=1", Metadata={"by": "me"}, **lock)["VersionId"]
+    near.s3.put_object(Bucket=bucket, Key=key, Body=b"second")
+    near.s3.put_object(Bucket=bucket, Key="deleted")
+    near.s3.delete_object(Bucket=bucket, Key="deleted")
+    put_in_parts(near.s3, bucket, "parts", parts, **lock)
+    near.wait_until_sent(bucket)
+    first = {"Bucket": bucket, "Key": key, "VersionId": first}
+    until += datetime.timedelta(days=1)
+    near.s3.put_object_tagging(**first, Tagging={"TagSet": [{"Key": "b", "Value": "2"}]})
+    near.s3.put_object_retention(**first, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": until})
+    near.s3.put_object_legal_hold(**first, LegalHold={"Status": "ON"})
+    near.wait_until_sent(bucket)
+
+    def listed(s3):
+        page = s3.list_object_versions(Bucket=bucket)
+        return [(one["Key"], one.get("ETag"), one["IsLatest"]) for one in page["Versions"] + page["DeleteMarkers"]]
+
+    assert listed(there) == listed(near.s3)
+    assert there.get_object(Bucket=bucket, Key="parts")["Body"].read() == b"".join(parts)
+    first["VersionId"] = there.list_object_versions(Bucket=bucket, Prefix=key)["Versions"][1]["VersionId"]
+    copy = there.get_object(**first)
+    assert (copy["Body"].read(), list(copy["Metadata"].values())) == (b"first", ["me"])
+    assert (copy["ObjectLockRetainUntilDate"], copy["ObjectLockLegalHoldStatus"]) == (until, "ON")
+    assert there.get_object_tagging(**first)["TagSet"] == [{"Key": "b", "Value": "2"}]
+
+    # This MinIO has no KMS. It must not get the object without encryption.
+    near.s3.put_object(Bucket=bucket, Key="encrypted", Body=b"x", ServerSideEncryption="AES256")
+    eventually(lambda: status(near.s3, bucket, "encrypted") == "FAILED")
+    assert status(there, bucket, "encrypted") == "missing"
+
+
+@pytest.mark.full
+def test_the_pages_set_up_replication_and_fail_over_and_back(near, far, tmp_path):
+    variables = {"AWS_DEFAULT_REGION": REGION}
+    for name, site in [("PRIMARY", near), ("STANDBY", far)]:
+        variables |= {f"{name}_URL": site.url, f"{name}_KEY": site.keys.access_key, f"{name}_SECRET": site.keys.secret_key}
+    functions = (DOCS / "replication.md").read_text().split("\n## ")[0]
+
+    def do(page, heading):
+        follow(functions + section(page, heading), tmp_path, variables)
+
+    def name_target(site, name, url):
+        user = json.loads((tmp_path / f"{name}-replicator.json").read_text())
+        site.stop()
+        site.add_target(name, url, Keys(user["access_key"], user["secret_key"]), allow="photos")
+        site.start()
+
+    far.start()
+    do("replication.md", "Prepare the target")
+    name_target(near, "standby", far.url)
+    do("replication.md", "Add rules")
+    # The page's policy is enough for later changes of tags.
+    for tags in ([{"Key": "a", "Value": "1"}], []):
+        near.s3.put_object_tagging(Bucket="photos", Key="cat.txt", Tagging={"TagSet": tags})
+        near.wait_until_sent("photos")
+        assert far.s3.get_object_tagging(Bucket="photos", Key="cat.txt")["TagSet"] == tags
+    do("operations/failover.md", "Prepare")
+
+    # The primary is lost with a write that it has not sent.
+    far.stop()
+    near.s3.put_object(Bucket="photos", Key="dog.txt", Body=b"outdated")
+    near.kill()
+    name_target(far, "primary", near.url)
+    do("operations/failover.md", "Fail over")
+    near.start()
+    do("operations/failover.md", "Fail back")
+
+    near.s3.put_object(Bucket="photos", Key="bird.txt", Body=b"tweet")
+    near.wait_until_sent("photos")
+    for site in (near, far):
+        contents = [site.s3.get_object(Bucket="photos", Key=f"{key}.txt")["Body"].read() for key in ("cat", "dog", "bird")]
+        assert contents == [b"meow\n", b"woof\n", b"tweet"]
+    assert all(len(versions) == 1 for versions in history(far.s3, "photos").values())
