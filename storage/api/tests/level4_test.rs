@@ -1,4 +1,5 @@
 //! Pins the encoding of everything that cluster level 4 added. A difference is a format change, which needs a new level.
+#![cfg(test)]
 
 use std::fmt::{Debug, Write};
 

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use cairn_gateway_core::identity::rights::Rights;
-use cairn_gateway_core::identity::{Caller, Identity};
+use cairn_gateway_core::identity::{Caller, Identity, Rights};
 use cairn_gateway_core::request::{Request, Unread};
 use cairn_gateway_policy::{Kind, Policy};
 use cairn_gateway_protocol::error::{Code, S3Error};

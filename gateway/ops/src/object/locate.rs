@@ -47,6 +47,11 @@ impl Found {
         self.span.map_or(0, |(first, last)| last - first + 1)
     }
 
+    /// Returns whether the requested range has no bytes.
+    pub fn is_empty(&self) -> bool {
+        self.span.is_none()
+    }
+
     /// Streams the bytes for a copy. The disks that hold the chunks verify their checksums.
     pub fn stream(self, data: &DataPath, group: GroupId) -> BoxStream<'static, Result<Bytes, S3Error>> {
         match self.place {

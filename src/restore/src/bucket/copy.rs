@@ -8,6 +8,7 @@ use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin::api::restore::wire::{Begun, Content, Data, Existing, Step, StepOfRun};
 use cairn_storage::types::{ChunkId, VersionId};
+use cairn_storage_api::meta::command::NamedPart;
 use cairn_storage_api::meta::query::ObjectPart;
 use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord, Versioning};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -159,7 +160,7 @@ impl<'a> Copier<'a> {
         let upload = self.step(Step::CreateUpload { key: key.to_owned(), owner, attributes }).await?;
         let parts = stream::iter(parts).map(|part| async move {
             let data = self.upload(self.source.data(key, record.version, Some(part.number)).await?).await?;
-            self.step(Step::PutPart { key: key.to_owned(), upload, part, data }).await
+            self.step::<NamedPart>(Step::PutPart { key: key.to_owned(), upload, part, data }).await
         });
         Ok(Content::Parts { upload, parts: parts.buffered(CONCURRENT_PARTS).try_collect().await? })
     }

@@ -13,6 +13,9 @@ use crate::stored::history::Row;
 use crate::stored::{self, Stored};
 use crate::view::{Iter, View};
 
+/// An object key, and the version that it had at the mark.
+type KeyAtMark<T> = (Vec<u8>, Option<T>);
+
 pub(super) struct Cursor<'v> {
     keys: Keys,
     bucket: BucketId,
@@ -56,7 +59,7 @@ impl<'v> Cursor<'v> {
     }
 
     /// Returns the next object key that has a current version or a row, and the version that it had at the mark.
-    pub(super) fn step<T: Stored>(&mut self) -> Result<Option<(Vec<u8>, Option<T>)>, MetaError> {
+    pub(super) fn step<T: Stored>(&mut self) -> Result<Option<KeyAtMark<T>>, MetaError> {
         let corrupt = |raw: &[u8]| MetaError::corrupt("key", raw);
         self.current.status()?;
         let current = self.current.key().map(|raw| current_key(raw).ok_or_else(|| corrupt(raw))).transpose()?;

@@ -110,7 +110,7 @@ pub(super) async fn serve(
         ExportStep::Pause { pause_ms } => {
             return pause(leader, replicas, holder, MAX_PAUSE.min(Duration::from_millis(pause_ms.into()))).await;
         }
-        ExportStep::Open(paused) => open(leader, replicas, (id, attempt), paused).await,
+        ExportStep::Open(paused) => open_reader(leader, replicas, (id, attempt), paused).await,
         ExportStep::Resume => Ok(ExportAnswer::Done),
         ExportStep::Frame { .. } => return Err(RequestFailure::Refused("only its source serves a frame".to_owned())),
     };
@@ -133,7 +133,7 @@ async fn pause(
     Ok(ExportAnswer::Paused(PausedAt { replica: leader.id, disk: leader.disk.disk(), term, index }))
 }
 
-async fn open(
+async fn open_reader(
     leader: &Arc<Replica>,
     replicas: &[Arc<Replica>],
     (id, attempt): (u64, u32),
