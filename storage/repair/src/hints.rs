@@ -34,13 +34,18 @@ pub struct Hints {
 struct Pending(HashMap<DiskId, BTreeSet<ChunkId>>);
 
 impl Pending {
-    /// Keeps as many of `ids` as fit within `limit` hints in all, and returns how many did not fit.
+    /// Adds `ids`, drops the hints that exceed `limit` in all, and returns how many it dropped. They are taken from the
+    /// longest backlog, so that a disk that stays down cannot crowd out one that is restarting.
     fn keep(&mut self, disk: DiskId, ids: &[ChunkId], limit: usize) -> usize {
-        let room = limit.saturating_sub(self.0.values().map(BTreeSet::len).sum());
-        for id in ids.iter().take(room) {
+        for id in ids {
             self.0.entry(disk).or_default().insert(*id);
         }
-        ids.len().saturating_sub(room)
+        let excess = self.0.values().map(BTreeSet::len).sum::<usize>().saturating_sub(limit);
+        for _ in 0..excess {
+            self.0.values_mut().max_by_key(|kept| kept.len()).and_then(BTreeSet::pop_last);
+        }
+        self.0.retain(|_, kept| !kept.is_empty());
+        excess
     }
 
     /// Returns the next hints of a disk, which stay pending.
@@ -132,12 +137,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pending_hints_are_bounded_over_all_disks() {
+    fn pending_hints_are_bounded_and_shared_between_disks() {
         let ids: Vec<_> = (0..4).map(|number| ChunkId::of(GroupId(1), &[number])).collect();
         let (mut pending, disks) = (Pending::default(), [1, 2, 3].map(|number| DiskId([number; 16])));
         assert_eq!(disks.map(|disk| pending.keep(disk, &ids, 6)), [0, 2, 4]);
-        assert_eq!(disks.map(|disk| pending.next(disk).len()), [4, 2, 0]);
+        assert_eq!(disks.map(|disk| pending.next(disk).len()), [2, 2, 2]);
         pending.remove(disks[0], &ids);
-        assert_eq!(pending.0.keys().collect::<Vec<_>>(), [&disks[1]]);
+        assert!(!pending.0.contains_key(&disks[0]) && pending.0.len() == 2);
     }
 }
