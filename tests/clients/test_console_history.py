@@ -1,11 +1,13 @@
 """The console's timeline of a bucket, and its page about backup and replication."""
 
 import datetime
+import re
 import time
 
 from browser import chromium  # noqa: F401
 from console_site import fill, go, name, page, press, s3, site  # noqa: F401
 from playwright.sync_api import expect
+from tools import eventually
 
 
 def contents(s3, bucket):
@@ -36,8 +38,11 @@ def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, 
     follow(page, "Browse")
     expect(page.get_by_text(f"read-only view of {name} at monday")).to_be_visible()
     expect(page.get_by_text("Upload files")).to_have_count(0)
+    expect(page.locator("button").filter(has_text=re.compile("Delete|Rename"))).to_have_count(0)
     follow(page, "changed.txt")
     expect(page.locator("pre")).to_have_text("old text")
+    expect(page.locator("button").filter(has_text=re.compile("Delete|Rename|Save"))).to_have_count(0)
+    page.look("timeline-object", None)
 
     follow(page, "History")
     follow(page, "Compare or restore…")
@@ -63,6 +68,24 @@ def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, 
     expect(page.get_by_text("monday")).to_have_count(0)
 
 
+def test_one_object_is_copied_back_and_usage_counts_what_history_keeps(page, s3, name):
+    s3.put_object(Bucket=name, Key="key", Body=b"kept", Tagging="state=old")
+    go(page, "history", bucket=name)
+    page.get_by_text("New snapshot").click()
+    fill(page, {"Snapshot name": "monday"})
+    press(page, "Take snapshot")
+    s3.delete_object(Bucket=name, Key="key")
+    go(page, "usage", bucket=name)
+    expect(page.locator(".card").filter(has_text="Kept by history").locator("dd")).to_have_text("1 4 B")
+
+    go(page, "object", bucket=f"{name}_at_monday", key="key")
+    expect(page.locator("section").filter(has_text="Tags").locator("dd")).to_have_text("old")
+    press(page, "Copy…")
+    expect(page.get_by_label("Destination bucket")).to_have_value(name)
+    press(page, "Copy 1 object")
+    assert contents(s3, name) == {"key": b"kept"}
+
+
 def test_a_window_allows_a_rewind_to_a_time(page, s3, name):
     go(page, "history", bucket=name)
     fill(page, {"Window length": "2"})
@@ -71,7 +94,7 @@ def test_a_window_allows_a_rewind_to_a_time(page, s3, name):
     s3.put_object(Bucket=name, Key="key", Body=b"good")
     # A time names the start of a second, so the two writes need one between them.
     moment = int(time.time()) + 1
-    time.sleep(moment + 0.1 - time.time())
+    eventually(lambda: time.time() > moment)
     s3.put_object(Bucket=name, Key="key", Body=b"spoiled")
     typed = datetime.datetime.fromtimestamp(moment, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S")
     # Browsers normalize a time with zero seconds.

@@ -9,10 +9,10 @@ import subprocess
 import pytest
 from conftest import BINARY
 from expect import error
-from history import CHUNKED, Bucket, b, cairn, read_tree, service, site  # noqa: F401
+from history import CHUNKED, Bucket, b, cairn, read_tree, service, site, write_tree  # noqa: F401
 from test_annotations import Object
 from test_encryption import customer
-from test_rclone import environment, rclone  # noqa: F401
+from test_rclone import environment, mount, rclone  # noqa: F401
 from tools import run
 
 ODD = "dir/ü & a+b %41?.txt"
@@ -70,6 +70,20 @@ def test_the_aws_cli_rclone_and_cairn_read_a_snapshot(cairn, b, rclone, tmp_path
     cairn("cp", f"s3://{view}/gone", f"s3://{b}/copied-by-cairn")
     run("aws", "s3", "cp", f"s3://{view}/gone", f"s3://{b}/copied-by-aws", env=cairn.env)
     assert b["copied-by-cairn"] == b["copied-by-aws"] == before["gone"]
+
+
+@pytest.fixture
+def bucket(cairn, b):
+    """The bucket that `mount` mounts: a view of objects that have changed since."""
+    b.fill({"same": b"same", "gone": b"gone" * CHUNKED, "dir/changed": b"old", ODD: b"odd"})
+    cairn("snapshot", "create", b, "one")
+    change(b)
+    return b.at("one").name
+
+
+@pytest.mark.needs("rclone")
+def test_rclone_mounts_a_snapshot(mount):
+    assert read_tree(mount) == {"same": b"same", "gone": b"gone" * CHUNKED, "dir/changed": b"old", ODD: b"odd"}
 
 
 def test_a_view_lists_in_pages_and_folders_under_its_own_name(s3, cairn, b):
@@ -196,6 +210,19 @@ def test_a_restore_is_completed_although_nobody_reads_its_output(cairn, b):
     subprocess.run(line, env=cairn.env, stdout=writer, check=True, timeout=120)
     os.close(writer)
     assert b.contents() == before
+
+
+def test_a_diff_and_a_restore_go_on_after_a_page_of_keys(cairn, b, tmp_path):
+    b["kept"] = b"1"
+    cairn("snapshot", "create", b, "one")
+    added = {f"{number:04}": b"" for number in range(1_100)}
+    write_tree(tmp_path, added)
+    cairn("cp", "-r", "--quiet", "--parallel", "32", f"{tmp_path}/", f"s3://{b}/")
+    assert [line["key"] for line in cairn.lines("snapshot", "diff", b, "one")] == list(added)
+    *changes, summary = cairn.lines("snapshot", "restore", b, "one")
+    assert [line["key"] for line in changes] == list(added) and b.keys() == ["kept"]
+    assert cairn.snapshots(b).keys() == {"one", summary["undo"]}
+    assert b.at(summary["undo"]).keys() == [*added, "kept"]
 
 
 def test_snapshots_are_listed_and_deleted_and_a_terminal_is_asked_first(cairn, b):

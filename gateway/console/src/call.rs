@@ -330,8 +330,16 @@ impl<'a> ConsoleRequest<'a> {
 
     /// Calls the history API for the call's bucket. The call's `key` is used as the path below the bucket.
     pub async fn history(&self, call: Call) -> Result<Value, S3Error> {
-        let request = self.own_request("History", format!("history/{}/{}", call.target.bucket, call.target.key), call);
+        let name = history::operation(&call.method, &call.target.key);
+        let request = self.own_request(name, format!("history/{}/{}", call.target.bucket, call.target.key), call);
+        request.trail.operation(name);
         self.json(Box::pin(history::handle(self.gateway, request)).await).await
+    }
+
+    /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
+    pub(crate) async fn history_unrecorded(&self, bucket: &str) -> Result<Value, S3Error> {
+        let request = Request { trail: Trail::default(), ..self.request(Call::get(bucket, "")) };
+        self.json(history::handle(self.gateway, request).boxed().await).await
     }
 
     fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {

@@ -59,7 +59,7 @@ fn done(name: &str) -> Option<&'static str> {
         "made" => t("Bucket created."),
         "removed" => t("Removed."),
         "restored" => t("Restored. This is now the current version."),
-        "rewound" => t("Restored. The newest snapshot keeps the previous state."),
+        "rewound" => t("Restored. An undo snapshot keeps the previous state."),
         "uploaded" => t("Uploaded."),
         "user" => t("User created. Next, create an access key and attach a policy."),
         _ => return None,

@@ -1,13 +1,16 @@
 //! The results that pages return, and the URLs that lead to pages.
 
+use cairn_gateway_protocol::bucket_name::parse_view;
 use cairn_gateway_protocol::params::Params;
 use maud::Markup;
 
 /// The URL prefix of all pages.
 pub(crate) const HOME: &str = "/_cairn/console";
 
-/// Separates a bucket's name from a point of its history, in the name of the read-only view.
-pub(crate) const VIEW_SEPARATOR: &str = "_at_";
+/// Whether `bucket` names a read-only view of a bucket's past.
+pub(crate) fn is_past(bucket: &str) -> bool {
+    parse_view(bucket).is_some()
+}
 
 /// The maximum size of a posted form, in bytes. It is enough for a full page of selected, percent-encoded object keys.
 pub const MAX_FORM_LEN: usize = 1 << 20;

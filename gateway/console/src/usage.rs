@@ -40,6 +40,9 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let [objects, bytes, earlier, earlier_bytes, markers] = sums;
     let uploads = visit.read(Call::get(bucket, "").with("uploads", "").with("encoding-type", "url")).await;
     let quota = quota::get(visit, bucket).await.ok().flatten();
+    // Absent without `s3:ListSnapshots`, and below cluster level 4.
+    let history = visit.history_unrecorded(bucket).await.ok();
+    let held = history.and_then(|history| history["usage"]["objects"].as_u64().zip(history["usage"]["bytes"].as_u64()));
     let figure = |name: &str, count: u64, bytes: Option<u64>, is_partial: bool| {
         html! { div.card { dt { (name) } dd { strong { @if is_partial { "≥ " } (grouped(count)) } @if let Some(bytes) = bytes { " " (size(bytes)) } } } }
     };
@@ -50,6 +53,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
             (figure(t("Objects"), objects, Some(bytes), next.is_some()))
             (figure(t("Earlier versions"), earlier, Some(earlier_bytes), next.is_some()))
             (figure(t("Delete markers"), markers, None, next.is_some()))
+            @if let Some((count @ 1.., bytes)) = held { (figure(t("Kept by history"), count, Some(bytes), false)) }
             @if let Ok(list) = uploads { (figure(t("Unfinished uploads"), list.all("Upload").count() as u64, None, list.get("IsTruncated") == "true")) }
         }
         @if let Some((key, version)) = &next {

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
+use cairn_gateway_protocol::bucket_name::without_view;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::{HeaderMap, Method};
 use maud::html;
@@ -39,7 +40,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>, action: &str) -> Result<Pag
             (list)
             (form::post(&link(action, &[]), "", html! {
                 (choice.fields())
-                label { (t("Destination bucket")) input name="into" value=(visit.form.get("into").unwrap_or(&choice.bucket)) required autocapitalize="none" spellcheck="false"; }
+                label { (t("Destination bucket")) input name="into" value=(visit.form.get("into").unwrap_or(without_view(&choice.bucket))) required autocapitalize="none" spellcheck="false"; }
                 label { (label) input name="to" value=(visit.form.get("to").unwrap_or(stem(&choice))) autocapitalize="none" spellcheck="false"; }
                 p.hint { (t("Stops at the first object that already exists at the destination. Metadata and tags are preserved; earlier versions stay where they are.")) }
                 label.check { input type="checkbox" name="skip" checked[visit.form.has("skip")]; (t("Skip objects that exist at the destination, and keep their sources")) }

@@ -18,6 +18,7 @@ use super::editor::{self, xml};
 use super::formatting::{size, time};
 use super::language::{msg, t, tf};
 use super::objects::{choice_buttons, crumbs, undelete_button};
+use super::page::is_past;
 use super::selection::Selection;
 use super::settings::table::TAGS;
 use super::transfer::{Kind, kind};
@@ -111,7 +112,8 @@ impl<'a> Shown<'a> {
 pub(crate) async fn show(visit: &ConsoleRequest<'_>, shared: Option<&str>) -> Result<Page, S3Error> {
     let (bucket, key) = (visit.bucket()?, visit.key()?);
     let warning = history::loss_warning(visit, bucket).await;
-    let past = history::of(visit, bucket, key, visit.param("after")).await.ok();
+    // A view has one version of each key, which cannot be restored or removed here.
+    let past = if is_past(bucket) { None } else { history::of(visit, bucket, key, visit.param("after")).await.ok() };
     let past = past
         .filter(|found| found.past.iter().any(|one| one.version != "null" || !one.is_current || one.size.is_none()));
     let folder = folder_of(key);
@@ -161,8 +163,8 @@ async fn existing_object(
             h1 { (name) }
             div.actions {
                 a.button.main href=(link("download", place)) download { (t("Download")) }
-                (super::administration::explain_link(visit, bucket, key))
-                @if version.is_empty() { (form::post(&link("delete", &[]), "actions", html! { (choice.fields()) (choice_buttons()) })) }
+                @if !is_past(bucket) { (super::administration::explain_link(visit, bucket, key)) }
+                @if version.is_empty() { (form::post(&link("delete", &[]), "actions", html! { (choice.fields()) (choice_buttons(bucket)) })) }
             }
         }
         @if !version.is_empty() {
@@ -174,7 +176,7 @@ async fn existing_object(
             section.card {
                 h2 { (t("Details")) }
                 dl { @for (name, value) in shown.facts() { div { dt { (name) } dd { (value) } } } }
-                @if version.is_empty() {
+                @if version.is_empty() && !is_past(bucket) {
                     details.add open[visit.field("do") == "metadata"] {
                         summary { (t("Edit metadata")) }
                         p.hint { (t("Saving copies the object onto itself. The copy gets a new modification date and the bucket's default ACL and lock settings.")) }
@@ -196,10 +198,14 @@ async fn existing_object(
                         @if visit.caller.is_guest() { span.hint { (t("The link expires no later than your login.")) } }
                     }))
                 }
-                @if let Ok(tags) = tags {
+                @if let Some(tags) = tags.ok().filter(|tags| !is_past(bucket) || tags.all("TagSet").any(|set| !set.children.is_empty())) {
                     section.card {
                         h2 { (t("Tags")) }
-                        (form::post(&here, "", html! { (editor::show(TAGS, &tags, draft("tags"))) button name="do" value="tags" { (t("Save tags")) } }))
+                        @if is_past(bucket) {
+                            dl { @for tag in tags.all("TagSet").flat_map(|set| set.all("Tag")) { div { dt { (tag.get("Key")) } dd { (tag.get("Value")) } } } }
+                        } @else {
+                            (form::post(&here, "", html! { (editor::show(TAGS, &tags, draft("tags"))) button name="do" value="tags" { (t("Save tags")) } }))
+                        }
                     }
                 }
             }

@@ -11,6 +11,7 @@ use crate::language::{t, tf};
 use crate::link;
 use crate::listing::{Entry, Listed};
 use crate::menu::row_menu;
+use crate::page::is_past;
 use crate::transfer::{Kind, kind};
 
 /// The size of the largest image that the grid shows, and of all images on one page, in bytes. The browser loads whole
@@ -82,7 +83,9 @@ impl Item<'_> {
         let items = html! {
             @if self.object.is_some() { a href={ (link("object", &place)) "#share" } { (t("Share…")) } }
             @for (page, label) in [("copy", t("Copy…")), ("move", t("Rename or move…")), ("delete", t("Delete…"))] {
-                button.destructive[page == "delete"] form=(ENTRY_FORM) formaction=(link(page, &[])) name=(self.field()) value=(uri_encode(self.key)) { (label) }
+                @if page == "copy" || !is_past(self.at.bucket) {
+                    button.destructive[page == "delete"] form=(ENTRY_FORM) formaction=(link(page, &[])) name=(self.field()) value=(uri_encode(self.key)) { (label) }
+                }
             }
         };
         html! { a.tool href=(download) aria-label=(label) title=(t("Download")) { (icons::DOWNLOAD.svg()) } (row_menu(self.name(), &items)) }
@@ -101,7 +104,7 @@ pub(super) fn show(at: Location<'_>, listed: &Listed) -> Markup {
             @if at.view.is_empty() { (table(&items)) } @else { (grid(&items)) }
             div.chosen {
                 button formaction=(link("zip", &[])) { (t("Download")) }
-                (choice_buttons())
+                (choice_buttons(at.bucket))
                 span id="count" data-text=(t("{count} selected")) aria-live="polite" {}
             }
         }))

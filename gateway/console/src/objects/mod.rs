@@ -12,7 +12,7 @@ use super::formatting::time;
 use super::icons::{self, Icon};
 use super::language::{t, tf};
 use super::listing::{list, versions};
-use super::page::VIEW_SEPARATOR;
+use super::page::is_past;
 use super::{ConsoleRequest, HOME, Page, form, link};
 
 /// The number of entries per page. It is small enough that selecting all of them fits into one form.
@@ -47,7 +47,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                 div.empty {
                     @if !filter.is_empty() { p { (tf("No names start with “{filter}”.", &[("filter", &filter)])) } }
                     @else if !visit.param("after").is_empty() { p { (t("No more objects.")) } }
-                    @else { p { (t("No objects yet.")) } p.hint { (t("Drop files or folders anywhere on this page.")) } }
+                    @else { p { (t("No objects yet.")) } @if !is_past(bucket) { p.hint { (t("Drop files or folders anywhere on this page.")) } } }
                 }
             } @else {
                 (entries::show(Location { bucket, folder, view }, &listed))
@@ -59,7 +59,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         }
     };
     let here = [("bucket", bucket), ("folder", folder)];
-    let is_writable = !is_deleted && !bucket.contains(VIEW_SEPARATOR);
+    let is_writable = !is_deleted && !is_past(bucket);
     let content = html! {
         (tabs(bucket, folder, if is_deleted { "deleted" } else { "objects" }))
         div.head {
@@ -121,11 +121,14 @@ fn uploads(visit: &ConsoleRequest<'_>, Location { bucket, folder, view }: Locati
 }
 
 /// Renders the copy, move and delete buttons for a form that holds a `Selection` and posts to `delete` by default.
-pub(crate) fn choice_buttons() -> Markup {
+/// A view of the past can only be copied from.
+pub(crate) fn choice_buttons(bucket: &str) -> Markup {
     html! {
         button formaction=(link("copy", &[])) { (t("Copy…")) }
-        button formaction=(link("move", &[])) { (t("Rename or move…")) }
-        button.bad { (t("Delete…")) }
+        @if !is_past(bucket) {
+            button formaction=(link("move", &[])) { (t("Rename or move…")) }
+            button.bad { (t("Delete…")) }
+        }
     }
 }
 
@@ -136,7 +139,7 @@ pub(crate) fn undelete_button(bucket: &str, key: &str) -> Markup {
 
 /// Renders the breadcrumbs and tabs of a bucket's pages. `at` is the current tab.
 pub(crate) fn tabs(bucket: &str, folder: &str, at: &str) -> Markup {
-    if bucket.contains(VIEW_SEPARATOR) {
+    if is_past(bucket) {
         return crumbs(bucket, folder, None);
     }
     let here = [("bucket", bucket), ("folder", folder), ("deleted", "1")];
@@ -170,7 +173,7 @@ pub(crate) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
             }
             @if let Some(key) = key { span aria-current="page" { (named(key.strip_prefix(folder).unwrap_or(key))) } }
         }
-        @if let Some((real, point)) = bucket.split_once(VIEW_SEPARATOR) {
+        @if let Some((real, point)) = bucket.split_once("_at_").filter(|_| is_past(bucket)) {
             p.notice.caution {
                 (tf("This is a read-only view of {bucket} at {point}.", &[("bucket", &real), ("point", &point)])) " "
                 a href=(link("history", &[("bucket", real)])) { (t("History")) }

@@ -1,5 +1,6 @@
 //! Lists what has changed in a bucket since a snapshot or a time, and offers to restore or fork that point.
 
+use cairn_gateway_protocol::bucket_name::of_view;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
@@ -10,7 +11,6 @@ use crate::form::{self, hidden};
 use crate::formatting::size;
 use crate::language::{t, tf};
 use crate::objects::tabs;
-use crate::page::VIEW_SEPARATOR;
 use crate::{ConsoleRequest, Page, link};
 
 /// The number of changes per page.
@@ -22,7 +22,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) 
         Call::get(bucket, "diff").with("from", point).with("to", "now").with("prefix", prefix).with("limit", ROWS);
     let diff = visit.history(if after.is_empty() { call } else { call.with("after", after) }).await?;
     let (changes, next) = (items(&diff["changes"]), diff["next"].as_str());
-    let view = format!("{bucket}{VIEW_SEPARATOR}{point}");
+    let view = of_view(bucket, point);
     let here = [("bucket", bucket), ("from", point), ("prefix", prefix)];
     let is_unchanged = changes.is_empty() && next.is_none() && after.is_empty();
     let title = tf("Changes since {point}", &[("point", &point)]);

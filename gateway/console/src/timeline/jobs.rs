@@ -27,7 +27,9 @@ pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<
         return Ok(progress(visit, items(&step["changes"]).len() as u64, failures, &fields));
     }
     if failed == 0 {
-        return Ok(Done::Next(link("history", &[("bucket", bucket), ("done", "rewound")])));
+        // Without an undo snapshot, the bucket already matched.
+        let done = if step["undo"].is_string() { "rewound" } else { "" };
+        return Ok(Done::Next(link("history", &[("bucket", bucket), ("done", done)])));
     }
     Ok(incomplete(visit, bucket, failed, failures))
 }

@@ -103,6 +103,7 @@ fn window(bucket: &str, history: &Value) -> Markup {
                 button name="do" value="window" { (t("Save")) }
             }))
             p.hint { (tf("0 turns the window off. Leave the field empty for the cluster's default: {length}.", &[("length", &duration(number(&history["default_window_ms"]) / 1000))])) }
+            p.hint { (t("Shortening the window discards the history outside it. Snapshots stay.")) }
         }
     }
 }
