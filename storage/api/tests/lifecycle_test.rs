@@ -89,6 +89,16 @@ fn noncurrent_versions_expire_after_their_days_except_the_newest() {
 }
 
 #[test]
+fn a_version_is_not_noncurrent_before_its_creation_even_behind_an_older_replica() {
+    let rules = [Rule { noncurrent: Some(Noncurrent { days: 5, kept: 0 }), ..rule() }];
+    for (day, is_due) in [(99, false), (90, true)] {
+        let mut walk = walk(&rules, Versioning::Enabled);
+        assert_eq!(walk.which("k", &record(2, 1, Body::Empty), true, false), None);
+        assert_eq!(walk.which("k", &record(1, day, Body::Empty), false, true).is_some(), is_due);
+    }
+}
+
+#[test]
 fn a_delete_marker_expires_when_no_versions_remain() {
     for (expiration, is_due) in [
         (Expiration::DeleteMarkers, true),

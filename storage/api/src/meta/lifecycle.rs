@@ -210,6 +210,12 @@ impl<'r> Walk<'r> {
         Self { rules, versioning, calendar, key: String::new(), newer_ms: 0, others: 0 }
     }
 
+    /// Returns when a version became noncurrent. A replica keeps its source's time, which may be before the creation of
+    /// the version that it replaces.
+    fn noncurrent_since(&self, record: &VersionRecord) -> UnixMillis {
+        self.newer_ms.max(record.modified_ms)
+    }
+
     /// Returns the storage classes that this version is due for, coldest first, each with the tags it requires. Call
     /// this before [`Self::step`], which advances past the version.
     pub fn transitions(&self, key: &str, record: &VersionRecord, is_latest: bool) -> Vec<(&'r str, &'r [Tag])> {
@@ -219,7 +225,8 @@ impl<'r> Walk<'r> {
             When::Days(days) => is_latest && self.calendar.is_due(record.modified_ms, days),
             When::Date(date) => is_latest && date <= self.calendar.now_ms,
             When::Noncurrent(Noncurrent { days, kept }) => {
-                !is_latest && self.key == key && self.others >= kept && self.calendar.is_due(self.newer_ms, days)
+                let since_ms = self.noncurrent_since(record);
+                !is_latest && self.key == key && self.others >= kept && self.calendar.is_due(since_ms, days)
             }
         };
         let mut due = Vec::new();
@@ -242,14 +249,14 @@ impl<'r> Walk<'r> {
             // If the newer versions were not seen, it is unknown when this one became noncurrent.
             (self.newer_ms, self.others) = (self.calendar.now_ms, 0);
         }
-        let (newer_ms, others) = (self.newer_ms, self.others);
+        let (since_ms, others) = (self.noncurrent_since(record), self.others);
         self.newer_ms = record.modified_ms;
         let itself = VersionSelector::Id(record.version);
         if !is_latest {
             self.others = self.others.saturating_add(1);
             let ends = |rule: &&Rule| {
                 let noncurrent = rule.noncurrent.filter(|_| rule.is_about(key, record));
-                noncurrent.is_some_and(|it| others >= it.kept && self.calendar.is_due(newer_ms, it.days))
+                noncurrent.is_some_and(|it| others >= it.kept && self.calendar.is_due(since_ms, it.days))
             };
             // `VersionSelector::Noncurrent` spares the version if it has become current again before the delete is
             // applied.
