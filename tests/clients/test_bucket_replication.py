@@ -282,6 +282,17 @@ def test_of_two_uploads_of_one_replica_only_the_first_completed_is_stored(servic
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=versioned)
 
 
+def test_an_upload_of_a_replica_is_refused_once_versioning_is_suspended(service, s3, versioned):
+    sender, place = as_replica(service.client(), origin(1)), {"Bucket": versioned, "Key": "k"}
+    upload = sender.create_multipart_upload(**place)["UploadId"]
+    part = {"PartNumber": 1, "ETag": sender.upload_part(**place, UploadId=upload, PartNumber=1, Body=b"x")["ETag"]}
+    s3.put_bucket_versioning(Bucket=versioned, VersioningConfiguration={"Status": "Suspended"})
+    s3.put_object(**place, Body=b"local")
+    with error("InvalidRequest", 400):
+        sender.complete_multipart_upload(**place, UploadId=upload, MultipartUpload={"Parts": [part]})
+    assert s3.get_object(**place)["Body"].read() == b"local"
+
+
 def test_a_replica_needs_its_own_permission(service, s3, versioned):
     user, arn = add_user(service)
     as_replica(user, origin(1))

@@ -127,6 +127,9 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             // A part was uploaded again, or an identical request won the race.
             Err(Rejection::UploadChanged | Rejection::NoSuchUpload) if tries > 0 => {}
             Err(Rejection::NoSuchUpload) => return Err(no_such_upload(&id.to_string())),
+            Err(Rejection::Invalid) if attributes.label(Label::Replication).is_some() => {
+                return Err(replica::not_versioned());
+            }
             Err(rejection) => return Err(group::rejected(rejection, &request.key)),
         }
     }

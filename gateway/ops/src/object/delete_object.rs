@@ -66,7 +66,11 @@ async fn receive_marker(access: &Access, replica: &ReplicaOf) -> Reply {
         let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
         Command::Replication(Box::new(ReplicationCommand::Mark { bucket, key, owner, replica: replica.clone() }))
     };
-    let marker = match access.command(command).await?.1.map_err(|rejection| group::rejected(rejection, access.key()))? {
+    let rejected = |rejection| match rejection {
+        Rejection::Invalid => replica::not_versioned(),
+        rejection => group::rejected(rejection, access.key()),
+    };
+    let marker = match access.command(command).await?.1.map_err(rejected)? {
         Outcome::AlreadyReplicated(version) => version,
         Outcome::Deletions(results) => match results[..] {
             [Ok(Deletion::Marked { version, null })] => (!null).then_some(version),

@@ -14,7 +14,7 @@ use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::command::WriteCondition;
 use cairn_storage_api::meta::record::{ETag, Label};
 use cairn_storage_api::meta::replication::ReplicaOf;
-use cairn_storage_api::meta::{Command, Outcome};
+use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use cairn_storage_base::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
 
@@ -109,6 +109,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         }
         Ok(Outcome::Done) => Err(sse::changed()),
         Ok(outcome) => Err(error::unexpected_response(&outcome)),
+        Err(Rejection::Invalid) if replica.is_some() => Err(replica::not_versioned()),
         Err(rejection) => Err(group::rejected(rejection, access.key())),
     }
 }

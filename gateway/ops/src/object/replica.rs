@@ -20,6 +20,12 @@ pub(crate) fn require_level(gateway: &Gateway) -> Result<(), S3Error> {
     allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
 }
 
+/// The error for a replica whose bucket does not have versioning enabled. The state machine checks that again at commit,
+/// and returns `Rejection::Invalid`.
+pub(crate) fn not_versioned() -> S3Error {
+    S3Error::with(Code::InvalidRequest, "Destination bucket must have versioning enabled.")
+}
+
 /// Parses the headers of a replica, and authorizes `action` for it. Returns `None` for an ordinary write.
 ///
 /// # Errors
@@ -40,7 +46,7 @@ pub(crate) async fn admit(
         if access.found().versioning != Versioning::Enabled
             && access.settings().await?.versioning != Versioning::Enabled
         {
-            return Err(S3Error::with(Code::InvalidRequest, "Destination bucket must have versioning enabled."));
+            return Err(not_versioned());
         }
         Ok(Some(replica))
     })

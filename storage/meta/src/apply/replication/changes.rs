@@ -161,8 +161,8 @@ impl Applier<'_> {
         if is_queued { self.put_replicated(bucket, &replicated) } else { Ok(()) }
     }
 
-    /// Applies a lifecycle's delete command, except to versions that are queued, which get `Rejection::InUse`. As in
-    /// S3, the delete markers that it adds are not replicated.
+    /// Applies a lifecycle's delete command, except to versions that are queued or that a scan has yet to examine,
+    /// which get `Rejection::InUse`. As in S3, the delete markers that it adds are not replicated.
     pub(super) fn expire_unless_queued(&mut self, bucket: BucketId, command: &Command) -> Applied<Outcome> {
         let Some(replicated) = self.replicated(bucket)? else { return self.command(command) };
         let targets: Vec<(&DeleteTarget, VersionSelector)> = match command {
@@ -197,7 +197,8 @@ impl Applier<'_> {
     fn is_queued(&self, queues: &[Queue], place: Place<'_>, which: VersionSelector) -> Result<bool, MetaError> {
         let Some((_, record)) = self.load_version_or_marker(place, which)? else { return Ok(false) };
         for queue in queues {
-            if self.overlay.contains(&queue.entry(&self.keys, place.1, record.version))? {
+            let awaits_scan = queue.scan.as_ref().is_some_and(|cursor| cursor.key.as_str() <= place.1);
+            if awaits_scan || self.overlay.contains(&queue.entry(&self.keys, place.1, record.version))? {
                 return Ok(true);
             }
         }

@@ -91,6 +91,34 @@ fn versions_with_a_customer_key_and_a_lifecycles_markers_are_not_queued() {
 }
 
 #[test]
+fn a_lifecycle_spares_an_existing_version_until_it_is_scanned_and_sent() {
+    let mut source = Source::new(&[]);
+    let old = VersionSelector::Noncurrent(source.put("k"));
+    source.put("k");
+    source.configure(&[Rule { existing_objects: true, ..rule("t", "") }]).unwrap();
+    loop {
+        assert_eq!(source.delete("k", old, Origin::Lifecycle), Err(Rejection::InUse));
+        if !source.scan(1) {
+            break;
+        }
+    }
+    source.serve(source.entries("t").iter().map(done).collect());
+    assert!(matches!(source.delete("k", old, Origin::Lifecycle), Ok(Deletion::Removed { .. })));
+}
+
+#[test]
+fn a_replica_is_refused_unless_versioning_is_enabled() {
+    let mut source = Source::new(&[]);
+    source.0.set(Setting::Versioning, Some(b"Suspended")).unwrap();
+    let null = source.put("k");
+    let (owner, marker) = (UserId::default(), replica("s", 2));
+    let mark = ReplicationCommand::Mark { bucket: BUCKET, key: "k".into(), owner, replica: marker };
+    assert_eq!(receive(&mut source, &replica("s", 1)), Err(Rejection::Invalid));
+    assert_eq!(source.run(mark), Err(Rejection::Invalid));
+    assert!(source.record("k", null).is_some());
+}
+
+#[test]
 fn copies_and_completed_uploads_are_queued_and_inherit_no_status() {
     let mut source = Source::new(&[rule("t", "in/")]);
     let original = source.put("in/a");

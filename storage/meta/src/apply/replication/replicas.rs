@@ -1,12 +1,12 @@
 //! Receives replicas. Whether a replica is new is decided here, in log order, so concurrent repeats add one version.
 
 use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Label, UploadRecord, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::record::{Label, UploadRecord, VersionRecord, VersionSelector, Versioning};
 use cairn_storage_api::meta::replication::{MAX_ENTRIES, ReplicaOf, Status, split_origin};
 use cairn_storage_base::types::{UploadId, UserId, VersionId};
 
 use super::super::objects::Place;
-use super::super::{Applied, Applier, check_key};
+use super::super::{Applied, Applier, check_key, require};
 use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::stored::{self, UploadHandle};
@@ -79,9 +79,11 @@ impl Applier<'_> {
     }
 
     /// Returns the outcome of a replica that is not newer than the key's latest one from the same source.
+    /// `Rejection::Invalid` if its origin is malformed or the bucket's versioning is not enabled.
     fn already_replicated(&self, place: Place<'_>, replica: &ReplicaOf) -> Applied<Option<Outcome>> {
         check_key(place.1)?;
-        self.check_bucket(place.0)?;
+        // Otherwise the replica could replace a null version for good.
+        require(self.check_bucket(place.0)? == Versioning::Enabled)?;
         let (source, arriving) = split_origin(&replica.origin).ok_or(Rejection::Invalid)?;
         let of_source = |record: &VersionRecord| Some((version_at(source, record)?, record.version));
         let found = match self.find_newest(place, LOOKBACK, of_source)? {
