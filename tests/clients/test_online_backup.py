@@ -321,6 +321,7 @@ def test_an_unusable_destination_is_refused_with_its_cause(site):
     assert "needs an empty destination" in site.refusal("backup", site.directory)
     assert "s3://BUCKET/PREFIX" in site.refusal("backup", "list", f"{site.service.url}/vault")
     assert "--s3-endpoint" in site.refusal("backup", "s3://vault")
+    assert "write s3://vault/a" in site.refusal("backup", "list", "vault/a", "--s3-endpoint", site.service.url)
     assert "its own backup" in site.refusal("backup", f"s3://{BUCKET}", "--s3-endpoint", site.service.url)
     # The cluster's keys are in the environment, and are not used.
     listing = ["backup", "list", f"s3://{BUCKET}", "--s3-endpoint", site.service.url]

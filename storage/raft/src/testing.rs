@@ -23,6 +23,8 @@ pub(crate) const GROUP: GroupId = GroupId(7);
 /// Operation numbers that make the toy state machine fail (`BREAKS`) or panic (`PANICS`).
 pub(crate) const BREAKS: u64 = 0xbbbb_0001;
 pub(crate) const PANICS: u64 = 0xbbbb_0002;
+/// The number of an operation that makes the toy's exports hit a damaged block.
+pub(crate) const DAMAGES_EXPORTS: u64 = 0xbbbb_0003;
 
 /// A toy state machine that records the operations that it has applied. `Query::Referenced` looks up single operations,
 /// and `Query::Statistics` counts them. It fails on `Query::Users` and panics on `Query::Map`. Each
@@ -121,6 +123,13 @@ impl StateMachineStore for Toy {
         Ok(Box::new(ToyFrames { marker: self.applied()?, frames: frames.into_iter() }))
     }
 
+    fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+        match self.get(&self.key(b'o', &DAMAGES_EXPORTS.to_be_bytes()))? {
+            Some(_) => Ok(Box::new(DamagedFrames)),
+            None => self.snapshot(),
+        }
+    }
+
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError> {
         self.wipe()?;
         // Take longer than the sender waits for one response.
@@ -157,6 +166,18 @@ impl SnapshotFrames for ToyFrames {
 
     fn marker(&self) -> Option<&[u8]> {
         self.marker.as_deref()
+    }
+}
+
+struct DamagedFrames;
+
+impl SnapshotFrames for DamagedFrames {
+    fn next_frame(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        Err(StoreError::Disk("Corruption: block checksum mismatch".to_owned()))
+    }
+
+    fn marker(&self) -> Option<&[u8]> {
+        None
     }
 }
 

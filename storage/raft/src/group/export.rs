@@ -196,10 +196,18 @@ impl Replica {
     pub(super) async fn export_frame(&self, query: &Query) -> Answer {
         let Query::Export(request) = query else { return Answer::Invalid };
         let ExportStep::Frame { number, .. } = request.step else { return Answer::Invalid };
-        Answer::Export(match self.exports.read(request.id, request.attempt, number) {
+        let answer = match self.exports.read(request.id, request.attempt, number) {
             Ok(read) => tokio::time::timeout(FRAME_WAIT, read).await.unwrap_or(ExportAnswer::Pending),
             Err(cause) => ExportAnswer::Failed(cause.to_owned()),
-        })
+        };
+        // An export reads records that no client may read for days. Start their repair, and let the next backup use
+        // another replica.
+        if let ExportAnswer::Failed(cause) = &answer
+            && self.disk.note_read_error(cause)
+        {
+            self.hand_over(|_| true).await;
+        }
+        Answer::Export(answer)
     }
 }
 

@@ -96,3 +96,15 @@ async fn nothing_is_opened_after_a_lapsed_pause_without_a_hold_or_under_another_
     assert_eq!(step(&process, BACKUP, 2, ExportStep::Open(at)).await, ExportAnswer::Interrupted);
     process.replicas.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_export_hits_damaged_metadata_hands_over() {
+    let process = group().await;
+    process.put(DAMAGES_EXPORTS).await;
+    let at = paused(&process, BACKUP, 0, 3_000).await;
+    assert_eq!(step(&process, BACKUP, 0, ExportStep::Open(at)).await, ExportAnswer::Done);
+    let leader = process.replicas.inner.find(GROUP, at.replica).unwrap();
+    assert!(matches!(frame(&process, at, 0).await, ExportAnswer::Failed(cause) if cause.contains("Corruption")));
+    process.until("the handover", |_| leader.leads() != Some(at.term)).await;
+    process.replicas.shutdown().await;
+}

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cairn_storage_base::durable;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use rustix::io::Errno;
 use tempfile::TempPath;
 
 use super::Entry;
@@ -40,10 +41,9 @@ impl Directory {
     pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {
         let path = self.root.join(name);
         blocking(move || {
-            let Some(file) = if_found(File::open(path))? else { return Ok(None) };
-            let mut bytes = Vec::with_capacity(usize::try_from(file.metadata()?.len()).unwrap_or(limit).min(limit));
-            file.take(limit as u64).read_to_end(&mut bytes)?;
-            Ok(Some(bytes))
+            let Some(file) = if_found(File::open(&path))? else { return Ok(None) };
+            let len = usize::try_from(file.metadata()?.len()).unwrap_or(limit).min(limit);
+            Ok(Some(read_or_empty(file.take(limit as u64), len, &path)?))
         })
         .await
     }
@@ -107,6 +107,19 @@ impl std::fmt::Display for Directory {
     }
 }
 
+/// Reads a file of about `len` bytes. A bad sector or a filesystem's checksum error makes it count as empty, so that it
+/// is reported and replaced like any damaged object, instead of stopping the command.
+fn read_or_empty(mut file: impl Read, len: usize, path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(len);
+    match file.read_to_end(&mut bytes) {
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG)) => {
+            eprintln!("warning: cannot read {}: {error}", path.display());
+            Ok(Vec::new())
+        }
+        result => result.map(|_| bytes),
+    }
+}
+
 fn read_page(entries: &mut ReadDir) -> io::Result<Vec<Entry>> {
     let mut page = Vec::new();
     while page.len() < PAGE_LEN
@@ -158,5 +171,25 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Failing(Errno);
+
+    impl Read for Failing {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(self.0.into())
+        }
+    }
+
+    #[test]
+    fn only_a_media_error_makes_a_file_count_as_damaged() {
+        let read = |errno| read_or_empty(b"start".as_slice().chain(Failing(errno)), 9, Path::new("file"));
+        assert_eq!(read(Errno::IO).unwrap(), b"");
+        assert!(read(Errno::STALE).is_err());
     }
 }

@@ -45,6 +45,11 @@ impl Medium {
             !is_url && !location.is_empty(),
             "the location of backups must be a directory, or s3://BUCKET/PREFIX with `--s3-endpoint URL`"
         );
+        // Otherwise a forgotten `s3://` would leave the backup on this machine.
+        ensure!(
+            options.s3_endpoint.as_deref().is_none_or(str::is_empty) || location.starts_with(['/', '.']),
+            "`--s3-endpoint` is set, so {location} is ambiguous: write s3://{location}, or ./{location} for a directory"
+        );
         Ok(Self::Directory(Directory::new(location.as_ref())))
     }
 
