@@ -17,6 +17,7 @@ import tempfile
 
 from conftest import BINARY, Keys, Process, Service
 from ports import free_port
+from tools import eventually
 
 LEVELS = [1, 2, 3, 4]
 # Long enough to be erasure-coded, and no multiple of a page.
@@ -44,31 +45,25 @@ class Store:
     def __init__(self, directory, level=LEVELS[-1], restored_from=None):
         self.directory = directory
         self.disks = ["disk", "disk-2", "disk-3"] if level >= 3 else ["disk"]
-        (directory / "kms-keys").write_text(KMS_KEYS)
-        (directory / "kms-keys").chmod(0o600)
+        for name, text in [("kms-keys", KMS_KEYS), ("backup-key", BACKUP_KEY)]:
+            (directory / name).write_text(text)
+            (directory / name).chmod(0o600)
         self.environment = {
             "CAIRN_ROOT_ACCESS_KEY": ROOT.access_key,
             "CAIRN_ROOT_SECRET_KEY": ROOT.secret_key,
             "CAIRN_CLUSTER_SECRET": "0123456789abcdef" * 4,
             "CAIRN_MASTER_KEY": "the master key of the data fixtures",
             "CAIRN_KMS_KEY_FILE": str(directory / "kms-keys"),
+            "CAIRN_BACKUP_KEY_FILE": str(directory / "backup-key"),
+            "CAIRN_REPLICATION_ALLOW": "standby=sent,standby=stuck",
+            "CAIRN_REPLICATION_KEYS": f"standby={ROOT.access_key}:{ROOT.secret_key}",
+            "AWS_ACCESS_KEY_ID": ROOT.access_key,
+            "AWS_SECRET_ACCESS_KEY": ROOT.secret_key,
             "CAIRN_RESERVE": "16MiB",
             "CAIRN_CHUNK_SIZE": "64KiB",
         }
         if level >= 3:
             self.environment |= {"CAIRN_CHUNK_SIZE": "192KiB", "CAIRN_REDUNDANCY": "2+1"}
-        if level >= 4:
-            (directory / "backup-key").write_text(BACKUP_KEY)
-            (directory / "backup-key").chmod(0o600)
-            # Nothing listens at the target, so the replication queue keeps its entries.
-            self.environment |= {
-                "CAIRN_BACKUP_KEY_FILE": str(directory / "backup-key"),
-                "CAIRN_REPLICATION_TARGET": f"standby=http://127.0.0.1:{free_port()}",
-                "CAIRN_REPLICATION_ALLOW": "standby=replicated",
-                "CAIRN_REPLICATION_KEYS": "standby=unused:an-unused-secret",
-                "AWS_ACCESS_KEY_ID": ROOT.access_key,
-                "AWS_SECRET_ACCESS_KEY": ROOT.secret_key,
-            }
         if restored_from:
             command = [BINARY, "restore", restored_from, *(directory / disk for disk in self.disks)]
             subprocess.run(command, env=os.environ | self.environment, check=True)
@@ -83,17 +78,25 @@ class Store:
             f"127.0.0.1:{port}",
             "--rpc",
             f"127.0.0.1:{free_port()}",
+            # The server replicates to itself, so that one fixture has the records of both sides.
+            "--replication-target",
+            f"standby=http://127.0.0.1:{port}",
         ]
         self.process = Process(arguments, self.environment, port, self.directory / "server.log")
 
     def s3(self, keys=ROOT):
         return Service(self.process.url, self.process.port, keys, None).client()
 
-    def cairn(self, *arguments):
+    def cairn(self, *arguments, ok=True):
         command = [BINARY, *map(str, arguments), "--endpoint", self.process.url]
         done = subprocess.run(command, env=os.environ | self.environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        assert (done.returncode == 0) == ok, done.stdout + done.stderr
+        return done.stdout if ok else done.stderr
+
+    def backlogs(self):
+        return {
+            queue["bucket"]: queue["entries"] for queue in json.loads(self.cairn("status", "--json"))["replication"]
+        }
 
 
 def fill(store):
@@ -134,33 +137,48 @@ def fill(store):
     return {"upload": upload, "versions": versions, "marker": marker, "users": users}
 
 
-def fill_level_4(store):
-    """Adds history, a fork and a replication queue, and then writes a backup of everything."""
+def fill_history(store):
+    """From level 4: a snapshot, a window, a schedule, a fork and an unfinished fork."""
     s3 = store.s3()
     s3.create_bucket(Bucket="past")
     s3.put_object(Bucket="past", Key="inline", Body=body("inline then", 100))
+    s3.put_object_annotation(Bucket="past", Key="inline", AnnotationName="note", AnnotationPayload=b"then")
     s3.put_object(Bucket="past", Key="deleted", Body=body("deleted"), ServerSideEncryption="AES256")
+    s3.put_object(Bucket="past", Key="purged", Body=body("purged", 100))
     store.cairn("history", "window", "past", "3650d")
     store.cairn("snapshot", "create", "past", "then")
     store.cairn("snapshot", "schedule", "past", "yearly", "--every", "365d", "--keep", "2")
     s3.put_object(Bucket="past", Key="inline", Body=body("inline now", 100))
     s3.put_object(Bucket="past", Key="added", Body=body("added", 100))
-    s3.delete_object(Bucket="past", Key="deleted")
+    for key in ("deleted", "purged"):
+        s3.delete_object(Bucket="past", Key=key)
+    store.cairn("history", "purge", "s3://past/purged")
     store.cairn("fork", "past@then", "forked")
 
-    s3.create_bucket(Bucket="replicated")
-    s3.put_bucket_versioning(Bucket="replicated", VersioningConfiguration={"Status": "Enabled"})
-    rule = {
-        "Status": "Enabled",
-        "Priority": 1,
-        "Filter": {},
-        "DeleteMarkerReplication": {"Status": "Enabled"},
-        "Destination": {"Bucket": "arn:cairn:replication::standby:copy"},
-    }
-    s3.put_bucket_replication(Bucket="replicated", ReplicationConfiguration={"Role": "", "Rules": [rule]})
-    s3.put_object(Bucket="replicated", Key="queued", Body=body("queued", 100))
-    s3.delete_object(Bucket="replicated", Key="marked")
-    store.cairn("backup", store.directory / "backup")
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::past/inline"}
+    s3.put_bucket_policy(Bucket="past", Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    store.cairn("fork", "past", "unfinished", ok=False)
+    s3.delete_bucket_policy(Bucket="past")
+
+
+def fill_replication(store):
+    """From level 4: versions that were sent, their replicas, and a queue whose destination does not exist."""
+    s3 = store.s3()
+    for bucket in ("sent", "received", "stuck"):
+        s3.create_bucket(Bucket=bucket)
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    for bucket, destination in [("sent", "received"), ("stuck", "absent")]:
+        rule = {
+            "Status": "Enabled",
+            "Priority": 1,
+            "Filter": {},
+            "DeleteMarkerReplication": {"Status": "Enabled"},
+            "Destination": {"Bucket": f"arn:cairn:replication::standby:{destination}"},
+        }
+        s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration={"Role": "", "Rules": [rule]})
+        s3.put_object(Bucket=bucket, Key="object", Body=body(bucket, 100))
+        s3.delete_object(Bucket=bucket, Key="marker")
+    eventually(lambda: store.backlogs() == {"sent": 0, "stuck": 2})
 
 
 def write(archive):
@@ -169,7 +187,9 @@ def write(archive):
         store = Store(directory)
         try:
             (directory / "ids.json").write_text(json.dumps(fill(store)))
-            fill_level_4(store)
+            fill_history(store)
+            fill_replication(store)
+            store.cairn("backup", directory / "backup")
         finally:
             assert store.process.stop() == 0
 

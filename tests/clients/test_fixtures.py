@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 from conftest import Keys
 from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SSE_C, Store, body
+from tools import eventually
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
 
@@ -58,27 +59,35 @@ def check_users(store, ids):
     assert refusal(clients["disabled"].list_buckets) == "InvalidAccessKeyId"
 
 
-def check_history(s3):
-    then = {"deleted": body("deleted"), "inline": body("inline then", 100)}
-    now = {"added": body("added", 100), "inline": body("inline now", 100)}
-    for bucket, expected in [("past", now), ("past_at_then", then), ("forked", then)]:
-        keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-        assert {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys} == expected, bucket
+def contents(s3, bucket):
+    keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]]
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
 
 
-def check_level_4(store):
-    check_history(store.s3())
+def check_history(store):
+    s3 = store.s3()
+    assert contents(s3, "past") == {"added": body("added", 100), "inline": body("inline now", 100)}
+    for bucket in ("past_at_then", "forked"):
+        assert contents(s3, bucket) == {"deleted": body("deleted"), "inline": body("inline then", 100)}, bucket
+        note = s3.get_object_annotation(Bucket=bucket, Key="inline", AnnotationName="note")
+        assert note["AnnotationPayload"].read() == b"then"
+    assert refusal(s3.list_objects_v2, Bucket="unfinished") == "InvalidBucketState"
     history = json.loads(store.cairn("history", "show", "past", "--json"))
     assert history["window_ms"] == 3650 * 86_400_000
     assert [(schedule["name"], schedule["keep"]) for schedule in history["schedules"]] == [("yearly", 2)]
-    assert store.s3().head_object(Bucket="replicated", Key="queued")["ReplicationStatus"] in ("PENDING", "FAILED")
-    backlogs = json.loads(store.cairn("status", "--json"))["replication"]
-    assert [(backlog["bucket"], backlog["entries"]) for backlog in backlogs] == [("replicated", 2)]
+
+
+def check_replicas(s3):
+    for bucket, status in [("sent", "COMPLETED"), ("received", "REPLICA")]:
+        found = s3.get_object(Bucket=bucket, Key="object")
+        assert (found["Body"].read(), found["ReplicationStatus"]) == (body("sent", 100), status)
+        assert [marker["Key"] for marker in s3.list_object_versions(Bucket=bucket)["DeleteMarkers"]] == ["marker"]
 
 
 def check(store, ids, level):
     if level >= 4:
-        check_level_4(store)
+        check_history(store)
+        check_replicas(store.s3())
     check_objects(store.s3())
     check_versions_and_locks(store.s3(), ids)
     check_users(store, ids)
@@ -137,13 +146,49 @@ def test_the_shards_of_level_3_decode_without_any_one_disk(tmp_path, lost):
         store.process.kill()
 
 
+@pytest.mark.parametrize("unpacked", [1, 3], indirect=True)
+def test_older_data_gets_snapshots_and_backups_only_after_the_upgrade(unpacked, tmp_path_factory):
+    level, store, ids = unpacked
+    backup = store.directory / "backup"
+    commands = [("snapshot", "create", "plain", "old"), ("backup", backup), ("config", "set", "history-window", "1d")]
+    for command in commands:
+        assert "cairn upgrade finish" in store.cairn(*command, ok=False)
+    store.cairn("upgrade", "finish")
+    for command in commands:
+        store.cairn(*command)
+
+    store.cairn("rm", "-r", "--force", "s3://plain")
+    assert store.s3().list_objects_v2(Bucket="plain")["KeyCount"] == 0
+    store.cairn("snapshot", "restore", "plain", "old")
+    check(store, ids, level)
+
+    restored = Store(tmp_path_factory.mktemp("restored"), level, restored_from=backup)
+    try:
+        check(restored, ids, level)
+    finally:
+        restored.process.kill()
+
+
+@pytest.mark.parametrize("unpacked", [4], indirect=True)
+def test_the_unfinished_work_of_level_4_continues(unpacked):
+    _, store, _ = unpacked
+    s3 = store.s3()
+    assert store.backlogs() == {"sent": 0, "stuck": 2}
+    assert s3.head_object(Bucket="stuck", Key="object")["ReplicationStatus"] in ("PENDING", "FAILED")
+    s3.create_bucket(Bucket="absent", ObjectLockEnabledForBucket=True)
+    eventually(lambda: store.backlogs()["stuck"] == 0, seconds=120)
+    assert contents(s3, "absent") == {"object": body("stuck", 100)}
+
+    # The fork cannot be resumed, because its source expires after a week.
+    store.cairn("fork", "--abort", "unfinished")
+    assert refusal(s3.list_objects_v2, Bucket="unfinished") == "NoSuchBucket"
+
+
 def test_the_backup_of_level_4_restores(tmp_path):
     with tarfile.open(FIXTURES / "level-4.tar.gz") as tar:
         tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
     store = Store(tmp_path, 4, restored_from=tmp_path / "backup")
     try:
-        ids = json.loads((tmp_path / "ids.json").read_text())
-        check(store, ids, 3)
-        check_history(store.s3())
+        check(store, json.loads((tmp_path / "ids.json").read_text()), 4)
     finally:
         store.process.kill()
