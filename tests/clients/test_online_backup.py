@@ -9,6 +9,7 @@ import secrets
 import signal
 import subprocess
 import threading
+import time
 
 import pytest
 from conftest import BINARY, Keys
@@ -22,19 +23,19 @@ PAGE = "operations/backup.md"
 
 
 class Site:
-    """A server with one disk and one bucket, a key file, and a directory for its backups."""
+    """A server with one bucket, a key file, and a directory for its backups."""
 
-    def __init__(self, directory):
-        self.directory = directory
+    def __init__(self, directory, disks=1, flags=()):
+        self.directory, self.flags = directory, flags
         self.store = Store(directory)
-        self.store.disks = self.store.disks[:1]
+        self.store.disks = self.store.disks[:disks]
         self.start()
         self.s3.create_bucket(Bucket=BUCKET)
         self.key = save(directory / "key", secrets.token_hex(32) + "\n")
         self.dest = directory / "backups"
 
     def start(self):
-        self.service = self.store.start()
+        self.service = self.store.start(*self.flags)
         self.s3 = self.service.client()
         self.environment = self.store.environment | {"CAIRN_ENDPOINT": self.service.url}
 
@@ -64,8 +65,8 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path):
-    site = Site(tmp_path)
+def site(tmp_path, request):
+    site = Site(tmp_path, **getattr(request, "param", {}))
     yield site
     for process in site.store.processes:
         process.kill()
@@ -86,15 +87,15 @@ def remote(tmp_path_factory):
 
 
 @contextlib.contextmanager
-def proxy(port, intercept):
-    """Forwards requests to a local port. `intercept(method, path)` may block, or return a status to respond with."""
+def proxy(site, intercept):
+    """Forwards requests to the server. `intercept(method, path)` may block, or return a status to respond with."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def forward(self):
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             status, content = intercept(self.command, self.path), b""
             if status is None:
-                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as upstream:
+                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", site.service.port)) as upstream:
                     upstream.request(self.command, self.path, body, dict(self.headers))
                     response = upstream.getresponse()
                     status, content = response.status, response.read()
@@ -137,7 +138,7 @@ def stalled_backup(site, after):
         resume.set()
         return child.communicate(timeout=120)
 
-    with proxy(site.service.port, intercept) as url:
+    with proxy(site, intercept) as url:
         command = site.command("backup", site.dest, "--workers", 1, "--endpoint", url, "--json")
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
         with subprocess.Popen(command, env=os.environ | site.environment, **pipes) as child:
@@ -151,9 +152,8 @@ def stalled_backup(site, after):
 
 
 def flip(path, at=100):
-    content = bytearray(path.read_bytes())
-    content[at] ^= 1
-    path.write_bytes(content)
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 1]), at)
 
 
 def test_a_second_backup_copies_only_new_chunks(site):
@@ -193,7 +193,12 @@ def test_an_interrupted_backup_is_not_listed_and_the_next_resumes(site, how):
     assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
 
 
+@pytest.mark.parametrize("site", [{"flags": ["--gc-grace", "2s"]}], indirect=True)
 def test_a_running_backup_excludes_a_prune_and_keeps_its_moment(site):
+    def garbage_after_collection():
+        site.store.cairn(site.service, "gc", "run")
+        return sum(group["garbage_manifests"] for group in site.store.cairn(site.service, "gc", "status")["groups"])
+
     site.put(*"abc")
     with stalled_backup(site, after=1) as (child, finish):
         assert "locked by a running backup" in site.refusal("backup", "prune", site.dest)
@@ -201,10 +206,50 @@ def test_a_running_backup_excludes_a_prune_and_keeps_its_moment(site):
         site.put("later")
         for key in "abc":
             site.s3.delete_object(Bucket=BUCKET, Key=key)
-        site.store.cairn(site.service, "gc", "run")
+        overdue = time.monotonic() + 3
+        eventually(lambda: time.monotonic() > overdue)
+        assert garbage_after_collection() == 3
         out, errors = finish()
         assert child.returncode == 0, errors
     assert json.loads(out)["chunks"] == 3
+    assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
+    eventually(lambda: garbage_after_collection() == 0)
+
+
+def test_a_backup_continues_after_a_restart_of_the_server(site):
+    site.put(*"abc")
+    with stalled_backup(site, after=1) as (child, finish):
+        site.start()
+        out, errors = finish()
+        assert (child.returncode, errors) == (0, "")
+    assert json.loads(out)["copied_chunks"] == 3
+    assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
+
+
+@pytest.mark.parametrize(
+    "site", [{"disks": 3}, {"disks": 3, "flags": ["--redundancy", "2+1"]}], indirect=True, ids=["copies", "shards"]
+)
+def test_a_damaged_chunk_is_read_from_other_disks_and_a_lost_one_fails_the_backup(site):
+    size = 1 << 20
+    damaged, lost = site.put("damaged", "lost", size=size)
+
+    def is_stored(key):
+        (chunk,) = site.store.cairn(site.service, "explain", f"s3://{BUCKET}/{key}")["chunks"]
+        return [piece["state"] for piece in chunk["copies"]] == ["whole"] * 3
+
+    def places(needle):
+        segments = sorted(site.directory.glob("disk*/chunks/**/segments/*"))
+        return [(path, at) for path in segments if (at := path.read_bytes().find(needle)) >= 0]
+
+    eventually(lambda: is_stored("damaged") and is_stored("lost"))
+    # Two of three copies, or one shard. The lost chunk has the same block damaged in all copies, or in two shards.
+    for path, at in places(damaged[1000:1064])[:2] + places(lost[1000:1064]) + places(lost[size // 2 + 1000 :][:64]):
+        flip(path, at)
+    assert "lost 1 chunks" in site.refusal("backup", site.dest)
+    assert site.names() == []
+    site.s3.delete_object(Bucket=BUCKET, Key="lost")
+    summary = site.json("backup", site.dest)
+    assert (summary["chunks"], summary["copied_chunks"]) == (1, 0)
     assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
 
 
@@ -213,7 +258,7 @@ def test_a_backup_that_lost_its_lock_or_its_hold_writes_no_index(site):
     with stalled_backup(site, after=0) as (child, finish):
         site.files("locks")[0].unlink()
         assert "lost the lock" in finish()[1] and child.returncode == 1
-    with proxy(site.service.port, lambda _, path: 409 if path.endswith("/renew") else None) as url:
+    with proxy(site, lambda _, path: 409 if path.endswith("/renew") else None) as url:
         assert "cannot renew" in site.refusal("backup", site.dest, "--endpoint", url)
     assert site.names() == []
 
@@ -232,11 +277,11 @@ def test_transient_errors_are_retried_and_a_lost_chunk_fails_the_backup(site):
             seen.add(path)
             return 503
 
-    with proxy(site.service.port, lose_one) as url:
+    with proxy(site, lose_one) as url:
         refusal = site.refusal("backup", site.dest, "--endpoint", url)
     assert "lost 1 chunks" in refusal and lost[0].split("?")[0][-64:] in refusal
     assert site.names() == []
-    with proxy(site.service.port, fail_once) as url:
+    with proxy(site, fail_once) as url:
         assert site.json("backup", site.dest, "--endpoint", url)["copied_chunks"] == 1
 
 
@@ -340,7 +385,7 @@ def test_the_destination_holds_no_plaintext_and_no_secret(site):
     bodies = site.put("confidential-key") + site.put("inline", size=12_000)
     user = site.store.cairn(site.service, "user", "add", "confidential-user")
     requested = []
-    with proxy(site.service.port, lambda _, path: requested.append(path)) as url:
+    with proxy(site, lambda _, path: requested.append(path)) as url:
         done = site.run("backup", site.dest, "--endpoint", url)
     (chunk_hash,) = (path.split("?")[0][-64:] for path in requested if "/backup/chunks/" in path)
     stored = b"\n".join(str(path.relative_to(site.dest)).encode() + path.read_bytes() for path in site.files())
