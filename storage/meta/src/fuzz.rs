@@ -1,6 +1,7 @@
 //! Fuzz targets for the state machine's stored values, keys and snapshot frames.
 
 use bytes::Bytes;
+use cairn_storage_api::meta::history::{Schedule, Snapshot, SnapshotKind};
 use cairn_storage_api::meta::record::{
     AccessKey, Body, ChunkEntry, CompletedUpload, DirectoryEntry, Event, EventQueue, Feed, Group, NamedDetails,
     NamedPolicy, OidcProvider, PartRecord, UploadRecord, UserRecord, UserRights, VersionRecord, Versioning,
@@ -9,11 +10,13 @@ use cairn_storage_base::types::{BucketId, ClusterMap, GroupId, ManifestId, Uploa
 use cairn_storage_testing::holds;
 use cairn_storage_testing::samples::{self, BUCKET, DISK, MANIFEST, OWNER};
 
+use crate::schema::history::{Mark, indexed, row_key, row_mark};
 use crate::schema::{
     Cf, Keys, PREFIX_LEN, PagePlace, SCHEMA, current_key, name_after, page_place, referenced_hash, referring_manifest,
     sealed_id, timed, upload_key,
 };
 use crate::snapshot::Frame;
+use crate::stored::history::{DefaultWindow, History, Pass, Schedules, StoredSnapshot};
 use crate::stored::{
     self, Attachment, ChunkPage, Flag, GroupState, IdentityTotals, InlineBody, Kept, KeySuffix, ManifestHeader,
     ManifestKind, Marker, PartEntry, PartPage, Pointer, Stored, StoredBucket, StoredRepair, StoredSetting,
@@ -88,6 +91,11 @@ kinds! {
     40 Feed,
     28 NamedDetails,
     29 OidcProvider,
+    50 History,
+    51 DefaultWindow,
+    52 StoredSnapshot,
+    53 Schedules,
+    54 Pass,
 }
 
 pub fn value_seeds() -> Vec<Vec<u8>> {
@@ -105,6 +113,9 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     };
     // The bucket format from before settings existed.
     let bucket_v1 = postcard::to_extend(&samples::bucket(), vec![2, 1, 0]).unwrap_or_default();
+    let (mark, name) = (Mark { tick: 1 << 31, serial: 300 }, || "daily".to_owned());
+    let (id, kind) = (VersionId::default(), SnapshotKind::Scheduled(name()));
+    let snapshot = Snapshot { name: name(), at_ms: 1 << 40, id, kind, expires_ms: Some(5) };
     let mut seeds = vec![
         seed(0, &Pointer { schema: SCHEMA, generation: 300 }),
         seed(1, &Marker(Bytes::from_static(b"marker"))),
@@ -143,6 +154,11 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
         seed(26, &samples::event()),
         seed(27, &samples::event_queue()),
         seed(40, &samples::feed()),
+        seed(50, &History { shifts: vec![(5, 300)], sweep: Some((mark, name())), ..History::default() }),
+        seed(51, &DefaultWindow { window_ms: 1000, since_s: 1 << 31, generation: 1 }),
+        seed(52, &StoredSnapshot { mark, snapshot }),
+        seed(53, &Schedules(vec![(Schedule { name: name(), every_ms: 1000, keep: 7 }, Some(5))])),
+        seed(54, &Pass { next: BUCKET, is_behind: true }),
         seed(102, &StoredSetting(Bytes::from_static(b"{}"))),
     ];
     seeds.extend(samples::results().into_iter().map(|result| seed(6, &Kept(result))));
@@ -177,10 +193,13 @@ pub fn meta_key(data: &[u8]) -> bool {
         assert_eq!(upload_key(&upload(one, id)).as_deref(), Some(one));
     }
     let version = |key: &[u8], log_index| keys.version(BUCKET, key, VersionId { log_index, position: 0 }).bytes;
+    let row = |key: &[u8], tick| keys.row(BUCKET, key, Mark::start_of(tick)).bytes;
+    assert_eq!((row_key(&row(one, 7)).as_deref(), row_mark(&row(one, 7))), (Some(one), Some(Mark::start_of(7))));
     if one != other {
         for ids in [(0, 0xff), (0xff, 0)] {
             assert_eq!(upload(one, ids.0) < upload(other, ids.1), one < other);
             assert_eq!(version(one, ids.0.into()) < version(other, ids.1.into()), one < other);
+            assert_eq!(row(one, ids.0.into()) < row(other, ids.1.into()), one < other);
         }
         assert_eq!(current(one) < current(other), one < other);
     } else {
@@ -204,6 +223,9 @@ pub fn meta_key(data: &[u8]) -> bool {
     }
     if let (Some(hash), Some(manifest)) = (referenced_hash(&raw), referring_manifest(&raw)) {
         assert_eq!(keys.reference(&hash, manifest).bytes, raw);
+    }
+    if let Some((mark, key)) = indexed(&raw) {
+        assert_eq!(keys.row_index(BUCKET, mark, key.as_bytes()).bytes[PREFIX_LEN + 10..], *tail(10));
     }
     if let Some(bucket) = sealed_id(&raw) {
         assert_eq!(keys.sealed_bucket(bucket).bytes[PREFIX_LEN + 1..], *tail(1));

@@ -6,10 +6,11 @@
 
 pub mod fixtures;
 pub mod inputs;
-pub mod level4;
 pub mod samples;
 
 use std::fmt::Debug;
+
+pub use self::samples::level4;
 
 /// Defines one test for each `target, seeds;` pair of functions in the current module. The test runs the fuzz target on
 /// inputs generated from the seeds.

@@ -1,8 +1,8 @@
-//! Names the objects, noncurrent versions and parts of open uploads that need given chunks:
+//! Names the objects, noncurrent versions, parts of open uploads and history that need given chunks:
 //! `POST /_cairn/admin/v1/fsck/objects[?bucket=B&after=KEY&version=POSITION]` with a JSON list of chunks.
 //!
 //! The response covers one page of one bucket: `{"checked", "next": {"bucket", "after", "version"}, "objects":
-//! ["s3://BUCKET/KEY[?versionId=ID | ?uploadId=ID&partNumber=N]"],
+//! ["s3://BUCKET/KEY[?versionId=ID | ?uploadId=ID&partNumber=N | ?history]"],
 //! "more"}`. `next` holds the query of the next page. If `more` is true, the chunks have more references than one
 //! request examines, so the client should send fewer chunks.
 
@@ -14,10 +14,11 @@ use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_gateway_protocol::operation::version_name;
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::history::{HistoryAnswer, HistoryQuery, SavedState};
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry};
 use cairn_storage_api::meta::record::{Body, DirectoryEntry, UploadRecord, VersionRecord, VersionSelector};
 use cairn_storage_api::meta::{Answer, Query};
-use cairn_storage_base::types::{ChunkId, ManifestId, UploadId};
+use cairn_storage_base::types::{ChunkId, Level, ManifestId, UploadId};
 use serde_json::{Value, json};
 
 /// The most entries (manifests, versions, chunks or parts) that one metadata query returns.
@@ -28,6 +29,8 @@ const MAX_QUERIES: usize = 1000;
 const MAX_CHUNKS_LEN: usize = 1 << 20;
 /// The prefix of a `version` cursor that holds an upload ID. A bucket's uploads are searched after its versions.
 const UPLOAD_PREFIX: &str = "upload-";
+/// The prefix of a `version` cursor that holds a position in a key's history, which is searched last.
+const HISTORY_PREFIX: &str = "history-";
 
 /// Searches one page of a bucket for the objects and parts that need the chunks listed in the request body.
 ///
@@ -56,13 +59,19 @@ pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Res
     let mut search = Search::new(gateway.client(pass), &bucket, hashes).await?;
     let from = request.query.get("after").map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
     let position = request.query.get("version").unwrap_or_default();
+    let in_history = request.query.get("after").zip(position.strip_prefix(HISTORY_PREFIX));
+    let in_history = in_history.and_then(|(key, position)| Some((key.to_owned(), position.parse::<u128>().ok()?)));
     let last = match position.strip_prefix(UPLOAD_PREFIX) {
-        _ if search.manifests.is_empty() => None,
+        _ if search.manifests.is_empty() || in_history.is_some() => None,
         Some(upload) => search.uploads(from, upload.parse().ok()).await?,
         None => match search.versions(from, position.parse().ok().map(VersionSelector::Id)).await? {
             None => search.uploads(ListFrom::Start, None).await?,
             last => last,
         },
+    };
+    let last = match last {
+        None if !search.manifests.is_empty() && gateway.level() >= Level::V4 => search.history(in_history).await?,
+        last => last,
     };
     let next = match last {
         Some((key, position)) => Some(json!({ "bucket": bucket.name, "after": key, "version": position })),
@@ -124,6 +133,29 @@ impl<'a> Search<'a> {
                 self.found.push(format!("s3://{}/{key}{suffix}", self.bucket.name));
             }
             last = Some((key, record.version.to_string()));
+            if self.queries >= MAX_QUERIES {
+                return Ok(last);
+            }
+        }
+        Ok(last.filter(|_| more))
+    }
+
+    /// Searches the past versions that snapshots and the history window hold.
+    async fn history(&mut self, after: Option<(String, u128)>) -> Result<Next, S3Error> {
+        let query = HistoryQuery::Saved { bucket: self.bucket.id, after, limit: PAGE };
+        let Answer::History(answer) = self.query(Query::History(Box::new(query))).await? else {
+            return Err(unexpected("Saved"));
+        };
+        let HistoryAnswer::Saved { entries, more, .. } = *answer else { return Err(unexpected("Saved")) };
+        let mut last = None;
+        for SavedState { key, position, record } in entries {
+            if let Some(record) = record {
+                self.checked += 1;
+                if self.is_affected(&record).await? {
+                    self.found.push(format!("s3://{}/{key}?history", self.bucket.name));
+                }
+            }
+            last = Some((key, format!("{HISTORY_PREFIX}{position}")));
             if self.queries >= MAX_QUERIES {
                 return Ok(last);
             }

@@ -8,7 +8,7 @@ use cairn_storage_base::types::{BucketId, UnixMillis, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Deletion, Rejection};
-use super::query::{ListFrom, ObjectQuery, Query};
+use super::query::{Answer, ListFrom, ObjectQuery, Query};
 use super::record::{VersionRecord, VersionSelector};
 use super::scope::Scope;
 
@@ -227,12 +227,29 @@ impl Query {
         };
         Some(Self::History(Box::new(HistoryQuery::Read { point, read })))
     }
+
+    /// If `answer` is [`HistoryAnswer::Skipped`], moves this listing past the skipped keys and returns true. The caller
+    /// must then send it again.
+    pub fn resume(&mut self, answer: &Answer) -> bool {
+        let (Self::History(query), Answer::History(answer)) = (self, answer) else { return false };
+        match (&mut **query, &**answer) {
+            (
+                HistoryQuery::Read { read: PastRead::List { from, .. } | PastRead::Versions { from, .. }, .. },
+                HistoryAnswer::Skipped { after, .. },
+            ) => {
+                *from = ListFrom::AfterKey(after.clone());
+                true
+            }
+            _ => false,
+        }
+    }
 }
 
 /// A read of a bucket's history. A point that cannot be read gives [`HistoryAnswer::Failed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryQuery {
-    /// Returns the `Answer` of the corresponding `Query`, with the bucket's current settings epoch.
+    /// Returns the `Answer` of the corresponding `Query`, with the bucket's current settings epoch. A listing may
+    /// return a short page, or [`HistoryAnswer::Skipped`].
     Read { point: Point, read: PastRead },
     /// [`HistoryAnswer::Overview`].
     Overview { bucket: BucketId },
@@ -241,6 +258,19 @@ pub enum HistoryQuery {
     Diff { bucket: BucketId, from: Option<Point>, to: Point, prefix: String, after: Option<String>, limit: u32 },
     /// [`HistoryAnswer::DefaultWindow`].
     DefaultWindow,
+    /// [`HistoryAnswer::Saved`]: the past states that history holds, by key and then oldest first. `after` is the key
+    /// and position of the last state of the previous page.
+    Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 },
+}
+
+/// A past state of a key that history holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedState {
+    pub key: String,
+    /// Orders the states of one key.
+    pub position: u128,
+    /// The version, with the attributes that a listing has; `None` if the key was absent.
+    pub record: Option<Box<VersionRecord>>,
 }
 
 /// A bucket's history settings, snapshots and usage.
@@ -286,15 +316,28 @@ pub enum HistoryAnswer {
         settings: Option<u64>,
         error: HistoryError,
     },
+    /// A listing reached its bound on keys examined before it found an entry: all keys up to `after` were absent at the
+    /// point. See [`Query::resume`].
+    Skipped {
+        settings: Option<u64>,
+        after: String,
+    },
+    Saved {
+        settings: Option<u64>,
+        entries: Vec<SavedState>,
+        more: bool,
+    },
 }
 
 impl HistoryAnswer {
     /// Returns the bucket's settings epoch, if the result is about a bucket.
     pub fn settings(&self) -> Option<Option<u64>> {
         match self {
-            Self::Overview { settings, .. } | Self::Diff { settings, .. } | Self::Failed { settings, .. } => {
-                Some(*settings)
-            }
+            Self::Overview { settings, .. }
+            | Self::Diff { settings, .. }
+            | Self::Failed { settings, .. }
+            | Self::Skipped { settings, .. }
+            | Self::Saved { settings, .. } => Some(*settings),
             Self::DefaultWindow(_) => None,
         }
     }

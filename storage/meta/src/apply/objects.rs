@@ -5,7 +5,6 @@ use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, Wr
 use cairn_storage_api::meta::record::{
     AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_api::meta::replication::Status;
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
 use super::{Applied, Applier, check_key, decrease, increase, require};
@@ -207,9 +206,8 @@ impl Applier<'_> {
         let Content { size, etag, checksum, owner, mut attributes } = content;
         // The new version holds no reference to the annotation set that a command may name.
         attributes.set_label(Label::Annotations, None);
-        // A command may declare a replica. Any other status belongs to the version that it was read from.
-        let is_replica = |status: &Bytes| matches!(Status::decode(status), Some(Status::Replica { .. }));
-        attributes.labels.retain(|(label, value)| *label != Label::Replication || is_replica(value));
+        // A status belongs to the version that it was read from. The `replication` module sets the new one's.
+        attributes.set_label(Label::Replication, None);
         let (version, modified_ms, null) = (self.place, self.timestamp_ms, versioning != Versioning::Enabled);
         let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
         self.replace_current(place, versioning, old.as_ref(), &record, size)?;

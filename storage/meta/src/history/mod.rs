@@ -16,6 +16,7 @@ use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector};
 use cairn_storage_base::types::BucketId;
 
 use self::cursor::Cursor;
+use self::list::Listing;
 use self::timeline::{Now, Timeline};
 use crate::error::MetaError;
 use crate::list::{MAX_ENTRIES, Rules};
@@ -42,6 +43,11 @@ pub(crate) fn evaluate(view: &View<'_>, query: &HistoryQuery) -> Result<Answer, 
             }
             None => HistoryAnswer::Overview { settings: None, overview: Overview::default() },
         },
+        HistoryQuery::Saved { bucket, after, limit } => {
+            let settings = view.settings(*bucket)?;
+            let (entries, more) = list::saved(view, *bucket, after.as_ref(), (*limit as usize).clamp(1, MAX_ENTRIES))?;
+            HistoryAnswer::Saved { settings, entries, more }
+        }
         HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => match timeline(view, *bucket)? {
             Some((settings, timeline)) => {
                 let settings = Some(settings);
@@ -122,7 +128,12 @@ fn read_at(view: &View<'_>, point: &Point, read: &PastRead) -> Result<Answer, Me
         | PastRead::Versions { prefix, delimiter, from, limit, .. } => {
             let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
             let rules = Rules { bucket, prefix, delimiter, from, limit: bounded(limit) };
-            let (entries, more) = list::objects(view, &rules, mark)?;
+            let (entries, more) = match list::objects(view, &rules, mark)? {
+                Listing::Page(entries, more) => (entries, more),
+                Listing::Skipped(after) => {
+                    return Ok(Answer::History(Box::new(HistoryAnswer::Skipped { settings, after })));
+                }
+            };
             if matches!(read, PastRead::List { .. }) {
                 return Ok(Answer::List { settings, entries, more });
             }

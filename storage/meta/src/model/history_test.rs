@@ -124,7 +124,15 @@ impl Run {
     }
 
     fn compare_point(&self, bucket: BucketId, point: &Point, objects: &Objects) {
-        let ask = |query: Query| self.store.query(&query.at(point.clone()).unwrap()).unwrap();
+        let ask = |query: Query| {
+            let mut query = query.at(point.clone()).unwrap();
+            loop {
+                let answer = self.store.query(&query).unwrap();
+                if !query.resume(&answer) {
+                    return answer;
+                }
+            }
+        };
         for key in KEYS.map(str::to_owned) {
             let expected = objects.get(&key).map(|(record, content)| (self.model.comparable(record), content.clone()));
             let query =
@@ -152,11 +160,12 @@ impl Run {
                 else {
                     panic!("{point:?}")
                 };
+                // A page that ends among absent keys cannot tell whether more follow.
+                assert!(entries.len() <= limit as usize && (!more || !entries.is_empty()), "{point:?}");
                 listed.extend(entries.into_iter().map(|entry| match entry {
                     ListEntry::Key(key, record) => (key, Some(record.version)),
                     ListEntry::CommonPrefix(prefix) => (prefix, None),
                 }));
-                assert_eq!(more, listed.len() < expected.len(), "{point:?}");
                 from = match listed.last().filter(|_| more) {
                     Some((key, Some(_))) => ListFrom::AfterKey(key.clone()),
                     Some((prefix, None)) => ListFrom::AfterPrefix(prefix.clone()),

@@ -28,11 +28,11 @@ impl Mark {
         Self::from_number(self.number().saturating_add(1))
     }
 
-    fn number(self) -> u128 {
+    pub(crate) fn number(self) -> u128 {
         u128::from(self.tick) << 64 | u128::from(self.serial)
     }
 
-    fn from_number(number: u128) -> Self {
+    pub(crate) fn from_number(number: u128) -> Self {
         Self { tick: (number >> 64) as u64, serial: number as u64 }
     }
 }

@@ -161,7 +161,8 @@ fn no_copy_inherits_a_replication_status() {
     let status = |record: VersionRecord| record.attributes.label(Label::Replication).cloned();
     assert_eq!(status(put_labeled(&mut rig, "sent", Label::Replication, Some(Status::Completed.encode()))), None);
     let origin = format!("cluster/1/{}", VersionId { log_index: 1, position: 0 });
-    let replica = put_labeled(&mut rig, "k", Label::Replication, Some(Status::Replica { origin }.encode()));
+    let replica =
+        put_labeled(&mut rig, "k", Label::Replication, Some(ReplicaOf { origin, modified_ms: None }.encode()));
     assert!(status(replica.clone()).is_some());
 
     let inline_id = rig.id();
@@ -183,6 +184,51 @@ fn no_copy_inherits_a_replication_status() {
     rig.delete("k").unwrap();
     copy_all(&mut rig, &point, BUCKET);
     assert_eq!([status(current(&rig, "copy")), status(current(&rig, "k"))], [None, None]);
+}
+
+#[test]
+fn a_listing_steps_over_a_bounded_number_of_later_keys_in_each_query() {
+    let mut rig = rig();
+    rig.put_bytes("z", b"old");
+    let point = snapshot(&mut rig, "kept");
+    fill(&mut rig, 10, 1);
+    let query = Query::List { bucket: BUCKET, prefix: String::new(), delimiter: None, from: ListFrom::Start, limit: 9 };
+    let (mut query, mut queries) = (query.at(point).unwrap(), 1);
+    while query.resume(&rig.ask(query.clone())) {
+        queries += 1;
+    }
+    let Answer::List { entries, more, .. } = rig.ask(query) else { panic!() };
+    assert_eq!((queries, entries.len(), more), (6, 1, false));
+}
+
+#[test]
+fn saved_states_are_listed_in_pages_until_a_purge_removes_even_the_name() {
+    let saved = |rig: &Rig| {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let answer = ask(rig, HistoryQuery::Saved { bucket: BUCKET, after, limit: 2 });
+            let HistoryAnswer::Saved { entries, more, .. } = answer else { panic!("{answer:?}") };
+            after = entries.last().map(|state| (state.key.clone(), state.position));
+            all.extend(entries.into_iter().map(|state| (state.key, state.record.map(|record| record.size))));
+            if !more {
+                return all;
+            }
+        }
+    };
+    let mut rig = rig();
+    rig.put_bytes("other", b"1");
+    for (name, text) in [("first", "12"), ("second", "123")] {
+        snapshot(&mut rig, name);
+        rig.put_bytes("k", text.as_bytes());
+    }
+    snapshot(&mut rig, "third");
+    rig.delete("k").unwrap();
+    rig.delete("other").unwrap();
+    let state = |key: &str, size: Option<u64>| (key.to_owned(), size);
+    assert_eq!(saved(&rig), [state("k", None), state("k", Some(2)), state("k", Some(3)), state("other", Some(1))]);
+    run(&mut rig, HistoryCommand::Purge { bucket: BUCKET, key: "k".to_owned(), limit: 9 }).unwrap();
+    assert_eq!(saved(&rig), [state("other", Some(1))]);
+    check(&rig.store);
 }
 
 #[test]

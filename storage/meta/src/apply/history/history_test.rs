@@ -8,7 +8,7 @@ use cairn_storage_api::meta::query::{Answer, ListFrom, Query, VersionEntry, Want
 use cairn_storage_api::meta::record::{
     Attributes, Author, EventKind, Label, Lock, Quota, Setting, VersionRecord, VersionSelector,
 };
-use cairn_storage_api::meta::replication::Status;
+use cairn_storage_api::meta::replication::{ReplicaOf, Status};
 use cairn_storage_base::types::{Level, ManifestId, UserId, VersionId};
 
 use super::*;

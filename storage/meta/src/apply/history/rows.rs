@@ -142,7 +142,7 @@ impl Applier<'_> {
     }
 
     /// Applies `HistoryCommand::Purge`. Rows go oldest first, and the last one that a command reaches stays as a row of
-    /// absence, so that no earlier mark falls through to a later version.
+    /// absence if there is a later version, so that no earlier mark falls through to that.
     pub(super) fn purge_key(&mut self, place: Place<'_>, limit: u32) -> Applied<Outcome> {
         check_key(place.1)?;
         let mut timeline = self.timeline(place.0)?;
@@ -163,11 +163,14 @@ impl Applier<'_> {
             }
             last = Some(mark);
         }
+        let exists = self.overlay.contains(&self.key_of(place))?;
         if let Some(mark) = last {
-            self.put_row(place, mark, &EncodedRow::default())?;
+            if more || exists {
+                self.put_row(place, mark, &EncodedRow::default())?;
+            }
             self.put_timeline(&timeline)?;
         }
-        if !more && self.overlay.contains(&self.key_of(place))? {
+        if !more && exists {
             // Otherwise the marks since the key's last change would still show it, and save it again when it changes.
             self.save_before_replacing(place, false)?;
         }

@@ -1,6 +1,8 @@
 //! Sample values with every field set, used as fuzz seeds. The `stored` tests of `cairn-storage-meta` pin the encoding
 //! of most samples, so changing a sample changes a digest there.
 
+pub mod level4;
+
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
     DeleteTarget, Deletion, Holder, LockChange, NamedPart, NewBody, NewContent, NewEntity, PutAnnotated, Replaces,
@@ -392,7 +394,7 @@ pub fn envelopes() -> Vec<Envelope> {
     let operation = OperationId { issued_ms: 1_700_000_000_000, random: u64::MAX };
     let envelope =
         |command| Envelope { operation, command, judged: vec![(BucketId(1), 300)], author: Some(Box::new(author())) };
-    commands().into_iter().chain(crate::level4::commands()).map(envelope).collect()
+    commands().into_iter().chain(level4::commands()).map(envelope).collect()
 }
 
 pub fn author() -> Author {

@@ -8,7 +8,7 @@ use cairn_storage_api::meta::backup::{
 use cairn_storage_api::meta::command::Deletion;
 use cairn_storage_api::meta::history::{
     Copied, CopyKey, Difference, HistoryAnswer, HistoryCommand, HistoryError, HistoryOutcome, HistoryQuery, Overview,
-    PastRead, Point, Schedule, Snapshot, SnapshotKind,
+    PastRead, Point, SavedState, Schedule, Snapshot, SnapshotKind,
 };
 use cairn_storage_api::meta::query::{ListFrom, ObjectQuery, Wanted};
 use cairn_storage_api::meta::record::{Label, Setting, VersionSelector};
@@ -19,7 +19,7 @@ use cairn_storage_api::meta::replication::{
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
 use cairn_storage_base::types::{BucketId, ReplicaId, VersionId};
 
-use crate::samples::{self, BUCKET, DISK, OWNER};
+use super::{BUCKET, DISK, OWNER, version};
 
 const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
 const LATER: VersionId = VersionId { log_index: 301, position: 0 };
@@ -158,6 +158,7 @@ pub fn queries() -> Vec<Query> {
         HistoryQuery::Overview { bucket },
         HistoryQuery::Diff { bucket, from, to, prefix: prefix(), after: Some(after()), limit },
         HistoryQuery::DefaultWindow,
+        HistoryQuery::Saved { bucket, after: Some((key(), 1 << 64 | 2)), limit },
     ]);
     let replication = [
         ReplicationQuery::Backlogs,
@@ -188,12 +189,15 @@ pub fn answers() -> Vec<Answer> {
         objects: 5,
         bytes: 6,
     };
-    let difference = Difference { key: "k".into(), from: Some(Box::new(samples::version())), to: None };
+    let difference = Difference { key: "k".into(), from: Some(Box::new(version())), to: None };
+    let saved = SavedState { key: "k".into(), position: 1 << 64 | 2, record: Some(Box::new(version())) };
     let history = [
         HistoryAnswer::Overview { settings, overview },
         HistoryAnswer::Diff { settings, entries: vec![difference], next: Some("n".into()) },
         HistoryAnswer::DefaultWindow(8),
         HistoryAnswer::Failed { settings, error: HistoryError::NoSuchSnapshot },
+        HistoryAnswer::Skipped { settings, after: "k".into() },
+        HistoryAnswer::Saved { settings, entries: vec![saved], more: true },
     ];
     let backlog = Backlog {
         bucket: BUCKET,
