@@ -23,10 +23,12 @@ pub async fn status(endpoint: &Endpoint) -> Result<Value> {
     call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await
 }
 
-/// Returns a page of fsck's check of a group's chunks.
-pub async fn fsck(endpoint: &Endpoint, group: u64, query: &str) -> Result<Value> {
-    let path = format!("{API}/fsck/groups/{group}");
-    retry(retry_status, || call_long(endpoint, Method::POST, &path, query, Vec::new())).await
+/// Returns the page after `after` of one of fsck's checks, such as `groups/1`. With `verify` it reads the data.
+pub async fn fsck(endpoint: &Endpoint, check: &str, after: Option<&str>, verify: bool) -> Result<Value> {
+    let after = after.map(|after| format!("after={after}"));
+    let query: Vec<String> = after.into_iter().chain(verify.then(|| "verify=".to_owned())).collect();
+    let (path, query) = (format!("{API}/fsck/{check}"), query.join("&"));
+    retry(retry_status, || call_long(endpoint, Method::POST, &path, &query, Vec::new())).await
 }
 
 pub async fn put_chunk(endpoint: &Endpoint, id: ChunkId, bytes: &[u8]) -> Result<()> {

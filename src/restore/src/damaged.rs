@@ -1,15 +1,16 @@
 //! `cairn restore --damaged`: puts back the chunks that fsck reports as lost.
 //!
-//! A chunk is named by its hash, so it does not matter which backup brought it into the repository.
+//! A chunk is named by its hash, so it does not matter which backup brought it into the repository. Damaged
+//! metadata cannot be healed this way, and is only reported.
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::json::{array, show, text};
 use cairn_storage::types::ChunkId;
 use futures::{StreamExt, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api;
 use crate::arguments::Restore;
@@ -33,9 +34,15 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     let groups = array(&status, "groups").filter_map(|group| group["group"].as_u64()).filter(|group| *group > 0);
     let groups: Vec<u64> = groups.collect();
     ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
+    let mut metadata = Faults::default();
+    for disk in array(&status, "disks").filter(|disk| disk["up"] == true) {
+        check_metadata(arguments, text(disk, "id"), &mut metadata).await?;
+    }
     let mut totals = Totals::default();
     for group in groups {
-        restore_group(repository, arguments, group, &mut totals).await?;
+        let restored = restore_group(repository, arguments, group, &mut totals).await;
+        // Damaged metadata is the likely cause of a failure.
+        restored.or_else(|error| ensure_intact(&metadata).and(Err(error)))?;
     }
     let Totals { checked, restored, bytes, unreachable, not_restored } = totals;
     let report = json!({
@@ -44,6 +51,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         "bytes": bytes,
         "not_restored": not_restored.count(),
         "unreachable": unreachable,
+        "damaged_metadata": metadata.count(),
     });
     show(endpoint, &report, || {
         println!("Checked {checked} chunks, and restored {restored} ({}).", ByteSize(bytes));
@@ -56,43 +64,86 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         unreachable == 0,
         "{unreachable} chunks could not be checked, because their disks are down; see `cairn status`"
     );
-    Ok(())
+    ensure_intact(&metadata)
 }
 
-async fn restore_group(repository: &Repository, arguments: &Restore, group: u64, totals: &mut Totals) -> Result<()> {
-    let (endpoint, mut after) = (&arguments.endpoint, None);
+/// Adds the damage in a disk's metadata, with the small objects whose bodies it affects, to `faults`.
+async fn check_metadata(arguments: &Restore, disk: &str, faults: &mut Faults) -> Result<()> {
+    let (check, mut after) = (format!("metadata/{disk}"), None::<String>);
     loop {
-        let query: Vec<String> = after.into_iter().chain(arguments.verify.then(|| "verify=".to_owned())).collect();
-        let page = api::fsck(endpoint, group, &query.join("&")).await?;
-        totals.checked += page["checked"].as_u64().unwrap_or(0);
-        let mut damaged = Vec::new();
+        let page = api::fsck(&arguments.endpoint, &check, after.as_deref(), arguments.verify).await?;
         for finding in array(&page, "findings") {
-            match text(finding, "problem") {
-                // A chunk with a copy that gives I/O errors may have no other.
-                "lost" | "unreadable" => damaged.push(text(finding, "chunk").parse::<ChunkId>()?),
-                "unreachable" => totals.unreachable += 1,
-                _ => {}
-            }
+            faults.add(&format!("{} on disk {disk}: {}", text(finding, "problem"), text(finding, "chunk")));
         }
-        let mut puts =
-            stream::iter(damaged).map(|id| put_back(repository, endpoint, id)).buffer_unordered(CONCURRENT_CHUNKS);
-        while let Some(put) = puts.next().await {
-            match put {
-                Ok(Ok(len)) => (totals.restored, totals.bytes) = (totals.restored + 1, totals.bytes + len),
-                Ok(Err(missing)) => totals.not_restored.add(&missing.to_string()),
-                Err(error) => totals.not_restored.add_if_of_repository(error)?,
-            }
-        }
+        array(&page, "damaged").filter_map(Value::as_str).for_each(|object| faults.add(object));
         let Some(next) = page["next"].as_str() else { return Ok(()) };
-        after = Some(format!("after={next}"));
+        after = Some(next.to_owned());
     }
 }
 
-/// Returns the length of the restored chunk. The inner error means that no backup has it.
-async fn put_back(repository: &Repository, endpoint: &Endpoint, id: ChunkId) -> Result<Result<u64>> {
+fn ensure_intact(metadata: &Faults) -> Result<()> {
+    metadata.ensure_none(
+        "problems with the metadata, which --damaged cannot repair",
+        "The cluster repairs metadata from other replicas; see `cairn status`. If there are none, restore the bucket \
+         with --bucket and --as, and copy the objects back.",
+    )
+}
+
+async fn restore_group(repository: &Repository, arguments: &Restore, group: u64, totals: &mut Totals) -> Result<()> {
+    let (endpoint, check, mut after) = (&arguments.endpoint, format!("groups/{group}"), None::<String>);
+    loop {
+        let page = api::fsck(endpoint, &check, after.as_deref(), arguments.verify).await?;
+        totals.checked += page["checked"].as_u64().unwrap_or(0);
+        let unreachable = array(&page, "findings").filter(|finding| finding["problem"] == "unreachable");
+        totals.unreachable += unreachable.count() as u64;
+        let stored = put_all_back(repository, endpoint, damaged_chunks(&page)?, &mut totals.not_restored).await?;
+        if !stored.is_empty() {
+            // A failing disk may accept a chunk and still not return it.
+            let remaining = damaged_chunks(&api::fsck(endpoint, &check, after.as_deref(), arguments.verify).await?)?;
+            for (id, len) in stored {
+                if remaining.contains(&id) {
+                    totals.not_restored.add(&format!("chunk {id} was stored, but still cannot be read"));
+                } else {
+                    totals.restored += 1;
+                    totals.bytes += len;
+                }
+            }
+        }
+        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        after = Some(next.to_owned());
+    }
+}
+
+/// Returns the chunks in a page of fsck that are lost, or have a copy that gives I/O errors and may have no other.
+fn damaged_chunks(page: &Value) -> Result<Vec<ChunkId>> {
+    let damaged = array(page, "findings").filter(|finding| matches!(text(finding, "problem"), "lost" | "unreadable"));
+    damaged.map(|finding| Ok(text(finding, "chunk").parse::<ChunkId>()?)).collect()
+}
+
+/// Returns the chunks that were stored, with their lengths. Adds those that the repository lacks to `faults`.
+async fn put_all_back(
+    repository: &Repository,
+    endpoint: &Endpoint,
+    chunks: Vec<ChunkId>,
+    faults: &mut Faults,
+) -> Result<Vec<(ChunkId, u64)>> {
+    let puts = stream::iter(chunks).map(|id| async move { (id, put_back(repository, endpoint, id).await) });
+    let (mut puts, mut stored) = (puts.buffer_unordered(CONCURRENT_CHUNKS), Vec::new());
+    while let Some((id, put)) = puts.next().await {
+        match put {
+            Ok(Some(len)) => stored.push((id, len)),
+            Ok(None) => faults.add(&format!("chunk {id} is in no backup")),
+            Err(error) => faults.add_if_of_repository(error)?,
+        }
+    }
+    Ok(stored)
+}
+
+/// Returns the length of the restored chunk, or `None` if no backup has it.
+async fn put_back(repository: &Repository, endpoint: &Endpoint, id: ChunkId) -> Result<Option<u64>> {
     let Some(bytes) = repository.find_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))? else {
-        return Ok(Err(anyhow!("chunk {id} is in no backup")));
+        return Ok(None);
     };
     api::put_chunk(endpoint, id, &bytes).await?;
-    Ok(Ok(bytes.len() as u64))
+    Ok(Some(bytes.len() as u64))
 }

@@ -8,8 +8,9 @@ mod damaged;
 mod faults;
 mod rules;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use cairn_cli_backup::repository::{Purpose, Repository};
+use cairn_cli_common::shutdown::Shutdown;
 
 pub use self::arguments::Restore;
 pub use self::cluster::NewNode;
@@ -39,11 +40,13 @@ pub async fn into_running_cluster(arguments: &Restore) -> Result<()> {
     }
 }
 
-/// Runs `work` under a lock that keeps the repository from being pruned.
+/// Runs `work` under a lock that keeps the repository from being pruned. After a signal, the lock and the temporary
+/// files of `work` are removed too.
 async fn with_repository(arguments: &Restore, work: impl AsyncFnOnce(&Repository) -> Result<()>) -> Result<()> {
     let repository = Repository::open(&arguments.source, &arguments.repository).await?;
+    let shutdown = Shutdown::listen()?;
     let lock = repository.lock(Purpose::Restore).await?;
-    let result = lock.guard(work(&repository)).await;
+    let result = shutdown.unless(lock.guard(work(&repository))).await;
     lock.release().await;
-    result
+    result.context("interrupted; repeat the command to continue")?
 }

@@ -82,7 +82,11 @@ pub fn check_redundancy(options: &NodeOptions) -> Result<(), StartError> {
     let map = ClusterMap { disks, nodes: vec![node], layout: options.layout(), ..ClusterMap::default() };
     cairn_storage_balance::check_scheme(&map, scheme).map_err(|refusal| {
         let refusal = refusal.0.trim_end_matches('.');
-        StartError::Settings(format!("{refusal}. If more nodes will join this one, start it with --advertise"))
+        let advice = match options.is_restoring {
+            true => "If more nodes will join, restore without --redundancy, and then run `cairn config set redundancy`",
+            false => "If more nodes will join this one, start it with --advertise",
+        };
+        StartError::Settings(format!("{refusal}. {advice}"))
     })
 }
 

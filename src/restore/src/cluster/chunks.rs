@@ -1,14 +1,16 @@
 //! Stores the chunks that the loaded metadata needs. Each pass is fsck's check of the metadata against the disks, and
 //! stores what that finds incomplete. The restore ends with a pass that finds nothing.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Error, Result, bail};
 use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::{Index, Repository};
-use cairn_gateway_admin::api::restore::offline::check_chunks;
+use cairn_cli_backup::task::retry;
+use cairn_gateway_admin::api::restore::offline::{check_chunks, status_of};
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_storage::client::Client;
 use cairn_storage::types::ChunkId;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryFutureExt, stream};
+use http::StatusCode;
 
 use crate::faults::Faults;
 
@@ -26,7 +28,8 @@ pub async fn store(client: &Client, repository: &Repository, index: &Index) -> R
         for group in client.map().metadata_groups() {
             let mut after = None;
             loop {
-                let page = check_chunks(client, group, after).await.context("failed to check the stored chunks")?;
+                let page = retry(retry_status, || check_chunks(client, group, after).err_into::<Error>()).await;
+                let page = page.context("failed to check the stored chunks")?;
                 complete += page.complete as u64;
                 is_clean &= page.incomplete.is_empty();
                 let copies = stream::iter(page.incomplete).map(|id| copy(repository, &data, id));
@@ -58,7 +61,12 @@ pub async fn store(client: &Client, repository: &Repository, index: &Index) -> R
 async fn copy(repository: &Repository, data: &DataPath, id: ChunkId) -> Result<u64> {
     let bytes = repository.read_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))?;
     let len = bytes.len();
-    let stored = data.restore_chunk(id, len, stream::iter([Ok(bytes)])).await;
-    stored.with_context(|| format!("failed to store chunk {id}"))?;
+    let store = || data.restore_chunk(id, len, stream::iter([Ok(bytes.clone())])).err_into::<Error>();
+    retry(retry_status, store).await.with_context(|| format!("failed to store chunk {id}"))?;
     Ok(len as u64)
+}
+
+/// Classifies an error for [`retry`], so that a disk or a group that is busy for a moment does not end the restore.
+fn retry_status(error: &Error) -> Option<StatusCode> {
+    status_of(error.as_ref()).or(Some(StatusCode::BAD_REQUEST))
 }

@@ -108,25 +108,20 @@ async fn fill(
     (directories, stage): (&Directories, Stage),
 ) -> Result<Summary> {
     let client = node.client();
-    let mark = async |stage| {
-        let directories = directories.clone();
-        blocking(move || directories.mark(stage)).await
-    };
-    let mut summary = match stage {
+    let (mut summary, locked_before) = match stage {
         Stage::Loaded(summary) => {
             eprintln!("Resuming the restore of backup {}.", index.name);
-            summary
+            let locked = summary.locked_keys;
+            (summary, Some(locked))
         }
         _ => {
             metadata::load(&client, repository, index).await?;
-            metadata::prepare(&client, arguments).await?
+            (metadata::prepare(&client, arguments).await?, None)
         }
     };
-    // An earlier run may have had other master keys or another cluster secret. If it sealed the secrets under those,
-    // only a new load can help.
-    mark(Stage::Started).await?;
-    summary.locked_keys = secrets::reseal(node, index, arguments.allow_locked_keys).await?;
-    mark(Stage::Loaded(summary.clone())).await?;
+    summary.locked_keys = secrets::reseal(node, index, arguments.allow_locked_keys, locked_before).await?;
+    let (directories, loaded) = (directories.clone(), Stage::Loaded(summary.clone()));
+    blocking(move || directories.mark(loaded)).await?;
 
     summary.chunks = chunks::store(&client, repository, index).await?;
     let (root, is_new) = secrets::root_credentials(node).await?;

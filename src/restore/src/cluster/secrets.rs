@@ -1,6 +1,6 @@
 //! Makes the secrets in the loaded metadata usable in the new cluster.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_backup::repository::Index;
 use cairn_gateway_admin::api::restore::offline;
 use cairn_storage::cluster::RootCredentials;
@@ -12,14 +12,21 @@ use cairn_storage_api::meta::{Answer, Query};
 use crate::faults::Faults;
 
 /// Re-encrypts users' secret keys and bucket keys under the new cluster's master key, after which the old cluster's is
-/// no longer needed. Returns the number of keys that cannot be decrypted.
-pub async fn reseal(node: &Node, index: &Index, allows_locked: bool) -> Result<u64> {
+/// no longer needed. Returns the number of keys that cannot be decrypted. `locked_before` is that number in the run
+/// that this one resumes, if any.
+pub async fn reseal(node: &Node, index: &Index, allows_locked: bool, locked_before: Option<u64>) -> Result<u64> {
     let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
     let keyring = node.keyring().with_portable_key(&old)?;
     let mut locked = Faults::default();
     for name in offline::reseal_secrets(&node.client(), &keyring).await.context("failed to re-encrypt the secrets")? {
         locked.add(&name);
     }
+    // Not even `allows_locked` gives up secrets that the backup still has.
+    ensure!(
+        locked_before.is_none_or(|before| locked.count() <= before),
+        "the interrupted restore encrypted the secrets under another master key or cluster secret; repeat it with the \
+         same master keys and CAIRN_CLUSTER_SECRET, or empty the directories to start over"
+    );
     if !allows_locked {
         locked.ensure_none(
             "secrets in the backup that are encrypted under a master key that was not given",

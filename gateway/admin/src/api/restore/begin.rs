@@ -28,7 +28,7 @@ pub async fn begin(gateway: &Gateway, pass: Pass, name: &str, root: UserId, want
     }
     if let Some(entry) = gateway.directory_entry(pass, name).await? {
         match Target::load(gateway, pass, entry.clone()).await? {
-            Found::Restoring(target) => return resume(*target, pass, &wanted).await,
+            Found::Restoring(target) => return resume(*target, pass, root, &wanted).await,
             Found::Other => return Err(exists(name)),
             // An interrupted deletion or creation still holds the name.
             Found::Absent => free_name(gateway, pass, entry).await?,
@@ -37,12 +37,22 @@ pub async fn begin(gateway: &Gateway, pass: Pass, name: &str, root: UserId, want
     create(gateway, pass, name, owner(gateway, &wanted.owner, root).await?, wanted).await
 }
 
-async fn resume(mut target: Target<'_>, pass: Pass, wanted: &Begin) -> Result<Begun, S3Error> {
+async fn resume(mut target: Target<'_>, pass: Pass, root: UserId, wanted: &Begin) -> Result<Begun, S3Error> {
     if target.progress.source != wanted.source {
         let (name, source) = (&target.entry.name, &target.progress.source);
         let problem = format!(
             "The bucket {name} has an unfinished restore of {source}. Repeat that restore with --backup, or give it \
              up with --abandon."
+        );
+        return Err(S3Error::with(Code::InvalidBucketState, problem));
+    }
+    if let Owner::Named(user) = &wanted.owner
+        && owner(target.gateway, &wanted.owner, root).await? != target.entry.owner
+    {
+        let name = &target.entry.name;
+        let problem = format!(
+            "The unfinished restore of the bucket {name} gave it another owner than {user}. Repeat the restore without \
+             --owner, or give it up with --abandon and delete the bucket."
         );
         return Err(S3Error::with(Code::InvalidBucketState, problem));
     }

@@ -34,6 +34,9 @@ pub(super) async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, 
     let allowed = gateway.level().require(Level::V4, "Restoring from a backup");
     allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
     let (method, segments) = (request.method.clone(), path.split('/').collect::<Vec<_>>());
+    if let ["buckets", name, ..] = &segments[..] {
+        request.trail.place(name, "");
+    }
     match (method.as_str(), &segments[..]) {
         ("PUT", ["chunks", group, hash]) => {
             chunk::put(gateway, pass, request, group, hash).await?;

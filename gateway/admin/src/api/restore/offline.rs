@@ -5,12 +5,18 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ChunkId, GroupId};
+use http::StatusCode;
 
 use super::super::copies::{self, Copy};
 use super::super::{fsck, rotate};
 
 /// The number of chunks that [`check_chunks`] examines.
 const PAGE: u32 = 1_000;
+
+/// Returns the HTTP status of an error from this module or from the data path; `None` for any other error.
+pub fn status_of(error: &(dyn std::error::Error + 'static)) -> Option<StatusCode> {
+    error.downcast_ref::<S3Error>().map(|error| error.code.status())
+}
 
 /// Re-encrypts all users' secret keys and all bucket keys under the first master key of `keyring`. Returns the names of
 /// those that `keyring` cannot decrypt.

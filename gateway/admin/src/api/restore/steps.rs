@@ -10,7 +10,7 @@ use cairn_storage_api::meta::command::{
 use cairn_storage_api::meta::query::{ListFrom, ObjectPart, VersionEntry};
 use cairn_storage_api::meta::record::{Attributes, Label, Quota, Setting, VersionRecord, VersionSelector};
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
-use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId};
+use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 
@@ -21,6 +21,8 @@ use super::wire::{Content, Data, Existing, MAX_KEYS, Restored, Step};
 const CONCURRENT_COUNTS: usize = 32;
 /// The longest object key, in bytes.
 const MAX_KEY_LEN: usize = 1024;
+/// How far a restored version's time may be ahead of this gateway's clock, in milliseconds.
+const MAX_AHEAD_MS: u64 = 60 * 1000;
 
 pub async fn apply(mut target: Target<'_>, step: Step) -> Result<Value, S3Error> {
     match step {
@@ -141,6 +143,8 @@ async fn put_marker(target: &Target<'_>, key: &str, owner: UserId) -> Result<Ver
 }
 
 async fn set_modified(target: &Target<'_>, key: &str, version: VersionId, time: UnixMillis) -> Result<(), S3Error> {
+    // The old cluster's clock may have been ahead, and the state machine rejects a time in the future.
+    let time = time.min(now_ms().saturating_add(MAX_AHEAD_MS));
     let command =
         BackupCommand::SetModified { bucket: target.entry.id, key: key.to_owned(), version, modified_ms: time };
     target.send(|| Command::Backup(Box::new(command.clone()))).await.map(drop)
