@@ -32,11 +32,11 @@ class Site:
         self.directory = directory
         self.disks = [directory / f"disk{number}" for number in range(disks)]
         self.variables = NO_SECRETS | {"CAIRN_RESERVE": "64MiB"} | variables
-        self.rpc = f"127.0.0.1:{free_port()}"
+        self.port, self.rpc = free_port(), f"127.0.0.1:{free_port()}"
         self.process = None
 
     def start(self, *flags):
-        port = free_port()
+        port = self.port
         line = ["server", *self.disks, "--listen", f"127.0.0.1:{port}", "--rpc", self.rpc, "--chunk-size", "1MiB"]
         self.process = Process([*line, *flags], self.variables, port, self.directory / "server.log")
         saved = self.disks[0] / "root-credentials"
@@ -153,6 +153,7 @@ def fill(s3):
     for size in (0, 100, 40 * KIB, 2 * MIB + 1):
         s3.put_object(Bucket="plain", Key=f"clear/{size}", Body=content(size), Metadata={"a": "b"}, Tagging="c=d")
         s3.put_object(Bucket="plain", Key=f"sse/{size}", Body=content(size), ServerSideEncryption="AES256")
+    s3.put_object(Bucket="plain", Key="kms", Body=content(40 * KIB), ServerSideEncryption="aws:kms")
     for offset, size in ((0, 10), (10, 30 * KIB)):
         s3.put_object(Bucket="plain", Key="appended", Body=content(size), WriteOffsetBytes=offset)
     s3.put_object(Bucket="plain", Key="public/ä ö", Body=b"anyone", ContentType="text/plain")

@@ -5,11 +5,13 @@ import json
 import os
 import secrets
 import shutil
+import signal
 import time
 
 import pytest
 import requests
 from restore_site import MIB, RULE, Repository, Site, content, fill, flip, inventory, set_versioning, status_of
+from sites import replicate, rule
 from tools import eventually
 
 BUCKETS = ["plain", "versioned", "locked"]
@@ -138,7 +140,7 @@ def test_another_node_joins_the_restored_one(lost, sites):
 def test_the_new_cluster_can_use_erasure_coding(lost, sites):
     site = sites(4)
     words = ["restore", *lost.repository.words, *site.disks]
-    assert "4+2" in site.offline(*words, "--redundancy", "4+2", ok=False)
+    assert "restore without --redundancy" in site.offline(*words, "--redundancy", "4+2", ok=False)
     site.offline(*words, "--redundancy", "2+2", "--failures", "1")
     site.start()
     chunks = site.cairn("explain", f"s3://plain/sse/{2 * MIB + 1}", "--json")["chunks"]
@@ -149,14 +151,29 @@ def test_the_new_cluster_can_use_erasure_coding(lost, sites):
 def test_a_killed_restore_serves_nothing_and_can_be_repeated(lost, sites):
     site = sites(2)
     words = ["restore", *lost.repository.words, *site.disks]
-    last = site.disks[-1]
-    for has_come_far_enough in [(last / "meta").exists, lambda: "Loaded" in (last / MARKER).read_text()]:
+    first, last = site.disks
+
+    def is_at(stage):
+        try:
+            return stage in (last / MARKER).read_text() and (last / "meta").exists()
+        except FileNotFoundError:
+            return False
+
+    def kill_at(stage):
+        """Returns false, and empties the directories, if the restore was past that stage before it was killed."""
         restore = site.spawn(os.environ | site.variables, *words)
-        while not has_come_far_enough():
-            assert restore.poll() is None
+        while restore.poll() is None and not is_at(stage):
             time.sleep(0.001)
         restore.kill()
-        restore.wait()
+        assert restore.wait() in (0, -signal.SIGKILL)
+        if is_at(stage):
+            return True
+        shutil.rmtree(first)
+        shutil.rmtree(last)
+        return False
+
+    for stage in ("Started", "Loaded"):
+        assert any(kill_at(stage) for _ in range(10))
         assert_no_server_starts(site)
     site.offline(*words)
     assert "holds a cluster's data" in site.offline(*words, ok=False)
@@ -188,6 +205,9 @@ def test_a_damaged_backup_is_refused_with_what_is_missing(lost, sites, tmp_path)
     assert_no_server_starts(site)
     flip(chunk)
     flip(other)
+    site.variables["CAIRN_CLUSTER_SECRET"] = secrets.token_hex(32)
+    assert "another master key or cluster secret" in site.offline(*words, "--allow-locked-keys", ok=False)
+    site.variables["CAIRN_CLUSTER_SECRET"] = ""
     assert "Resuming" in site.offline(*words)
     assert_restored(site.start(), lost)
 
@@ -262,3 +282,63 @@ def test_lost_chunks_are_put_back_and_their_objects_heal_in_place(sites):
     site.s3.delete_object(Bucket="bucket", Key="later", VersionId=later)
     assert inventory(site.s3, "bucket") == before
     assert site.cairn(*words, "--json")["restored"] == 0
+
+
+def test_a_small_object_with_a_damaged_body_is_reported_and_not_counted_as_healed(sites):
+    site = sites(1).start("--metadata-groups", "1")
+    site.s3.create_bucket(Bucket="bucket")
+    bodies = [content(16_000, number) for number in range(8)]
+    for number, body in enumerate(bodies):
+        site.s3.put_object(Bucket="bucket", Key=str(number), Body=body)
+    words = ["restore", *site.back_up().words, "--damaged", "--verify"]
+    # The check writes the database's buffers to its files.
+    assert site.cairn(*words, "--json")["damaged_metadata"] == 0
+    for path in (site.disks[0] / "meta" / "db").glob("*.sst"):
+        if (at := path.read_bytes().find(bodies[4][:32])) >= 0:
+            flip(path, at)
+    refusal = site.cairn(*words, ok=False)
+    assert "s3://bucket/4" in refusal and "--bucket and --as" in refusal
+
+
+def test_a_restored_cluster_can_be_backed_up_and_restored_again(lost, sites):
+    first, second = sites(1), sites(1)
+    first.offline("restore", *lost.repository.words, *first.disks)
+    first.start().s3.create_bucket(Bucket="newer")
+    set_versioning(first.s3, "newer", "Enabled")
+    versions = [first.s3.put_object(Bucket="newer", Key="key", Body=b"1")["VersionId"]]
+    first.cairn("fork", "plain@before", "fork")
+    fork = inventory(first.s3, "fork")
+    second.offline("restore", *first.back_up().words, *second.disks)
+    assert_restored(second.start(), lost)
+    assert inventory(second.s3, "fork") == fork
+    versions.insert(0, second.s3.put_object(Bucket="newer", Key="key", Body=b"2")["VersionId"])
+    assert [version["VersionId"] for version in second.s3.list_object_versions(Bucket="newer")["Versions"]] == versions
+
+
+def test_replication_is_disabled_after_a_restore_unless_it_is_kept(sites):
+    target = sites(1).start("--metadata-groups", "1")
+    keys = {"CAIRN_REPLICATION_KEYS": f"standby={target.root.access_key}:{target.root.secret_key}"}
+    flags = ["--replication-target", f"standby={target.process.url}", "--replication-allow", "standby=bucket"]
+    old = sites(1, **keys).start("--metadata-groups", "1", *flags)
+    for site in (target, old):
+        site.s3.create_bucket(Bucket="bucket")
+        set_versioning(site.s3, "bucket", "Enabled")
+    replicate(old.s3, "bucket", rule("standby", "bucket"))
+    target.kill()
+    for key in "abc":
+        old.s3.put_object(Bucket="bucket", Key=key, Body=key)
+    words = ["restore", *old.back_up().words]
+    old.kill()
+    target.start()
+
+    site = sites(1, **keys)
+    report = site.offline(*words, *site.disks, "--json")
+    assert (report["replication_disabled"], report["replication_dropped"]) == (["bucket"], 3)
+    [disabled] = site.start(*flags).s3.get_bucket_replication(Bucket="bucket")["ReplicationConfiguration"]["Rules"]
+    assert disabled["Status"] == "Disabled"
+    assert not any(queue["entries"] for queue in site.cairn("status", "--json")["replication"])
+
+    site = sites(1, **keys)
+    assert site.offline(*words, *site.disks, "--keep-replication", "--json")["replication_disabled"] == []
+    site.start(*flags)
+    eventually(lambda: target.s3.list_objects_v2(Bucket="bucket")["KeyCount"] == 3)

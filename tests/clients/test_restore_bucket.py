@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -24,6 +25,7 @@ from restore_site import (
     set_versioning,
     status_of,
 )
+from tools import eventually
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +86,9 @@ def test_a_bucket_with_missing_data_stays_closed_until_it_is_complete_or_abandon
     assert "unfinished restore of bucket locked" in other.cairn(
         "restore", *repository.words, "--bucket", "plain", "--as", "resumed", ok=False
     )
+    assert "another owner than root" in other.cairn(
+        "restore", *repository.words, "--bucket", "locked", "--as", "resumed", "--owner", "root", ok=False
+    )
 
     other.cairn(*words, "abandoned", "--abandon")
     assert other.s3.get_object(Bucket="abandoned", Key="held")["Body"].read() == b"held"
@@ -130,6 +135,26 @@ def test_a_restore_that_is_killed_again_and_again_writes_each_version_once(old, 
 
     assert kills > 0
     assert history(other.s3) == history(old.s3) and len(history(old.s3)) == keys * versions
+
+
+def test_an_interrupted_restore_leaves_neither_unencrypted_metadata_nor_its_lock(old, other, tmp_path):
+    repository, scratch = Repository(tmp_path), tmp_path / "scratch"
+    shutil.copytree(old.repository.path, repository.path)
+    scratch.mkdir()
+    # Nothing writes to these pipes, so the restore cannot end by itself.
+    for chunk in repository.files("chunks"):
+        chunk.unlink()
+        os.mkfifo(chunk)
+    words = ["restore", *repository.words, "--bucket", "plain", "--as", "interrupted", "--owner", "bob"]
+    restore = other.spawn(other.environment() | {"TMPDIR": str(scratch)}, *words)
+    try:
+        eventually(lambda: status_of(other.s3.head_bucket, Bucket="interrupted") == 409)
+        assert os.listdir(scratch) and repository.files("locks")
+        restore.terminate()
+        assert restore.wait(60) == 1
+    finally:
+        restore.kill()
+    assert not os.listdir(scratch) and not repository.files("locks")
 
 
 def send(site, keys, method, path, body=b""):

@@ -4,6 +4,7 @@ import concurrent.futures
 import dataclasses
 import hashlib
 import itertools
+import math
 import secrets
 import shutil
 import threading
@@ -64,17 +65,19 @@ def facts_of(site):
     return facts
 
 
-def is_one_moment(operations, facts):
-    """Whether there is an instant after which no present operation began, and before which no absent one ended."""
+def is_one_moment(operations, facts, began=0, ended=math.inf):
+    """Whether the period has an instant after which no present operation began, and before which no absent one ended."""
     latest_start = max(operation.start for operation in operations if operation.fact in facts)
     earliest_end = min(operation.end for operation in operations if operation.fact not in facts)
-    return latest_start <= earliest_end and facts <= {operation.fact for operation in operations}
+    is_possible = max(latest_start, began) <= min(earliest_end, ended)
+    return is_possible and facts <= {operation.fact for operation in operations}
 
 
 def test_the_check_refuses_a_gap_and_an_unknown_fact():
     operations = [Operation(0, 1, "a"), Operation(2, 5, "b"), Operation(3, 4, "c"), Operation(6, 7, "d")]
     assert all(is_one_moment(operations, set(facts)) for facts in ["a", "ab", "ac", "abc"])
     assert not any(is_one_moment(operations, set(facts)) for facts in ["b", "abd", "ax"])
+    assert not is_one_moment(operations, {"a"}, began=4.5) and not is_one_moment(operations, {"a", "b"}, ended=1)
 
 
 @pytest.mark.parametrize("backups", [1, pytest.param(8, marks=pytest.mark.full)])
@@ -99,7 +102,7 @@ def test_three_nodes_under_load_are_restored_onto_one_as_one_moment(tmp_path, re
     for bucket, version in zip(BUCKETS, probes, strict=True):
         first.s3.delete_object(Bucket=bucket, Key="probe", VersionId=version)
 
-    operations, stop = [], threading.Event()
+    operations, periods, stop = [], [], threading.Event()
 
     def record(writer):
         while not stop.is_set():
@@ -118,7 +121,8 @@ def test_three_nodes_under_load_are_restored_onto_one_as_one_moment(tmp_path, re
         try:
             wait_for_more(120)
             for _ in range(backups):
-                repository = first.back_up()
+                began, repository = time.monotonic(), first.back_up()
+                periods.append((began, time.monotonic()))
             wait_for_more(30)
         finally:
             stop.set()
@@ -129,13 +133,12 @@ def test_three_nodes_under_load_are_restored_onto_one_as_one_moment(tmp_path, re
         node.kill()
         shutil.rmtree(node.disks[0])
 
-    assert len(names) == backups
-    for name in names:
+    for name, period in zip(names, periods, strict=True):
         site = Site(tmp_path / name)
         request.addfinalizer(site.kill)
         site.offline("restore", *repository.words, *site.disks, "--backup", name)
         facts = facts_of(site.start())
         assert {fact[0] for fact in facts} == {"version", "marker", "hold", "retention", "user"}
-        assert is_one_moment(operations, facts)
+        assert is_one_moment(operations, facts, *period)
         assert site.cairn("fsck", "--json")["clean"]
         site.kill()
