@@ -99,7 +99,9 @@ fn a_purge_runs_in_bounded_steps_and_removes_everything() {
     let part = rig.put_part("c", upload, 1, &[5]);
     rig.complete("c", upload, vec![part], 5).unwrap();
     rig.delete("c").unwrap();
-    for setting in Setting::ALL {
+    rig.run(Command::SetLevel { level: cairn_storage_base::types::Level::V4 }).unwrap();
+    // The state machine parses replication rules, whose own tests purge them.
+    for setting in Setting::ALL.into_iter().filter(|setting| *setting != Setting::Replication) {
         rig.set(setting, Some(b"Enabled")).unwrap();
     }
     rig.set(Setting::Acl, None).unwrap();
@@ -115,7 +117,7 @@ fn a_purge_runs_in_bounded_steps_and_removes_everything() {
             break;
         }
     }
-    let settings = u32::try_from(Setting::ALL.len()).unwrap() - 1;
+    let settings = u32::try_from(Setting::ALL.len()).unwrap() - 2;
     assert_eq!(total, 20 + 2 + 1 + settings + 1, "parts, uploads, a completed upload, settings, the bucket");
     assert_eq!(rig.ask(Query::SealedBuckets), Answer::SealedBuckets(Vec::new()));
     assert_eq!(purge(&mut rig, 4), Err(Rejection::UnknownBucket));

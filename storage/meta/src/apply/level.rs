@@ -36,9 +36,9 @@ mod tests {
 
     use super::*;
     use crate::overlay::Overlay;
-    use crate::schema::{FIRST_GENERATION, Keys};
+    use crate::schema::{Cf, FIRST_GENERATION, Keys, Table};
     use crate::stored::GroupState;
-    use crate::testing::Rig;
+    use crate::testing::{Rig, dump};
 
     fn accepts(rig: &Rig, needed: Level) -> bool {
         let group = rig.store.group();
@@ -56,5 +56,28 @@ mod tests {
             assert_eq!(rig.ask(Query::Level), Answer::Level(Level::V2));
         }
         assert!(accepts(&rig, Level::V2) && !accepts(&rig, Level(3)));
+    }
+
+    #[test]
+    fn a_group_at_level_3_rejects_every_command_of_level_4_and_stores_nothing() {
+        let contents = |rig: &Rig| {
+            let mut records = dump(&rig.store);
+            let progress = [Table::State as u8, Table::Marker as u8];
+            records.retain(|(cf, key), _| {
+                *cf != Cf::Operations as u8 && (*cf != Cf::General as u8 || !progress.contains(&key[0]))
+            });
+            records
+        };
+        let mut rig = Rig::with_bucket();
+        rig.run(Command::SetLevel { level: Level::V3 }).unwrap();
+        let before = contents(&rig);
+        for command in cairn_storage_testing::level4::commands() {
+            // No level allows a command to set the replication status.
+            let expected =
+                if matches!(command, Command::SetLabel { .. }) { Rejection::Invalid } else { Rejection::LevelTooLow };
+            assert_eq!(rig.run(command.clone()), Err(expected), "{command:?}");
+        }
+        rig.collect_all(10, 0);
+        assert_eq!(contents(&rig), before);
     }
 }
