@@ -80,12 +80,18 @@ impl ArnPattern {
     /// Whether the pattern matches any id of the KMS key with this name. The pattern's region and account are ignored,
     /// because the name alone identifies a KMS key.
     pub(super) fn matches_kms_key(&self, name: &str, asked: &Asked) -> bool {
-        let (is_of_kms, resource) = match self {
-            Self::Any => return true,
-            Self::Plain { head, resource } => (head.split(':').nth(2) == Some("kms"), resource),
-            Self::Parts { head, resource } => (head[2].matches("kms", asked), resource),
-        };
-        is_of_kms && ["key/", "alias/", ""].iter().any(|kind| resource.matches(&format!("{kind}{name}"), asked))
+        let (Self::Plain { resource, .. } | Self::Parts { resource, .. }) = self else { return true };
+        self.is_of_kms(asked)
+            && ["key/", "alias/", ""].iter().any(|kind| resource.matches(&format!("{kind}{name}"), asked))
+    }
+
+    /// Whether the pattern's service includes KMS.
+    pub(super) fn is_of_kms(&self, asked: &Asked) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Plain { head, .. } => head.split(':').nth(2) == Some("kms"),
+            Self::Parts { head, .. } => head[2].matches("kms", asked),
+        }
     }
 
     /// Whether the pattern has no wildcards and no variables.
@@ -123,7 +129,7 @@ impl ArnPattern {
     }
 
     /// Returns the resource pattern if the whole pattern can match an S3 ARN. `Some(None)` matches any resource.
-    fn of_s3(&self) -> Option<Option<&Pattern>> {
+    pub(super) fn of_s3(&self) -> Option<Option<&Pattern>> {
         const S3: [&str; HEAD] = ["arn", "aws", "s3", "", ""];
         match self {
             Self::Any => Some(None),

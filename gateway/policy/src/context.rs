@@ -32,6 +32,8 @@ pub struct Context<'a> {
     /// The number of entries in `facts` that are tags of an object.
     object_tags: usize,
     results: Option<ConditionResults>,
+    /// See [`Self::for_every_resource`].
+    pub(crate) is_for_every_resource: bool,
 }
 
 impl<'a> Context<'a> {
@@ -62,6 +64,12 @@ impl<'a> Context<'a> {
     /// could allow is provisionally allowed, and must be evaluated again once they are known.
     pub fn leave_open(&mut self, start: &'static str) {
         self.open.push(start);
+    }
+
+    /// Makes the request stand for many: a final `*` in its resource means any text, and an object may have any version
+    /// id and further tags. An Allow then applies only if it applies to all of them, and a Deny if it may apply to one.
+    pub fn for_every_resource(&mut self) {
+        self.is_for_every_resource = true;
     }
 
     /// Makes a condition key absent for an action unless `has_key(action, key)`, so that one context serves all actions
@@ -111,7 +119,7 @@ pub(crate) fn is_object_tag(key: &str) -> bool {
 }
 
 impl Asked<'_> {
-    fn has_key(&self, key: &str) -> bool {
+    pub(super) fn has_key(&self, key: &str) -> bool {
         self.context.has_key.is_none_or(|has_key| has_key(self.action, key))
     }
 

@@ -18,6 +18,7 @@ mod context;
 mod date;
 mod decide;
 mod effect;
+mod every;
 mod explicit;
 mod fault;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -167,6 +167,28 @@ impl Pattern {
         }
     }
 
+    /// Whether the pattern matches every text that starts with `start`. May be false although it does.
+    pub(super) fn matches_all_from(&self, start: &str, asked: &Asked) -> bool {
+        let (Self::Fixed(Glob { code, .. }) | Self::Template { code, .. }) = self;
+        code.last() == Some(&MANY) && self.matches(start, asked)
+    }
+
+    /// Whether the pattern matches some text of at most `longest` bytes that starts with `start`. Case matters.
+    pub(super) fn matches_some_from(&self, start: &str, longest: usize, asked: &Asked) -> bool {
+        let (Self::Fixed(Glob { code, .. }) | Self::Template { code, .. }) = self;
+        let Some(code) = substitute(code, longest, |key| asked.variable(key)) else { return false };
+        let mut atoms = Atom::decode(&code);
+        for char in start.chars() {
+            match atoms.next() {
+                Some(Atom::Many) => break,
+                Some(Atom::One) => {}
+                Some(Atom::Char(wanted)) if wanted == char => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// Whether the pattern has no wildcards and no variables.
     pub(super) fn is_fixed(&self) -> bool {
         matches!(self, Self::Fixed(glob) if glob.is_fixed())

@@ -54,6 +54,9 @@ impl Statement {
     /// Returns how the statement matches the principal, if it applies to the request.
     pub(super) fn applies(&self, asked: &Asked) -> Option<Grantee> {
         let grantee = self.names(asked.principal, asked.action)?;
+        if asked.context.is_for_every_resource {
+            return self.applies_to_every_resource(asked).then_some(grantee);
+        }
         // If a value is not known yet, an Allow provisionally applies and a Deny does not.
         let may_be = self.effect == Effect::Allow;
         let resources = &self.resources;

@@ -29,6 +29,7 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Er
     if key.is_empty() {
         return Err(invalid("`key` must not be empty."));
     }
+    history::admit_to_purge(&access, &key).await?;
     let (deadline, mut removed) = (Deadline::start(), 0_u64);
     loop {
         let command = |bucket| HistoryCommand::Purge { bucket, key: key.clone(), limit: STATES_PER_COMMAND };

@@ -225,7 +225,8 @@ impl Restore<'_> {
 
     fn report(&mut self, Difference { key, from, to }: &Difference, result: Result<(), S3Error>) {
         if !self.options.dry_run {
-            self.trail.key(key, None, result.as_ref().map(drop).map_err(|error| error.code));
+            let action = if to.is_some() { "s3:PutObject" } else { "s3:DeleteObject" };
+            self.trail.changed_key(action, key, result.as_ref().map(drop).map_err(|error| error.code));
         }
         self.response_len += key.len() + ENTRY_LEN;
         match result {

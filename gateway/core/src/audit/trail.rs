@@ -248,9 +248,21 @@ impl Trail {
             let (key, version) = (start(key).to_owned(), version.map(|version| start(version).to_owned()));
             notes.lock().deleted.push(Deleted { key, version, error: fate.err() });
         }
+        self.write_key(None, key, version, fate);
+    }
+
+    /// Writes a separate audit line for a key that a restore or a fork writes or deletes, as `action` says.
+    pub fn changed_key(&self, action: &str, key: &str, fate: Result<(), Code>) {
+        self.write_key(Some(action), key, None, fate);
+    }
+
+    fn write_key(&self, action: Option<&str>, key: &str, version: Option<&str>, fate: Result<(), Code>) {
         let Some(noted) = &self.0 else { return };
         let noted = noted.lock();
         let mut entry = noted.entry.clone();
+        if let Some(action) = action {
+            action.clone_into(&mut entry.action);
+        }
         entry.key = start(key).to_owned();
         entry.version = start(version.unwrap_or_default()).to_owned();
         (entry.status, entry.error) = match fate {

@@ -58,6 +58,8 @@ enum Object<'a> {
     /// The caller is creating the object.
     New,
     Seen(Of<'a>),
+    /// Every object of the bucket's owner under a prefix that has these tags, and perhaps others.
+    Every(&'a Tags),
 }
 
 /// Authorizes an action on a bucket, or on the object `key` if `key` is not empty. `context` is called only if a policy
@@ -189,6 +191,22 @@ pub fn is_denied<'c>(
     })
 }
 
+/// Evaluates an action on all present and future objects under `prefix` that have `tags`. Returns whether it is allowed
+/// on every one, and whether a statement may deny it on one. ACLs allow nothing here.
+pub fn of_every_object(
+    caller: &Identity,
+    action: &str,
+    found: &Bucket,
+    (prefix, tags): (&str, &Tags),
+    context: &Context<'_>,
+) -> (bool, bool) {
+    let key = format!("{prefix}*");
+    let outcome = |decision: &Decision<'_>, _: &PolicySet<'_>| {
+        (decision.allowed, matches!(decision.because, Because::Denies(..)))
+    };
+    evaluate_on_bucket(caller, action, found, (key.as_str(), Object::Every(tags), None), || context, outcome)
+}
+
 /// Records the decision in the audit trail, and returns whether it allows the action.
 fn record_decision(trail: Option<&Trail>, action: &str, decision: &Decision<'_>) -> bool {
     if let Some(trail) = trail {
@@ -277,6 +295,7 @@ fn evaluate_on_bucket<'c, T>(
         _ if !found.ownership.has_acls() => false,
         // An ACL never allows adding to another user's upload.
         _ if initiated == Some(false) && action == "s3:PutObject" => false,
+        (Object::Every(_), _) => false,
         // WRITE on the bucket covers a new object's ACL and tags. A policy has to name their actions.
         (Object::New, _) => bucket_grants(Permission::Write),
         (Object::Seen((owner, list, _)), Some(wanted)) => acl_grants(list, owner, wanted),
@@ -340,12 +359,17 @@ fn evaluate_on_bucket<'c, T>(
         context
     });
     let context = with_abac.as_ref().unwrap_or(context);
-    let with_tags = (!key.is_empty() && uses_existing_tags(caller, found) && has_existing_tags(action)).then(|| {
+    let is_every = matches!(object, Object::Every(_));
+    let needs_tags = !key.is_empty() && uses_existing_tags(caller, found) && has_existing_tags(action);
+    let with_tags = (needs_tags || is_every).then(|| {
         let mut context = context.clone();
+        if is_every {
+            context.for_every_resource();
+        }
         match object {
             Object::Unseen => context.leave_open(EXISTING_TAG),
             Object::New => {}
-            Object::Seen((.., tags)) => {
+            Object::Seen((.., tags)) | Object::Every(tags) => {
                 tags.iter().for_each(|(key, value)| context.push(format!("{EXISTING_TAG}{key}"), value.to_owned()));
             }
         }

@@ -4,6 +4,7 @@ use axum::body::Body;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Reply;
+use cairn_gateway_protocol::bucket_name::without_view;
 use cairn_gateway_protocol::cors::Asked;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Target;
@@ -20,7 +21,7 @@ pub(super) async fn preflight(gateway: &Gateway, head: &request::Parts, target: 
     let method =
         text(ACCESS_CONTROL_REQUEST_METHOD).ok_or_else(|| bad("Invalid Access-Control-Request-Method: null"))?;
     let headers = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default();
-    let found = gate::bucket_for_browsers(gateway, &target.bucket).await?;
+    let found = gate::bucket_for_browsers(gateway, without_view(&target.bucket)).await?;
     let mut response = Response::new(Body::empty());
     let problem = match &found.cors {
         None => "CORSResponse: CORS is not enabled for this bucket.",
@@ -48,7 +49,9 @@ impl CrossOrigin {
     pub(super) fn of(head: &request::Parts, target: &Target) -> Option<Self> {
         let origin = text(&head.headers, ORIGIN)?.to_owned();
         let method = text(&head.headers, ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(head.method.as_str()).to_owned();
-        Some(Self { bucket: target.bucket.clone(), origin, method }).filter(|_| !target.bucket.is_empty())
+        // A view has the CORS rules of its bucket.
+        let bucket = without_view(&target.bucket).to_owned();
+        Some(Self { bucket, origin, method }).filter(|_| !target.bucket.is_empty())
     }
 
     /// Adds the CORS headers that the bucket's rules grant. Error responses need them too, or the page cannot read the

@@ -158,7 +158,7 @@ impl Fork<'_> {
     }
 
     fn fail(&mut self, key: &str, error: &S3Error) {
-        self.trail.key(key, None, Err(error.code));
+        self.trail.changed_key("s3:PutObject", key, Err(error.code));
         self.failures.push(failure(key, error));
     }
 

@@ -375,7 +375,7 @@ impl Access {
                 self.check_history(answer)?;
             }
             let found = self.found();
-            if (found.ownership.has_acls() || evaluation::uses_existing_tags(&self.caller, &found))
+            if (found.ownership.has_acls() || self.is_view() || evaluation::uses_existing_tags(&self.caller, &found))
                 && let Some((key, object)) = object_in(&answer, &query(entry.id))
             {
                 self.authorize_object(&found, key, object)?;
@@ -500,6 +500,7 @@ impl Access {
         match with_object(object, |of| {
             first.chain(further_actions).all(|(action, further)| allowed(action, further, of))
                 && self.purpose_allows(found, key, of)
+                && !self.is_past_version_denied(found, key, object, of)
         })? {
             true => Ok(()),
             false => Err(Code::AccessDenied.into()),

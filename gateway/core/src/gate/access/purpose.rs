@@ -1,12 +1,13 @@
 //! The rules that depend on what an [`Access`] is for: reading a view of the past, filling a fork, or replicating.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cairn_gateway_protocol::bucket_name::parse_view;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
+use cairn_gateway_protocol::operation::Version;
 use cairn_storage_api::meta::history::{HistoryAnswer, Point};
 use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::VersionSelector;
+use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{BucketId, GroupId};
 
@@ -117,6 +118,28 @@ impl Access {
             evaluation::of_object(&self.caller, "s3:GetObjectVersion", found, (key, object), || self.context(), None)
         };
         !self.is_replication_denied(found, key, Some(object)) && (!is_foreign || may_read())
+    }
+
+    /// Whether the request reads the past, and a statement denies `s3:GetObjectVersion` on this version. Such a Deny
+    /// protects overwritten data, which history must not expose either.
+    pub(in crate::gate) fn is_past_version_denied(
+        &self,
+        found: &Bucket,
+        key: &str,
+        record: &VersionRecord,
+        object: Of<'_>,
+    ) -> bool {
+        if !self.is_view() && !self.actions.contains(&READ_SNAPSHOT) {
+            return false;
+        }
+        let of_version = OnceLock::new();
+        let context = || {
+            of_version.get_or_init(|| {
+                let version = if record.null { Version::Null } else { Version::Id(record.version.to_string()) };
+                self.request_context.of_source(version).context_for(self.gateway.settings())
+            })
+        };
+        evaluation::is_denied(&self.caller, "s3:GetObjectVersion", found, (key, Some(object)), context)
     }
 
     fn is_replication_denied(&self, found: &Bucket, key: &str, object: Option<Of<'_>>) -> bool {

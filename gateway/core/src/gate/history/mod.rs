@@ -80,6 +80,22 @@ pub async fn admit(gateway: &Gateway, request: &Request, action: Action<'_>) -> 
     Box::pin(Access::open(gateway, caller, actions, (&request.bucket, ""), expected)).await
 }
 
+/// Checks that no policy denies deleting `key` or its versions, for a purge of that key.
+///
+/// # Errors
+/// `AccessDenied`, or an error if a metadata group is unavailable.
+pub async fn admit_to_purge(access: &Access, key: &str) -> Result<(), S3Error> {
+    let found = access.settings().await?;
+    let context = access.request_context().context_for(access.gateway().settings());
+    let is_denied = |action: &&str| evaluation::is_denied(access.caller(), action, &found, (key, None), || &context);
+    match ["s3:DeleteObject", "s3:DeleteObjectVersion"].into_iter().find(is_denied) {
+        Some(action) => {
+            Err(S3Error::with(Code::AccessDenied, format!("Access Denied: a policy denies {action} for this key.")))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Authorizes creating the bucket `name` as a fork of `source`.
 ///
 /// # Errors

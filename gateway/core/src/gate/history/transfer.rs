@@ -95,7 +95,9 @@ impl<'a> Transfer<'a> {
                 }
             };
             require(action, is_allowed)
-        })
+        })?;
+        let is_denied = with_object(record, |of| self.source.is_past_version_denied(found, key, record, of))?;
+        require("s3:GetObjectVersion", !is_denied)
     }
 
     fn authorize_write(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {

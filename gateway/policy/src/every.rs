@@ -1,0 +1,124 @@
+//! Evaluates a statement for a set of resources at once: all objects under a prefix, whatever their versions and further
+//! tags, or all KMS keys. In doubt, an Allow does not apply and a Deny does.
+
+use crate::arn::ArnPattern;
+use crate::condition::Condition;
+use crate::context::Asked;
+use crate::effect::Effect;
+use crate::kms;
+use crate::statement::Statement;
+
+const S3_ARN: &str = "arn:aws:s3:::";
+
+/// The length of the longest `BUCKET/KEY`, in bytes.
+const MAX_RESOURCE_LEN: usize = 63 + 1 + 1_024;
+
+impl Statement {
+    /// Whether an Allow applies to every resource that `asked` stands for, or a Deny may apply to one.
+    pub(super) fn applies_to_every_resource(&self, asked: &Asked) -> bool {
+        let is_deny = self.effect == Effect::Deny;
+        let varies = |key: &str| varies(key, asked);
+        // `NotResource` covers all resources if no pattern matches some, and some if no pattern matches all.
+        let needs_all = is_deny == self.resources.not;
+        let matches = |pattern: &ArnPattern| match pattern.keys().any(varies) {
+            true => !needs_all,
+            false => matches_set(pattern, needs_all, asked),
+        };
+        let holds = |condition: &Condition| match condition.keys().any(varies) {
+            true => is_deny,
+            false => condition.holds(asked, self.effect),
+        };
+        self.resources.cover(matches) && self.conditions.iter().all(holds)
+    }
+}
+
+/// Whether the value of a lowercase condition key can differ between the resources.
+fn varies(key: &str, asked: &Asked) -> bool {
+    (key == "s3:versionid" || key.starts_with("s3:existingobjecttag/"))
+        && asked.has_key(key)
+        && asked.values(key).values().len() != 1
+}
+
+/// Whether a pattern matches all of the resources or, without `needs_all`, some of them.
+fn matches_set(pattern: &ArnPattern, needs_all: bool, asked: &Asked) -> bool {
+    if asked.resource.starts_with(kms::RESOURCE) {
+        return if needs_all { matches!(pattern, ArnPattern::Any) } else { pattern.is_of_kms(asked) };
+    }
+    let Some(start) = asked.resource.strip_prefix(S3_ARN).and_then(|rest| rest.strip_suffix('*')) else {
+        return pattern.matches(asked.resource, asked);
+    };
+    match pattern.of_s3() {
+        None => false,
+        Some(None) => true,
+        Some(Some(resource)) if needs_all => resource.matches_all_from(start, asked),
+        Some(Some(resource)) => resource.matches_some_from(start, MAX_RESOURCE_LEN, asked),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use crate::testing::{caller, context, policy, word};
+    use crate::{Asked, Kind};
+
+    /// Whether a statement with these elements applies to Anna's objects under `b/logs/` that have the tag `k=v`.
+    fn applies(effect: &str, elements: &str) -> bool {
+        applies_to("arn:aws:s3:::b/logs/*", effect, elements)
+    }
+
+    fn applies_to(resource: &str, effect: &str, elements: &str) -> bool {
+        let statement = format!(r#"{{"Effect": "{effect}", "Action": "*", {elements}}}"#);
+        let policy = policy(&format!(r#"{{"Version": "2012-10-17", "Statement": {statement}}}"#), Kind::Identity);
+        let (principal, mut context) = (caller("anna"), context(&[("s3:existingobjecttag/k", "v")]));
+        context.for_every_resource();
+        let asked = Asked { principal: &principal, action: "s3:GetObject", resource, context: &context };
+        word(policy.evaluate(&asked)) == effect
+    }
+
+    #[test]
+    fn an_allow_must_cover_the_whole_prefix_and_a_deny_any_key_under_it() {
+        for (resource, all, some) in [
+            ("*", true, true),
+            ("arn:aws:s3:::b/*", true, true),
+            ("arn:*:s3:*:*:b/l?gs/*", true, true),
+            ("arn:aws:s3:::*/logs/*", true, true),
+            ("arn:aws:s3:::b/logs/", false, true),
+            ("arn:aws:s3:::b/logs/*/*", false, true),
+            ("arn:aws:s3:::b/*.key", false, true),
+            ("arn:aws:s3:*:*:b/logs/secret/*", false, true),
+            ("arn:aws:s3:::b/logs/${aws:username}/*", false, true),
+            ("arn:aws:s3:::b/${s3:ExistingObjectTag/other}/*", false, true),
+            ("arn:aws:s3:::b/${aws:username}/*", false, false),
+            ("arn:aws:s3:::b/other/*", false, false),
+            ("arn:aws:s3:::b/logs", false, false),
+            ("arn:aws:iam:::b/logs/*", false, false),
+        ] {
+            let [plain, negated] = ["Resource", "NotResource"].map(|name| format!(r#""{name}": "{resource}""#));
+            assert_eq!((applies("Allow", &plain), applies("Deny", &plain)), (all, some), "{plain}");
+            assert_eq!((applies("Allow", &negated), applies("Deny", &negated)), (!some, !all), "{negated}");
+        }
+    }
+
+    #[test]
+    fn a_condition_on_an_unknown_tag_or_version_fails_an_allow_and_triggers_a_deny() {
+        for (condition, allows, denies) in [
+            (r#""StringEquals": {"s3:ExistingObjectTag/k": "v"}"#, true, true),
+            (r#""StringEquals": {"s3:ExistingObjectTag/k": "secret"}"#, false, false),
+            (r#""StringNotEquals": {"s3:ExistingObjectTag/class": "secret"}"#, false, true),
+            (r#""StringEquals": {"s3:ExistingObjectTag/a": "1", "s3:ExistingObjectTag/b": "2"}"#, false, true),
+            (r#""StringEquals": {"s3:VersionId": "1"}"#, false, true),
+            (r#""StringEquals": {"s3:VersionId": "1", "aws:username": "ben"}"#, false, false),
+        ] {
+            let elements = format!(r#""Resource": "*", "Condition": {{{condition}}}"#);
+            assert_eq!((applies("Allow", &elements), applies("Deny", &elements)), (allows, denies), "{condition}");
+        }
+    }
+
+    #[test]
+    fn a_deny_of_one_kms_key_applies_to_the_set_of_all() {
+        let denies = |elements| applies_to(&crate::key_resource("*"), "Deny", elements);
+        assert!(denies(r#""Resource": "arn:aws:kms:*:*:key/hr""#));
+        assert!(denies(r#""NotResource": "arn:aws:kms:*:*:key/hr""#));
+        assert!(!denies(r#""Resource": "arn:aws:s3:::*""#));
+    }
+}
