@@ -166,7 +166,16 @@ impl Access {
     pub(super) async fn query_view(&self, view: &View, group: GroupId, query: Query) -> Result<Answer, S3Error> {
         let client = self.gateway.client(self.pass());
         let at_point = |query: Query| query.at(view.point.clone()).ok_or_else(|| view.read_only());
-        let Query::Bucket { bucket } = query else { return Ok(client.query(group, at_point(query)?).await?) };
+        let Query::Bucket { bucket } = query else {
+            let mut query = at_point(query)?;
+            // The group bounds the keys that it skips for one response, and each response moves the listing on.
+            loop {
+                let answer = client.query(group, query.clone()).await?;
+                if !query.resume(&answer) {
+                    return Ok(answer);
+                }
+            }
+        };
         // The view exists only if its moment can be read, which a lookup of any key shows.
         let (key, which, wanted) = ("/".to_owned(), VersionSelector::Current, Wanted::Nothing);
         match client.query(group, at_point(Query::Object { bucket, key, which, wanted, limit: 0 })?).await? {
