@@ -23,7 +23,7 @@ def sites(tmp_path_factory):
     far.add_target("near", near.url, near.keys)
     near.metrics = f"127.0.0.1:{free_port()}"
     try:
-        yield near.start("--metrics", near.metrics), far.start()
+        yield near.start("--metrics", near.metrics, "--storage-class", "STANDARD_IA"), far.start()
     finally:
         near.kill()
         far.kill()
@@ -67,6 +67,24 @@ def test_versions_and_markers_arrive_in_order_with_their_metadata(near, far, buc
     assert copy["Body"].read() == body
     assert (original["ReplicationStatus"], copy["ReplicationStatus"]) == ("COMPLETED", "REPLICA")
     assert tags(far.s3, bucket, key) == {"a b": "c+d"}
+
+
+def test_keys_that_a_url_would_resolve_arrive_unchanged(near, far, bucket):
+    keys = [".", "..", "./a", "a/../b", "/a//b/", "../other/key"]
+    for key in keys:
+        near.s3.put_object(Bucket=bucket, Key=key, Body=key)
+        near.s3.delete_object(Bucket=bucket, Key=key)
+    near.wait_until_sent(bucket)
+    assert sorted(history(far.s3, bucket)) == sorted(keys)
+    assert history(far.s3, bucket) == history(near.s3, bucket)
+
+
+def test_a_storage_class_is_kept_if_the_target_has_it(near, far, bucket):
+    classes = {"REDUCED_REDUNDANCY": "REDUCED_REDUNDANCY", "STANDARD_IA": "STANDARD"}
+    for name in classes:
+        near.s3.put_object(Bucket=bucket, Key=name, Body=bytes(3 << 20), StorageClass=name)
+    near.wait_until_sent(bucket)
+    assert {one["Key"]: one["StorageClass"] for one in far.s3.list_objects_v2(Bucket=bucket)["Contents"]} == classes
 
 
 def test_multipart_appended_and_encrypted_objects_arrive_whole(near, far, bucket):
@@ -146,6 +164,8 @@ def test_changed_tags_and_locks_reach_the_right_version(near, far):
     near.s3.put_object_retention(**first, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True)
     assert lock_of_copy() == ["GOVERNANCE", later, "OFF"]
     assert tags(far.s3, bucket, "key", VersionId=copy["VersionId"]) == {}
+    near.s3.put_object_retention(**first, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True)
+    assert lock_of_copy() == ["COMPLIANCE", later, "OFF"]
     assert history(far.s3, bucket) == history(near.s3, bucket)
 
 
@@ -166,6 +186,10 @@ def test_a_deny_holds_back_its_keys_until_it_is_lifted(near, far, action):
     assert "AccessDenied" in found["last_error"]
     assert list(history(far.s3, bucket)) == ["unrestricted"]
     assert status(s3, bucket, "tagged") == "PENDING"
+    # A version that no longer exists leaves the queue, although its key may not be read.
+    (secret,) = s3.list_object_versions(Bucket=bucket, Prefix="secret")["Versions"]
+    s3.delete_object(Bucket=bucket, Key="secret", VersionId=secret["VersionId"])
+    eventually(lambda: near.backlog(bucket)["entries"] == 2)
     s3.delete_bucket_policy(Bucket=bucket)
     near.wait_until_sent(bucket)
     assert history(far.s3, bucket) == history(s3, bucket)

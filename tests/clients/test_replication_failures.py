@@ -20,8 +20,6 @@ from sites import Site, history, put_in_parts, replicate, rule, status, versione
 from test_migration import minio, webhook
 from tools import eventually
 
-# The number of versions and delete markers that are queued while the target is stopped.
-BACKLOG = int(os.environ.get("REPLICATION_BACKLOG", "400"))
 WRITERS = 16
 
 
@@ -57,23 +55,30 @@ def write_share(site, bucket, numbers):
     return expected
 
 
-@pytest.mark.timeout(600 + BACKLOG // 50)
-def test_both_sides_converge_after_the_target_was_stopped_and_the_source_killed(near, far):
+@pytest.mark.parametrize("backlog", [400, pytest.param(120_000, marks=[pytest.mark.full, pytest.mark.timeout(3000)])])
+def test_both_sides_converge_after_the_target_was_stopped_and_the_source_killed(near, far, backlog):
     near.add_target("far", far.url, far.keys)
     bucket = versioned_bucket(near.start().s3, far.start().s3)
     replicate(near.s3, bucket, rule("far", bucket))
     far.stop()
 
-    keys, expected = range(BACKLOG // 4), {}
+    keys, expected = range(backlog // 4), {}
     with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
         for share in pool.map(lambda first: write_share(near, bucket, keys[first::WRITERS]), range(WRITERS)):
             expected |= share
     eventually(lambda: near.backlog(bucket)["failed"])
     near.kill()
-    assert near.start().backlog(bucket)["entries"] == 4 * len(keys)
+    assert near.start().backlog(bucket)["entries"] == backlog
 
     far.start()
-    near.wait_until_sent(bucket, 120 + BACKLOG // 100)
+    # A long queue leaves time to kill both sides while it is being sent.
+    if backlog > 1000:
+        eventually(lambda: near.backlog(bucket)["entries"] < backlog * 0.9, 600)
+        for site in (near, far):
+            site.kill()
+        assert near.start().backlog(bucket)["entries"]
+        far.start()
+    near.wait_until_sent(bucket, 120 + backlog // 100)
     assert history(far.s3, bucket) == expected
     assert history(near.s3, bucket) == expected
 
@@ -96,27 +101,40 @@ def test_another_gateway_takes_over_from_one_that_is_killed_while_it_sends(near,
     assert history(far.s3, bucket) == expected
 
 
+@pytest.mark.full
+def test_a_restarted_source_learns_the_targets_region_from_a_change_of_tags(near, far):
+    near.add_target("far", far.url, far.keys)
+    at_far = far.start("--region", "eu-far-1").client(far.port, region="eu-far-1")
+    bucket = versioned_bucket(near.start().s3, at_far)
+    replicate(near.s3, bucket, rule("far", bucket))
+    near.s3.put_object(Bucket=bucket, Key="key")
+    near.wait_until_sent(bucket)
+    near.stop()
+    tags = [{"Key": "a", "Value": "1"}]
+    near.start().s3.put_object_tagging(Bucket=bucket, Key="key", Tagging={"TagSet": tags})
+    near.wait_until_sent(bucket)
+    assert at_far.get_object_tagging(Bucket=bucket, Key="key")["TagSet"] == tags
+
+
+def etag(body):
+    return {"ETag": f'"{hashlib.md5(body).hexdigest()}"'}
+
+
 class OtherStore(http.server.BaseHTTPRequestHandler):
-    """An unversioned store of one object. Its first PUT gets no response, and is carried out after the third."""
+    """Records each request, and responds with the status, headers and body from `server.respond`, or else not at all."""
 
-    def reply(self, code, **headers):
-        self.send_response_only(code)
-        for name, value in (headers | {"Content-Length": 0}).items():
-            self.send_header(name, value)
-        self.end_headers()
+    def handle_request(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.requests.append((self.command, self.path))
+        if response := self.server.respond(self.command, self.path, body):
+            code, headers, body = response
+            self.send_response_only(code)
+            for name, value in (headers | {"Content-Length": len(body), "Connection": "close"}).items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(body)
 
-    def do_PUT(self):
-        store = self.server
-        store.puts.append(body := self.rfile.read(int(self.headers["Content-Length"])))
-        if store.redirect:
-            self.reply(307, Location="/elsewhere")
-        elif len(store.puts) > 1:
-            store.content = store.puts[0] if len(store.puts) == 3 else body
-            self.reply(200, ETag=f'"{hashlib.md5(body).hexdigest()}"')
-        store.paths.add(self.path)
-
-    def do_HEAD(self):
-        self.reply(200, ETag=f'"{hashlib.md5(self.server.content).hexdigest()}"')
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = handle_request
 
     def log_message(self, *_):
         pass
@@ -125,7 +143,7 @@ class OtherStore(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def other(near):
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), OtherStore) as store:
-        store.puts, store.paths, store.content, store.redirect = [], set(), b"", False
+        store.requests = []
         threading.Thread(target=store.serve_forever, args=[0.02], daemon=True).start()
         near.add_target("other", f"http://127.0.0.1:{store.server_port}", Keys("access", "secret"))
         store.bucket = versioned_bucket(near.start().s3)
@@ -134,34 +152,73 @@ def other(near):
         store.shutdown()
 
 
-def test_a_redirect_is_a_failure(near, other):
-    other.redirect = True
+@pytest.mark.parametrize(("code", "headers", "problem"), [(307, {"Location": "/elsewhere"}, "307"), (200, {}, "no ETag")])
+def test_a_redirect_or_the_response_of_a_web_server_is_a_failure(near, other, code, headers, problem):
+    other.respond = lambda *_: (code, headers, b"")
     near.s3.put_object(Bucket=other.bucket, Key="key")
-    assert "307" in eventually(lambda: near.backlog(other.bucket)["last_error"])
-    assert eventually(lambda: other.paths) == {"/copy/key"}
+    assert problem in eventually(lambda: near.backlog(other.bucket)["last_error"])
+    assert set(other.requests) == {("PUT", "/copy/key")}
+
+
+def test_a_key_that_another_store_might_resolve_is_not_sent_to_it(near, other):
+    other.respond = lambda _, __, body: (200, etag(body), b"")
+    near.s3.put_object(Bucket=other.bucket, Key="../key")
+    assert "segment" in eventually(lambda: near.backlog(other.bucket)["last_error"])
+    assert {method for method, _ in other.requests} == {"GET"}
+
+
+def test_a_marker_counts_as_sent_if_the_store_does_not_have_its_key(near, other):
+    other.respond = lambda *_: (404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
+    near.s3.delete_object(Bucket=other.bucket, Key="key")
+    near.wait_until_sent(other.bucket)
+    assert other.requests == [("DELETE", "/copy/key")]
+
+
+def test_a_part_that_fails_is_sent_again_without_the_others(near, other):
+    first, second = (("PUT", f"/copy/key?partNumber={number}&uploadId=id") for number in (1, 2))
+
+    def respond(method, path, body):
+        if method == "PUT":
+            return (503, {}, b"") if (method, path) == second and other.requests.count(second) < 3 else (200, etag(body), b"")
+        root, child = ("Complete", "ETag") if body else ("Initiate", "UploadId")
+        return 200, {}, f"<{root}MultipartUploadResult><{child}>id</{child}></{root}MultipartUploadResult>".encode()
+
+    other.respond = lambda method, *rest: (200, {}, b"") if method == "HEAD" else respond(method, *rest)
+    put_in_parts(near.s3, other.bucket, "key", [bytes(5 << 20), b"tail"])
+    near.wait_until_sent(other.bucket)
+    assert (other.requests.count(first), other.requests.count(second)) == (1, 3)
 
 
 @pytest.mark.full
 def test_a_delayed_put_that_overtakes_its_successor_is_corrected(near, other):
+    puts = []
+
+    def respond(method, _, body):
+        """The first PUT gets no response, and is carried out after the third."""
+        if method == "HEAD":
+            return 200, etag(puts[0] if len(puts) == 3 else puts[-1]), b""
+        puts.append(body)
+        return (200, etag(body), b"") if len(puts) > 1 else None
+
+    other.respond = respond
     for body in (b"old", b"new"):
         near.s3.put_object(Bucket=other.bucket, Key="key", Body=body)
-    near.wait_until_sent(other.bucket)
-    eventually(lambda: other.content == b"new", 120)
-    assert other.puts == [b"old", b"old", b"new", b"new"]
+    eventually(lambda: len(puts) == 4, 120)
+    assert puts == [b"old", b"old", b"new", b"new"]
 
 
 @pytest.mark.full
 def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio):
     near.add_target("minio", minio.url, minio.keys)
     there = minio.client()
-    bucket = versioned_bucket(near.start().s3, there, lock=True)
-    near.s3.put_object(Bucket=bucket, Key="existing", Body=b"before the rule")
+    bucket = versioned_bucket(near.start("--storage-class", "STANDARD_IA").s3, there, lock=True)
+    near.s3.put_object(Bucket=bucket, Key="existing", Body=b"before the rule", StorageClass="STANDARD_IA")
     replicate(near.s3, bucket, rule("minio", bucket, existing=True))
     until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
     key, parts = "a b+c%25/ä", [os.urandom(5 << 20), b"tail"]
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
     first = near.s3.put_object(Bucket=bucket, Key=key, Body=b"first", Tagging="a=1", Metadata={"by": "me"}, **lock)["VersionId"]
-    near.s3.put_object(Bucket=bucket, Key=key, Body=b"second")
+    near.s3.put_object(Bucket=bucket, Key=key, Body=b"second", Metadata={"spaces": "a  b"}, ChecksumAlgorithm="SHA256")
     near.s3.put_object(Bucket=bucket, Key="deleted")
     near.s3.delete_object(Bucket=bucket, Key="deleted")
     put_in_parts(near.s3, bucket, "parts", parts, **lock)
@@ -184,6 +241,12 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
     assert (copy["Body"].read(), list(copy["Metadata"].values())) == (b"first", ["me"])
     assert (copy["ObjectLockRetainUntilDate"], copy["ObjectLockLegalHoldStatus"]) == (until, "ON")
     assert there.get_object_tagging(**first)["TagSet"] == [{"Key": "b", "Value": "2"}]
+
+    near.s3.put_object_retention(
+        Bucket=bucket, Key="parts", Retention={"Mode": "COMPLIANCE", "RetainUntilDate": until}, BypassGovernanceRetention=True
+    )
+    near.wait_until_sent(bucket)
+    assert there.head_object(Bucket=bucket, Key="parts")["ObjectLockMode"] == "COMPLIANCE"
 
     # This MinIO has no KMS. It must not get the object without encryption.
     near.s3.put_object(Bucket=bucket, Key="encrypted", Body=b"x", ServerSideEncryption="AES256")

@@ -6,4 +6,4 @@ mod store;
 
 pub use self::backoff::{Backoff, is_throttled};
 pub use self::response::{ErrorResponse, Product, code_of, elements, read_bucket_names, short_body, status_of};
-pub use self::store::{MAX_BUCKETS, S3Request, Store, with_md5};
+pub use self::store::{MAX_BUCKETS, S3Request, Store, has_dot_segment, with_md5};

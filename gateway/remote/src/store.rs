@@ -1,5 +1,6 @@
 //! The client: addresses, signs, sends and retries requests.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -51,13 +52,16 @@ pub struct Store {
     secret_key: String,
     session_token: Option<String>,
     region: RwLock<String>,
+    /// Whether the latest response came from Cairn.
+    is_cairn: AtomicBool,
 }
 
 impl Store {
     /// Creates a client for the store at `base`. Sends no request. `client` must use HTTP/1.1 and follow no redirects,
     /// because a signature covers one host and path.
     pub fn with_client(client: Client, base: Url, (access_key, secret_key): (String, String), region: String) -> Self {
-        Self { client, base, access_key, secret_key, session_token: None, region: RwLock::new(region) }
+        let (region, is_cairn) = (RwLock::new(region), AtomicBool::new(false));
+        Self { client, base, access_key, secret_key, session_token: None, region, is_cairn }
     }
 
     /// Sends the token of temporary credentials with each request. An empty token counts as none.
@@ -175,6 +179,7 @@ impl Store {
             secret_key: secret_key.to_owned(),
             session_token: self.session_token.clone().filter(|_| access_key == self.access_key),
             region: RwLock::new(region.map_or_else(|| self.region.read().clone(), str::to_owned)),
+            is_cairn: AtomicBool::new(self.is_cairn.load(Ordering::Relaxed)),
         }
     }
 
@@ -193,12 +198,16 @@ impl Store {
 
     /// Returns a request's URL, query string and headers, including `Host`.
     fn address(&self, ask: &S3Request<'_>) -> Result<(Url, String, HeaderMap)> {
-        if ask.key.split('/').any(|part| matches!(part, "." | "..")) {
-            bail!("a key with a `.` or `..` segment cannot be expressed in a URL");
-        }
+        // A URL resolves `.` and `..` unless the slashes around them are escaped. Cairn then takes the key literally;
+        // another store might resolve it after all, and address a different key or bucket.
+        let slash = match has_dot_segment(ask.key) {
+            false => "/",
+            true if self.is_cairn.load(Ordering::Relaxed) => "%2F",
+            true => bail!("a key with a `.` or `..` segment cannot be expressed in a URL for this store"),
+        };
         let mut url = self.base.clone();
-        let key = ask.key.split('/').map(uri_encode).collect::<Vec<_>>().join("/");
-        let place = if ask.bucket.is_empty() { String::new() } else { format!("{}/{key}", ask.bucket) };
+        let key = ask.key.split('/').map(uri_encode).collect::<Vec<_>>().join(slash);
+        let place = if ask.bucket.is_empty() { String::new() } else { format!("{}{slash}{key}", ask.bucket) };
         url.set_path(&format!("{}/{place}", self.base.path().trim_end_matches('/')));
         let pairs = ask.query.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value)));
         let query = pairs.collect::<Vec<_>>().join("&");
@@ -229,6 +238,7 @@ impl Store {
         // Strip the URL from errors, because it may hold a signature.
         let response = request.send().await.map_err(reqwest::Error::without_url);
         let response = response.with_context(|| format!("no response from {}", self.base))?;
+        self.is_cairn.store(Product::of(response.headers()) == Product::Cairn, Ordering::Relaxed);
         if response.status().is_success() {
             return Ok(response);
         }
@@ -272,6 +282,11 @@ impl Store {
             self.send(&S3Request { method: Method::GET, bucket, query, ..S3Request::default() }, b"").await?;
         Ok(Product::of(response.headers()))
     }
+}
+
+/// Whether `key` has a `.` or `..` segment. A [`Store`] sends such a key only after a response has shown it to be Cairn.
+pub fn has_dot_segment(key: &str) -> bool {
+    key.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
 /// Returns the `Content-MD5` header, which S3 requires for some documents.

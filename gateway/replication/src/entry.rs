@@ -1,13 +1,14 @@
 //! Sends the queue entries of one object key, in order, and reports each result.
 
-use cairn_gateway_remote::S3Request;
+use cairn_gateway_remote::{S3Request, has_dot_segment};
 use cairn_storage_api::meta::replication::{Change, Entry, Report, Sent};
+use cairn_storage_base::types::{UnixMillis, VersionId};
 use http::Method;
 
 use crate::failure::Failure;
 use crate::metadata;
 use crate::route::Route;
-use crate::source::{Source, Stored};
+use crate::source::{Object, STORAGE_CLASS, Source, Stored, is_gone};
 use crate::upload::{Written, upload};
 
 /// The result of sending the entries of one key.
@@ -59,14 +60,22 @@ async fn send_and_report(route: &Route, entry: &Entry) -> Result<Option<Written>
 
 /// Sends one entry. Returns the result to report, and what the destination created, if anything.
 pub(crate) async fn send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Written>), Failure> {
+    let result = read_and_send(route, entry).await;
+    if matches!(result, Err(Failure::Source(_))) && is_gone(route, &entry.id).await {
+        return Ok((Sent::Gone, None));
+    }
+    result
+}
+
+async fn read_and_send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Written>), Failure> {
     let source = Source::open(route, &entry.id).await?;
-    let written = match source.stored().await? {
+    let stored = source.stored().await?;
+    if has_dot_segment(source.key()) && !matches!(stored, Stored::Nothing) {
+        route.probe().await?;
+    }
+    let written = match stored {
         Stored::Nothing => return Ok((Sent::Gone, None)),
-        Stored::Marker { modified_ms } => {
-            let headers = source.origin_headers(modified_ms)?;
-            let request = S3Request { headers, ..route.request(Method::DELETE, source.key()) };
-            Written { etag: None, ..Written::of(route.send(&request, Vec::new()).await?.headers()) }
-        }
+        Stored::Marker { modified_ms } => send_marker(route, &source, modified_ms).await?,
         Stored::Object if entry.change == Change::Metadata => {
             let remote_version = entry.remote_version.clone();
             metadata::update(route, &source, &source.object().await?, remote_version.as_deref()).await?;
@@ -74,16 +83,45 @@ pub(crate) async fn send(route: &Route, entry: &Entry) -> Result<(Sent, Option<W
         }
         Stored::Object => {
             let object = source.object().await?;
-            let mut headers = object.headers(entry.storage_class.as_deref())?;
-            headers.extend(source.origin_headers(object.record.modified_ms)?);
-            let written = upload(route, &source, &object, headers).await?;
-            // Cairn ignores a repeat, along with any tags or lock that have changed since the first attempt.
+            let written = send_version(route, &source, &object, entry.storage_class.as_deref()).await?;
+            // Cairn ignores a repeat, along with any tags or lock that have changed since the first attempt. It is
+            // recognized here by its version ids, because a proxy may replace the `Server` header.
             let may_be_repeat = entry.failed || entry.queued_ms < route.leased_ms;
-            if written.is_cairn && written.version.is_some() && may_be_repeat && entry.revision != entry.id.version {
+            let ignores_repeats = written.version.as_ref().is_some_and(|id| id.parse::<VersionId>().is_ok());
+            if ignores_repeats && may_be_repeat && entry.revision != entry.id.version {
                 metadata::update(route, &source, &object, written.version.as_deref()).await?;
             }
             written
         }
     };
     Ok((Sent::Done { remote_version: written.version.clone() }, Some(written)))
+}
+
+async fn send_marker(route: &Route, source: &Source<'_>, modified_ms: UnixMillis) -> Result<Written, Failure> {
+    let headers = source.origin_headers(modified_ms)?;
+    let request = S3Request { headers, ..route.request(Method::DELETE, source.key()) };
+    match route.send(&request, Vec::new()).await {
+        Ok(response) => Ok(Written { etag: None, ..Written::of(response.headers()) }),
+        // Unlike S3, some stores refuse to delete a key that they do not have.
+        Err(failure) if failure.has_code("NoSuchKey") => Ok(Written { version: None, etag: None, is_cairn: false }),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Uploads a version. `class` is the rule's storage class. Without one the version keeps its own, if the target has it.
+async fn send_version(
+    route: &Route,
+    source: &Source<'_>,
+    object: &Object,
+    class: Option<&str>,
+) -> Result<Written, Failure> {
+    let mut headers = object.headers(class)?;
+    headers.extend(source.origin_headers(object.record.modified_ms)?);
+    let result = Box::pin(upload(route, source, object, headers.clone())).await;
+    let may_lack_class =
+        |failure: &Failure| failure.has_code("InvalidStorageClass") || failure.has_code("NotImplemented");
+    if class.is_none() && result.as_ref().is_err_and(may_lack_class) && headers.remove(STORAGE_CLASS).is_some() {
+        return Box::pin(upload(route, source, object, headers)).await;
+    }
+    result
 }

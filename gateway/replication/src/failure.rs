@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_remote::{code_of, is_throttled, status_of};
 use http::StatusCode;
 
@@ -40,15 +40,28 @@ impl Failure {
         }
     }
 
-    /// Whether the target responded with 404 for an object or version, as opposed to the bucket.
-    pub(crate) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Target(error)
-            if status_of(error) == Some(StatusCode::NOT_FOUND) && code_of(error) != Some("NoSuchBucket"))
+    /// Whether the same request may well succeed in a moment.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Source(error) => matches!(error.code, Code::ServiceUnavailable | Code::SlowDown),
+            Self::Target(error) => is_throttled(error) || self.is_ambiguous(),
+            Self::LeaseLost => false,
+        }
+    }
+
+    /// Whether the target responded with `status`.
+    pub(crate) fn has_status(&self, status: StatusCode) -> bool {
+        matches!(self, Self::Target(error) if status_of(error) == Some(status))
+    }
+
+    /// Whether the target responded with the S3 error `code`.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Target(error) if code_of(error) == Some(code))
     }
 
     /// Whether the request was signed for the wrong region. The client has then learned the right one.
     pub(crate) fn is_wrong_region(&self) -> bool {
-        matches!(self, Self::Target(error) if code_of(error) == Some("AuthorizationHeaderMalformed"))
+        self.has_code("AuthorizationHeaderMalformed")
     }
 }
 
@@ -78,7 +91,6 @@ impl fmt::Display for Failure {
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_protocol::error::Code;
     use cairn_gateway_remote::ErrorResponse;
 
     use super::*;

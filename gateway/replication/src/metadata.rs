@@ -4,7 +4,8 @@ use cairn_gateway_protocol::lock::{self, Asked};
 use cairn_gateway_protocol::xml::{Document, write_tagging};
 use cairn_gateway_remote::{S3Request, with_md5};
 use cairn_storage_api::meta::record::{LockMode, Retention};
-use http::Method;
+use cairn_storage_base::types::now_ms;
+use http::{HeaderValue, Method};
 
 use crate::failure::Failure;
 use crate::route::{Route, header};
@@ -42,27 +43,35 @@ pub(crate) async fn update(
         document.word("Status", lock::hold_name(hold));
         put(route, request(Method::PUT, "legal-hold"), document).await?;
     }
-    if let Some(retention) = object.lock.retention.filter(|wanted| !covers(of_copy.retention, *wanted)) {
+    let in_force = of_copy.retention.filter(|own| own.until_ms > now_ms());
+    if let Some(retention) = object.lock.retention.and_then(|wanted| strengthened(in_force, wanted)) {
         let mut document = Document::new("Retention");
         document.word("Mode", lock::mode_name(retention.mode));
         document.text("RetainUntilDate", &lock::format_until(retention.until_ms));
-        put(route, request(Method::PUT, "retention"), document).await?;
+        let mut request = request(Method::PUT, "retention");
+        // S3 requires this header even to change from governance to compliance.
+        if in_force.is_some_and(|own| own.mode != retention.mode) {
+            request.headers.insert("x-amz-bypass-governance-retention", HeaderValue::from_static("true"));
+        }
+        put(route, request, document).await?;
     }
     Ok(())
 }
 
 async fn put(route: &Route, mut request: S3Request<'_>, document: Document) -> Result<(), Failure> {
     let body = document.finish().into_bytes();
-    request.headers = with_md5(&body)?;
+    request.headers.extend(with_md5(&body)?);
     route.send(&request, body).await.map(drop)
 }
 
-/// Whether the copy's retention protects it at least as well as `wanted` would. A retention is never weakened at the
-/// destination, so that whoever may bypass it at the source cannot do so there. Some stores keep only whole seconds.
-fn covers(of_copy: Option<Retention>, wanted: Retention) -> bool {
-    of_copy.is_some_and(|own| {
-        own.until_ms / 1000 >= wanted.until_ms / 1000 && (own.mode == wanted.mode || own.mode == LockMode::Compliance)
-    })
+/// Returns the later date and the stricter mode of the two retentions, or `None` if the copy has both already. A
+/// retention is never weakened at the destination, so that whoever may bypass it at the source cannot do so there.
+fn strengthened(of_copy: Option<Retention>, wanted: Retention) -> Option<Retention> {
+    let Some(own) = of_copy else { return Some(wanted) };
+    let mode = if own.mode == LockMode::Compliance { own.mode } else { wanted.mode };
+    // Some stores keep only whole seconds.
+    let is_longer = wanted.until_ms / 1000 > own.until_ms / 1000;
+    (is_longer || mode != own.mode).then_some(Retention { mode, until_ms: own.until_ms.max(wanted.until_ms) })
 }
 
 #[cfg(test)]
@@ -70,14 +79,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_is_sent_only_if_it_protects_more() {
-        let governance = |seconds: u64| Retention { mode: LockMode::Governance, until_ms: seconds * 1000 };
-        let compliance = |seconds: u64| Retention { mode: LockMode::Compliance, until_ms: seconds * 1000 };
-        assert!(covers(Some(governance(2)), governance(2)));
-        assert!(covers(Some(governance(2)), governance(1)));
-        assert!(covers(Some(compliance(2)), governance(2)));
-        assert!(!covers(None, governance(1)));
-        assert!(!covers(Some(compliance(1)), compliance(2)));
-        assert!(!covers(Some(governance(2)), compliance(2)));
+    fn a_retention_is_only_ever_made_longer_or_stricter() {
+        let governance = |seconds: u64| Some(Retention { mode: LockMode::Governance, until_ms: seconds * 1000 });
+        let compliance = |seconds: u64| Some(Retention { mode: LockMode::Compliance, until_ms: seconds * 1000 });
+        for (of_copy, wanted, sent) in [
+            (None, governance(1), governance(1)),
+            (governance(2), governance(2), None),
+            (governance(2), governance(1), None),
+            (compliance(2), governance(2), None),
+            (compliance(1), compliance(2), compliance(2)),
+            (compliance(1), governance(2), compliance(2)),
+            (governance(2), compliance(1), compliance(2)),
+        ] {
+            assert_eq!(strengthened(of_copy, wanted.unwrap()), sent, "{of_copy:?} {wanted:?}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::BucketRecord;
 use cairn_storage_api::meta::replication::Destination;
 use cairn_storage_base::types::{GroupId, UnixMillis};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use reqwest::Response;
 use tokio_util::sync::CancellationToken;
 
@@ -83,8 +83,19 @@ impl Route {
         let query = version.map(|version| ("versionId", version.to_owned())).into_iter().collect();
         match self.send(&S3Request { query, ..self.request(Method::HEAD, key) }, Vec::new()).await {
             Ok(response) => Ok(Some(response.headers().clone())),
-            Err(failure) if failure.is_not_found() => Ok(None),
+            // The response to a HEAD has no error code. A 404 may concern the bucket, and a 400 the region.
+            Err(failure) if failure.has_status(StatusCode::NOT_FOUND) => self.probe().await.map(|()| None),
+            Err(failure) if failure.has_status(StatusCode::BAD_REQUEST) => self.probe().await.and(Err(failure)),
             Err(failure) => Err(failure),
+        }
+    }
+
+    /// Checks that the destination bucket exists. The client learns the target's region and software from the response.
+    pub(crate) async fn probe(&self) -> Result<(), Failure> {
+        let query = vec![("list-type", "2".to_owned()), ("max-keys", "1".to_owned())];
+        match self.send(&S3Request { query, ..self.request(Method::GET, "") }, Vec::new()).await {
+            Err(failure) if !failure.has_code("AccessDenied") => Err(failure),
+            _ => Ok(()),
         }
     }
 }

@@ -23,6 +23,8 @@ use md5::{Digest, Md5};
 
 use crate::route::Route;
 
+pub(crate) const STORAGE_CLASS: &str = "x-amz-storage-class";
+
 /// The most parts that one query returns.
 const PARTS_PER_PAGE: u32 = 1000;
 
@@ -181,7 +183,7 @@ impl Object {
         }
         lock::insert(&mut headers, self.lock.encode().as_ref());
         match class {
-            Some(class) => drop(headers.insert("x-amz-storage-class", value(class.to_owned())?)),
+            Some(class) => drop(headers.insert(STORAGE_CLASS, value(class.to_owned())?)),
             None => storage_class::insert(&mut headers, &self.record.attributes),
         }
         // Send only the kind of encryption. The target uses its own key, because key ids mean nothing there.
@@ -192,6 +194,14 @@ impl Object {
         }
         Ok(headers)
     }
+}
+
+/// Whether a queued version has been permanently deleted. This reveals nothing of it and so needs no authorization:
+/// otherwise a policy that denies reading the key would keep its entry queued for good.
+pub(crate) async fn is_gone(route: &Route, id: &EntryId) -> bool {
+    let (key, which) = (id.key.clone(), VersionSelector::Id(id.version));
+    let query = Query::Object { bucket: route.bucket.id, key, which, wanted: Wanted::Nothing, limit: 1 };
+    matches!(route.shared.client.query(route.group, query).await, Ok(Answer::Object { object: None, marker: None, .. }))
 }
 
 /// Returns the content headers and user metadata with the bytes that the client sent.

@@ -11,7 +11,8 @@ use cairn_gateway_protocol::xml::{Document, MAX_PARTS};
 use cairn_gateway_remote::{ErrorResponse, Product, S3Request, elements, short_body};
 use cairn_storage_api::meta::record::{ChecksumAlgorithm, ChecksumKind};
 use futures::{StreamExt, TryStreamExt, stream};
-use http::{HeaderMap, Method, StatusCode};
+use http::header::{CONTENT_LENGTH, ETAG};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use reqwest::{Body, Response};
 
@@ -28,6 +29,11 @@ const PART_LEN: u64 = 64 << 20;
 
 /// How many parts of one object are uploaded at once.
 const CONCURRENT_PARTS: usize = 4;
+
+/// How often a part is sent again after a transient failure, and the first delay, which doubles. An upload that fails
+/// starts again from its first part, so without these a large object might never pass an unreliable link.
+const PART_RETRIES: u32 = 5;
+const PART_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a target may take to assemble the parts.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -128,6 +134,10 @@ async fn put(
     let response = route.link.store.put(request, range.1, Body::wrap_stream(pieces)).await;
     let response =
         response.map_err(|error| read_error.lock().take().map_or(Failure::Target(error), Failure::Source))?;
+    // A web server at the wrong address may respond to everything with 200.
+    if !response.headers().contains_key(ETAG) {
+        return Err(anyhow!("the response to a PUT has no ETag; check that the target's URL is an S3 endpoint").into());
+    }
     let target = route.destination.target.clone();
     metrics::counter!("cairn_replication_sent_bytes_total", "target" => target).increment(range.1);
     Ok(response)
@@ -136,10 +146,12 @@ async fn put(
 async fn upload_parts(
     route: &Route,
     source: &Source<'_>,
-    headers: HeaderMap,
+    mut headers: HeaderMap,
     ranges: Vec<(u64, u64)>,
 ) -> Result<Written, Failure> {
     let key = source.key();
+    // Some stores and proxies refuse a POST without a length.
+    headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     let create = S3Request { headers, query: vec![("uploads", String::new())], ..route.request(Method::POST, key) };
     let created = short_body(route.send(&create, Vec::new()).await?).await?;
     let id = element(&created, "InitiateMultipartUploadResult", "UploadId")?;
@@ -169,7 +181,15 @@ async fn upload_part(
 ) -> Result<String, Failure> {
     let query = vec![("partNumber", number.to_string()), ("uploadId", id.to_owned())];
     let request = S3Request { query, ..route.request(Method::PUT, source.key()) };
-    let response = put(route, source, request, range, None).await?;
+    let mut retries = 0;
+    let response = loop {
+        match put(route, source, request.clone(), range, None).await {
+            Err(failure) if failure.is_transient() && retries < PART_RETRIES => {}
+            result => break result?,
+        }
+        tokio::time::sleep(PART_RETRY_DELAY * (1 << retries)).await;
+        retries += 1;
+    };
     Ok(header(response.headers(), "etag").context("the response to UploadPart has no ETag")?)
 }
 
