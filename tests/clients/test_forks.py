@@ -7,8 +7,11 @@ import os
 import pytest
 from account import policy, statement
 from expect import error
-from history import CHUNKED, MIB, Bucket, b, cairn, new_name, service, site  # noqa: F401
+from history import CHUNKED, MIB, Bucket, Cairn, b, cairn, new_name, service, site  # noqa: F401
 from test_annotations import Object
+from test_encryption import KINDS, KMS, reading
+from test_secrets import NEW, OLD, Store
+from tools import eventually
 
 
 def deny_reading(bucket, key):
@@ -108,3 +111,55 @@ def test_a_fork_needs_a_free_name_and_an_existing_snapshot(s3, cairn, b):
     assert "InvalidBucketName" in cairn.fails("fork", b, "UPPER")
     assert taken.keys() == [] and cairn.snapshots(b) == {}
     assert "0 objects" in cairn("fork", taken, name)
+
+
+def test_a_fork_stops_at_its_owners_quota_and_resumes_when_that_is_raised(site):
+    name = new_name()
+    keys = site.cluster.add_user(name)
+    s3, cairn = site.service.client(keys), Cairn(site.service.url, keys)
+    b, fork = Bucket.create(s3), Bucket(s3, new_name())
+    objects = b.fill({f"{number:02}": bytes(100) for number in range(20)})
+    site.root("quota", "--user", name, "--objects", "30")
+    eventually(lambda: site.root.json("quota", "--user", name)["counted"])
+    assert "QuotaExceeded" in cairn.fails("fork", b, fork)
+    assert site.root.json("quota", "--user", name)["used_objects"] == 30
+    site.root("quota", "--user", name, "--objects", "40")
+    assert cairn.json("fork", b, fork)["copied"] == 10
+    assert fork.contents() == objects
+
+
+def test_snapshots_and_forks_stay_readable_when_the_master_key_is_replaced(tmp_path):
+    store, kms = Store(tmp_path), tmp_path / "kms-keys"
+    kms.touch(mode=0o600)
+    kms.write_text(KMS)
+
+    def start(*master_keys):
+        service = store.start("--kms-key-file", str(kms), master_keys=master_keys)
+        return service.client(), Cairn(service.url, store.root)
+
+    try:
+        s3, cairn = start(OLD)
+        b, fork, second, unfinished = Bucket.create(s3), new_name(), new_name(), new_name()
+        for kind, options in KINDS.items():
+            b.put(kind, kind.encode(), **options)
+        cairn("snapshot", "create", b, "one")
+        cairn("fork", b, fork)
+        Bucket(s3, fork).put("own", b"own", **KINDS["s3"])
+        cairn("fork", fork, second)
+        deny_reading(b, "s3")
+        cairn.fails("fork", b, unfinished)
+        s3.delete_bucket_policy(Bucket=b.name)
+        for kind in KINDS:
+            del b[kind]
+
+        assert start(NEW, OLD)[1].json("key", "rotate")["locked"] == 0
+        s3, cairn = start(NEW)
+        cairn("fork", b, unfinished)
+        cairn("snapshot", "restore", b, "one")
+        for name in [b.name, b.at("one").name, fork, second, unfinished]:
+            for kind in KINDS:
+                assert s3.get_object(Bucket=name, Key=kind, **reading(kind))["Body"].read() == kind.encode(), name
+        assert Bucket(s3, second)["own"] == b"own"
+    finally:
+        for process in store.processes:
+            process.kill()

@@ -157,6 +157,7 @@ def test_the_audit_log_names_each_operation_its_snapshot_and_each_restored_key(a
     Cairn(account.url, keys).fails("snapshot", "delete", b, "one")
     fork = new_name()
     assert b.at("one")["open"] == b"open"
+    b["added"] = b"added"
     root("snapshot", "diff", b, "one")
     root("snapshot", "restore", b, "one")
     root("history", "window", b, "1h")
@@ -169,6 +170,9 @@ def test_the_audit_log_names_each_operation_its_snapshot_and_each_restored_key(a
     def lines():
         return [json.loads(line) for line in account.audit.read_text().split("\n")[:-1]]
 
+    def is_of_key(line):
+        return line.get("bucket") == b.name and "key" in line
+
     def logged(operation, **fields):
         wanted = {"operation": operation, "bucket": b.name, "allowed": True} | fields
         return any(wanted.items() <= line.items() for line in lines())
@@ -177,7 +181,9 @@ def test_the_audit_log_names_each_operation_its_snapshot_and_each_restored_key(a
     assert logged("DeleteSnapshot", user=name, allowed=False, status=403)
     assert logged("CreateSnapshot", target_snapshot="one")
     assert logged("DiffBucket") and logged("PutHistoryWindow")
-    assert logged("RestoreBucket", key="open") and logged("RestoreBucket", key="secret")
+    assert logged("RestoreBucket", action="s3:RewindBucket")
+    of_keys = {(line["key"], line["action"]) for line in lines() if line["operation"] == "RestoreBucket" and is_of_key(line)}
+    assert of_keys == {("added", "s3:DeleteObject"), ("open", "s3:PutObject"), ("secret", "s3:PutObject")}
     assert logged("PutSnapshotSchedule", target_schedule="daily") and logged("DeleteSnapshotSchedule")
     assert logged("ForkBucket", target_bucket=fork)
     assert logged("PurgeHistory", key="secret")

@@ -7,6 +7,7 @@ use cairn_gateway_core::identity::{Caller, Identity, Session};
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Level, Operation, Version};
 use cairn_gateway_protocol::table::ROWS;
+use cairn_gateway_protocol::xml::read_replication;
 use cairn_gateway_testing::{request_of, test_pass};
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::VersionSelector;
@@ -171,6 +172,46 @@ async fn a_policy_set_after_the_snapshot_denies_by_prefix_and_by_tag() {
         (vec!["secret/k".into(), "tagged".into()], &json!(false))
     );
     assert_eq!(world.get(&ann, "/fork/k").await, Err(Code::InvalidBucketState));
+}
+
+#[tokio::test]
+async fn a_deny_of_reading_versions_covers_the_past() {
+    let mut world = World::new().await;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    world.run("PUT /bucket?versioning", &[], versioning).await;
+    let leaked = world.run("PUT /bucket/leaked", &[], "old").await.header("x-amz-version-id").to_owned();
+    for (content, snapshot) in [("old", "old"), ("new", "new")] {
+        world.put("k", content).await;
+        world.put("secret/k", content).await;
+        world.snapshot(snapshot).await;
+        world.put("leaked", "new").await;
+    }
+    let by_id = json!({ "StringEquals": { "s3:VersionId": leaked } });
+    let denials =
+        [deny("s3:GetObjectVersion", SECRETS), with(deny("s3:GetObjectVersion", OBJECTS), "Condition", by_id)];
+    let caller = with_policy(&world.ann, &denials);
+
+    assert_eq!(world.get(&caller, "/bucket_at_old/k").await, old());
+    assert_eq!(world.get(&caller, "/bucket_at_new/leaked").await.unwrap(), "new");
+    for key in ["leaked", "secret/k"] {
+        assert_eq!(world.get(&caller, &format!("/bucket_at_old/{key}")).await, DENIED, "{key}");
+    }
+    assert_eq!(denied_keys(&world, &caller).await, ["leaked", "secret/k"]);
+    let step = world.call(&caller, "POST bucket/fork", json!({ "name": "past", "at": "old" })).await.unwrap();
+    assert_eq!(column(&step["failures"], "key"), ["leaked", "secret/k"]);
+    let step = world.call(&caller, "POST bucket/fork", json!({ "name": "present" })).await.unwrap();
+    assert_eq!(step["done"], true);
+}
+
+#[tokio::test]
+async fn a_deny_of_deleting_a_key_covers_purging_it() {
+    let mut world = world().await;
+    for action in ["s3:DeleteObject", "s3:DeleteObjectVersion"] {
+        let caller = with_policy(&world.ann, &[deny(action, SECRETS)]);
+        assert_eq!(world.code(&caller, "POST bucket/purge", json!({ "key": "secret/k" })).await, Code::AccessDenied);
+        world.call(&caller, "POST bucket/purge", json!({ "key": "k" })).await.unwrap();
+    }
+    assert_eq!(world.get(&world.ann.clone(), "/bucket_at_old/secret/k").await, old());
 }
 
 #[tokio::test]
@@ -354,5 +395,45 @@ async fn replication_reads_only_what_no_policy_denies_to_the_owner() {
         for key in ["secret/k", "tagged", "bens"] {
             assert_eq!(read(key).await.unwrap_err().code, Code::AccessDenied, "{action} {key}");
         }
+    }
+}
+
+#[tokio::test]
+async fn replication_rules_need_permission_to_read_every_object_that_they_could_cover() {
+    let world = World::new().await;
+    let ben = world.user("ben", &[]).await;
+    let row = ROWS.iter().find(|row| row.operation == Operation::PutBucketReplication).unwrap();
+    let may_replicate = async |statements: &[Value], prefix: &str| {
+        let statements = [&[allow(&["s3:PutReplicationConfiguration"])], statements].concat();
+        let mut request = request_of(with_policy(&ben, &statements));
+        request.bucket = "bucket".to_owned();
+        let gateway = &world.cluster.gateway;
+        let access = cairn_gateway_core::gate::admit(gateway, row, &request, &Version::Current).await.unwrap();
+        let rules = format!(
+            "<ReplicationConfiguration><Rule><Status>Enabled</Status><Prefix>{prefix}</Prefix><Destination>\
+             <Bucket>arn:aws:s3:::copy</Bucket></Destination></Rule></ReplicationConfiguration>"
+        );
+        let configuration = read_replication(rules.as_bytes(), &["site"]).unwrap();
+        access.admit_to_replicate(&access.found(), &configuration).is_ok()
+    };
+    let read = allow(&["s3:GetObject", "s3:GetObjectVersion"]);
+    assert!(may_replicate(std::slice::from_ref(&read), "").await);
+    assert!(!may_replicate(&[allow(&["s3:GetObject"])], "").await);
+    assert!(!may_replicate(&[with(read.clone(), "Resource", json!("arn:aws:s3:::bucket/*/*"))], "").await);
+    let unless_secret = json!({ "StringNotEquals": { "s3:ExistingObjectTag/class": "secret" } });
+    assert!(!may_replicate(&[with(read.clone(), "Condition", unless_secret)], "").await);
+
+    let two_tags = json!({ "StringEquals": { "s3:ExistingObjectTag/a": "1", "s3:ExistingObjectTag/b": "2" } });
+    for (denial, spares_others) in [
+        (deny("s3:GetObject", "arn:aws:s3:::bucket/secret/${aws:username}/*"), true),
+        (deny("s3:GetObject", "arn:aws:s3:*:*:bucket/secret/*"), true),
+        (with(deny("s3:GetObject", SECRETS), "Condition", two_tags), true),
+        (deny("s3:GetObjectVersionForReplication", SECRETS), true),
+        (deny("s3:GetObjectTagging", SECRETS), true),
+        (deny("kms:Decrypt", "arn:aws:kms:*:*:key/hr"), false),
+    ] {
+        let statements = [read.clone(), denial.clone()];
+        assert!(!may_replicate(&statements, "").await && !may_replicate(&statements, "secret/").await, "{denial}");
+        assert_eq!(may_replicate(&statements, "other/").await, spares_others, "{denial}");
     }
 }

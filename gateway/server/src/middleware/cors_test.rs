@@ -46,8 +46,10 @@ async fn preflight_requests_need_no_signature() {
     let (_fake, service) = setup();
     let origin = ("origin", "http://a.example");
     let method = ("access-control-request-method", "PUT");
-    let (status, allowed, body) = send_request(&service, "OPTIONS", "/with/k", &[origin, method]).await;
-    assert_eq!((status, allowed.as_str(), body.as_str()), (StatusCode::OK, origin.1, ""));
+    for uri in ["/with/k", "/with_at_snapshot/k"] {
+        let (status, allowed, body) = send_request(&service, "OPTIONS", uri, &[origin, method]).await;
+        assert_eq!((status, allowed.as_str(), body.as_str()), (StatusCode::OK, origin.1, ""), "{uri}");
+    }
     for (uri, headers, status, code) in [
         ("/with/k", &[method][..], StatusCode::BAD_REQUEST, "BadRequest"),
         ("/with/k", &[origin], StatusCode::BAD_REQUEST, "BadRequest"),

@@ -230,25 +230,27 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
     (
         "GET",
         "users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
-         user-quota/ben gc scrub upgrade unknown",
+         user-quota/ben gc scrub upgrade backup backup/sessions/1/groups/1/frames/0 backup/chunks/1/00 replication \
+         unknown",
     ),
     (
         "POST",
         "users users/ben/keys users/ben/disable users/carl/enable keys/rotate keys/K/secret keys/K/disable keys/K/enable \
          groups/g/disable groups/g/enable nodes/1/drain nodes/1/undrain nodes/1/remove disks/1/drain disks/1/undrain \
          disks/1/remove clock/reset config/gc-grace quota/annas user-quota/ben gc/groups gc/disks scrub/start \
-         fsck/objects fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify unknown",
+         fsck/objects fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify config/history-window \
+         backup/sessions backup/sessions/1/renew restore/key restore/buckets/b restore/buckets/b/steps unknown",
     ),
     (
         "PUT",
         "groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
-         groups/g/inline/p users/new keys/K unknown",
+         groups/g/inline/p users/new keys/K restore/chunks/1/00 unknown",
     ),
     ("PATCH", "users/ben groups/g keys/K unknown"),
     (
         "DELETE",
         "users/ben keys/K groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p \
-         users/ben/inline/p groups/g/inline/p quota/annas user-quota/ben unknown",
+         users/ben/inline/p groups/g/inline/p quota/annas user-quota/ben backup/sessions/1 restore/buckets/b unknown",
     ),
 ];
 
