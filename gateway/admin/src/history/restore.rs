@@ -94,6 +94,16 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Er
         Restore { access: &access, trail, options: &options, to, cursor, changes, failures, response_len: 0 };
     let result = Box::pin(restore.run()).await;
     let Restore { cursor, changes, failures, .. } = restore;
+    // Clients retry after a server error. Without the cursor they would take, and report, a second undo snapshot that
+    // already has some of the changes.
+    let has_new_undo = options.cursor.is_none() && cursor.undo.is_some();
+    let result = match result {
+        Err(error) if has_new_undo && error.code.status().is_server_error() => {
+            tracing::warn!(bucket = entry.name, %error, "failed to restore a page of keys; the next step retries it");
+            Ok(false)
+        }
+        result => result,
+    };
     // After a failed first step, the client has no cursor to go on with.
     let is_over = result.as_ref().map_or(options.cursor.is_none(), |is_done| *is_done);
     if let Some(pin) = cursor.pin.as_ref().filter(|_| is_over) {
