@@ -1,12 +1,16 @@
 """The console's timeline of a bucket, and its page about backup and replication."""
 
 import datetime
+import itertools
 import re
+import secrets
 import time
 
-from browser import chromium  # noqa: F401
-from console_site import fill, go, name, page, press, s3, site  # noqa: F401
+import pytest
+from browser import chromium, log_in, look, window  # noqa: F401
+from console_site import add, fill, go, name, page, press, s3, site  # noqa: F401
 from playwright.sync_api import expect
+from sites import Site
 from tools import eventually
 
 
@@ -119,4 +123,51 @@ def test_only_an_administrator_sees_backup_and_replication(page, site):
     assert go(page, "protection").status == (200 if site.is_root else 403)
     expect(page.get_by_text("No backup of this cluster has completed.")).to_have_count(int(site.is_root))
     expect(page.get_by_text("name no replication target")).to_have_count(int(site.is_root))
-    page.look("protection")
+
+
+@pytest.fixture
+def sites(tmp_path):
+    source, target = Site(tmp_path / "source"), Site(tmp_path / "target")
+    source.add_target("north", target.url, target.keys)
+    try:
+        yield source.start(), target.start()
+    finally:
+        source.kill()
+        target.kill()
+
+
+def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chromium, sites, tmp_path):
+    source, target = sites
+    for bucket, own in itertools.product(["invoices", "photos"], sites):
+        own.s3.create_bucket(Bucket=bucket)
+        own.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    with window(chromium, source.url) as page:
+        log_in(page, source.keys)
+        for bucket in ["invoices", "photos"]:
+            go(page, "settings", bucket=bucket, of="replication")
+            arn = f"arn:cairn:replication::north:{bucket}"
+            add(page, "Rule", {"Bucket ARN": arn, "Key prefix": "2025/", "Replicate delete markers": True})
+            press(page, "Save")
+        look(page, "settings-replication")
+        saved = source.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]
+        [rule] = saved["Rules"]
+        assert (rule["Status"], rule["Filter"], rule["Destination"]) == ("Enabled", {"Prefix": "2025/"}, {"Bucket": arn})
+        press(page, "Save")
+        assert source.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"] == saved
+
+        source.s3.put_object(Bucket="invoices", Key="2025/sent", Body=b"1")
+        source.wait_until_sent("invoices")
+        assert contents(target.s3, "invoices") == {"2025/sent": b"1"}
+        target.kill()
+        source.s3.put_object(Bucket="photos", Key="2025/waiting", Body=b"12345")
+        eventually(lambda: source.backlog("photos")["last_error"])
+        (key := tmp_path / "key").touch(0o600)
+        key.write_text(secrets.token_hex(32))
+        source.cairn("backup", tmp_path / "backup", "--key-file", key)
+
+        go(page, "cluster")
+        follow(page, "Backup and replication")
+        expect(page.get_by_text("Last completed backup:")).to_be_visible()
+        expect(page.get_by_role("listitem").filter(has_text="north/invoices")).to_contain_text("up to date")
+        expect(page.get_by_role("listitem").filter(has_text="north/photos")).to_contain_text("1 waiting (5 B)")
+        look(page, "protection")
