@@ -151,7 +151,11 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         look(page, "settings-replication")
         saved = source.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]
         [rule] = saved["Rules"]
-        assert (rule["Status"], rule["Filter"], rule["Destination"]) == ("Enabled", {"Prefix": "2025/"}, {"Bucket": arn})
+        assert (rule["Status"], rule["Filter"], rule["Destination"]) == (
+            "Enabled",
+            {"Prefix": "2025/"},
+            {"Bucket": arn},
+        )
         press(page, "Save")
         assert source.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"] == saved
 

@@ -202,8 +202,11 @@ fn print_config(config: &Value, json: bool) {
         println!("gc-grace           {}", time("gc_grace_ms"));
         println!("gc-pressure        {percent}");
         println!("gc-pressure-grace  {}", time("gc_pressure_grace_ms"));
-        if let Some(window) = crate::history::describe_default_window(config) {
-            println!("history-window     {window}");
+        if let Some(window_ms) = config["history_window_ms"].as_u64() {
+            let window = if window_ms == 0 { "off".to_owned() } else { time("history_window_ms") };
+            let is_partial = config["history_window_consistent"] == false;
+            let warning = if is_partial { " (not confirmed by every metadata group; set it again)" } else { "" };
+            println!("history-window     {window}{warning}");
         }
         println!("out-after          {}", time("out_after_ms"));
         // An older server does not have these.

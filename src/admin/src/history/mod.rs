@@ -18,7 +18,6 @@ use anyhow::Result;
 pub use self::arguments::Command;
 use self::arguments::{History, Snapshot};
 use self::moment::Moment;
-pub(crate) use self::window::describe_default_window;
 pub use self::window::{DEFAULT_WINDOW, set_default_window};
 
 /// Runs one of the history commands.

@@ -54,11 +54,6 @@ pub async fn set_default_window(endpoint: &Endpoint, value: &str, confirmation: 
     cluster::set_config_with(endpoint, DEFAULT_WINDOW, &format!("{window_ms}ms"), confirmation).await
 }
 
-/// Describes the default window in the cluster's settings, unless the server has no such setting.
-pub(crate) fn describe_default_window(config: &Value) -> Option<String> {
-    config["history_window_ms"].as_u64().map(length)
-}
-
 fn confirm_if_shorter(subject: &str, old_ms: u64, new_ms: u64) -> Result<()> {
     if new_ms >= old_ms {
         return Ok(());
