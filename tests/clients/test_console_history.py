@@ -1,5 +1,7 @@
 """The console's timeline of a bucket, and its page about backup and replication."""
 
+# ruff: noqa: F811
+
 import datetime
 import itertools
 import re
