@@ -82,7 +82,7 @@ def test_one_object_is_copied_back_and_usage_counts_what_history_keeps(page, s3,
     press(page, "Take snapshot")
     s3.delete_object(Bucket=name, Key="key")
     go(page, "usage", bucket=name)
-    expect(page.locator(".card").filter(has_text="Kept by history").locator("dd")).to_have_text("1 4 B")
+    expect(page.locator(".card").filter(has_text="Kept by history").locator("dd")).to_have_text("1 4 bytes")
 
     go(page, "object", bucket=f"{name}_at_monday", key="key")
     expect(page.locator("section").filter(has_text="Tags").locator("dd")).to_have_text("old")
@@ -175,5 +175,5 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         follow(page, "Backup and replication")
         expect(page.get_by_text("Last completed backup:")).to_be_visible()
         expect(page.get_by_role("listitem").filter(has_text="north/invoices")).to_contain_text("up to date")
-        expect(page.get_by_role("listitem").filter(has_text="north/photos")).to_contain_text("1 waiting (5 B)")
+        expect(page.get_by_role("listitem").filter(has_text="north/photos")).to_contain_text("1 waiting (5 bytes)")
         look(page, "protection")

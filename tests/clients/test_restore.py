@@ -293,7 +293,7 @@ def test_a_small_object_with_a_damaged_body_is_reported_and_not_counted_as_heale
     words = ["restore", *site.back_up().words, "--damaged", "--verify"]
     # The check writes the database's buffers to its files.
     assert site.cairn(*words, "--json")["damaged_metadata"] == 0
-    for path in (site.disks[0] / "meta" / "db").glob("*.sst"):
+    for path in (site.disks[0] / "meta" / "db").glob("*.blob"):
         if (at := path.read_bytes().find(bodies[4][:32])) >= 0:
             flip(path, at)
     refusal = site.cairn(*words, ok=False)

@@ -154,7 +154,7 @@ def test_changes_in_place_do_not_reach_a_snapshot_and_are_restored(s3, cairn, b)
     Object(s3, b.name, "annotated").put("note", b"new")
     b.append("appended", b"more")
     b["overwritten"] = body
-    s3.rename_object(Bucket=b.name, Key="elsewhere", RenameSource=f"{b}/renamed")
+    s3.rename_object(Bucket=b.name, Key="elsewhere", RenameSource="renamed")
     s3.delete_object_tagging(Bucket=b.name, Key="tagged")
     assert state(b.at("one")) == before
     assert {line["key"] for line in cairn.lines("snapshot", "diff", b, "one")} == {*keys, "elsewhere"}

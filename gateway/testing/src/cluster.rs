@@ -24,8 +24,8 @@ use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::types::{
-    ChunkId, ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeId, ROOT_GROUP,
-    UserId, now_ms,
+    ChunkId, ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Level, NodeId,
+    ROOT_GROUP, UserId, now_ms,
 };
 use cairn_storage_meta::{GroupStore, column_families};
 use futures::FutureExt;
@@ -82,6 +82,10 @@ impl Cluster {
         let root = |command| gateway.client(test_pass()).command(ROOT_GROUP, Command::Root(command));
         let map = ClusterMap::clone(&backend.map());
         root(RootCommand::FormCluster { map }).await.unwrap().unwrap();
+        for group in [ROOT_GROUP, GroupId(1), GroupId(2)] {
+            let raise = Command::SetLevel { level: Level::NEWEST };
+            gateway.client(test_pass()).command(group, raise).await.unwrap().unwrap();
+        }
         let user = UserRecord {
             id: UserId::random(),
             name: "ann".into(),

@@ -116,6 +116,8 @@ impl KeySet {
             | "PutObjectVersionAnnotation"
             | "DeleteObjectVersionAnnotation"
             | "DeleteObjectVersionTagging" => existing_version,
+            // AWS lists neither key, but a Deny by tag must keep an object from leaving the cluster.
+            "GetObjectVersionForReplication" => existing_version,
             // AWS lists keys of PutObject for BypassGovernanceRetention, but no operation that needs it uses one.
             _ => Self::NONE,
         }
