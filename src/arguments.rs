@@ -9,6 +9,7 @@ use cairn_cli_admin::gc::Gc;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
 use cairn_cli_admin::identities::{Group, Key, Policy, User};
 use cairn_cli_admin::redundancy::Confirmation;
+use cairn_cli_admin::storage_rules::Bucket;
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
 use cairn_cli_tools::bench::Bench;
@@ -142,6 +143,9 @@ pub enum Command {
     Config(Config),
     /// Show or set the quota of a bucket or user, and show its usage.
     Quota(Quota),
+    /// Show or set how a bucket deduplicates and compresses new objects.
+    #[command(subcommand)]
+    Bucket(Bucket),
     /// Benchmark Cairn or any other S3 endpoint.
     Bench(Bench),
     /// Show or reset the clock that each metadata group uses for expiry.
@@ -243,13 +247,14 @@ pub enum Config {
     ///
     /// A change that moves data first prints how much will move, and on a terminal asks for confirmation.
     Set {
-        /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window` or
-        /// `out-after`.
+        /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,
+        /// `out-after`, `dedup`, `average-chunk` or `compression`.
         #[arg(value_name = "NAME")]
         name: String,
         /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
-        /// `gc-pressure`, a disk usage threshold such as 90%, or off. Otherwise a duration such as 12h;
-        /// `history-window` may also be off.
+        /// `gc-pressure`, a disk usage threshold such as 90%, or off. For `dedup`, `average-chunk` and `compression`, a
+        /// value as for `cairn bucket set`; encrypted objects are neither deduplicated nor compressed. Otherwise a
+        /// duration such as 12h; `history-window` may also be off.
         value: String,
         #[command(flatten)]
         confirmation: Confirmation,

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_admin::{check, cluster, fault, gc, grants, history, identities, upgrade};
+use cairn_cli_admin::{check, cluster, fault, gc, grants, history, identities, storage_rules, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{endpoint, shutdown};
 use cairn_cli_tools::{bench, declare, import};
@@ -125,6 +125,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Config(config) => runtime.block_on(config::run(config)),
         Command::Bench(args) => runtime.block_on(bench::run(args)),
         Command::Quota(quota) => runtime.block_on(cluster::quota(quota)),
+        Command::Bucket(bucket) => runtime.block_on(storage_rules::run(bucket)),
         Command::Clock(clock) => runtime.block_on(cluster::clock(clock)),
         Command::Health { url, connection } => runtime.block_on(endpoint::health(&url, &connection)),
         Command::User(user) => runtime.block_on(identities::user(user)),

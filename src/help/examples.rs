@@ -77,6 +77,8 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Attach a policy to a group", "cairn policy attach uploads --group editors"),
     ("Create an access key that a policy restricts", "cairn key add alice --description backups --policy backups.json"),
     ("Let a user read a folder", "cairn grant alice read 's3://photos/2025/*'"),
+    ("Compress a bucket's new objects", "cairn bucket set logs --compression zstd"),
+    ("Share the unchanged parts of nightly dumps", "cairn bucket set backups --prefix dumps/ --dedup content"),
     ("Limit the size of a bucket", "cairn quota photos --bytes 100GiB"),
     ("Show the quota and usage of a user", "cairn quota --user alice"),
     ("Create buckets, users and policies from a file at startup", "cairn server ./data --apply state.toml"),

@@ -7,7 +7,7 @@ use super::section;
 /// Headings and their commands, in display order. `test_cli_coverage.py` recognizes a heading by its last word.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Server commands", &["server", "storage", "gateway"]),
-    ("Bucket and object commands", &["ls", "tree", "find", "stat", "du", "mb", "rb", "rm", "undo", "share"]),
+    ("Bucket and object commands", &["ls", "tree", "find", "stat", "du", "mb", "rb", "bucket", "rm", "undo", "share"]),
     ("Transfer commands", &["cp", "mv", "put", "get", "cat", "sync", "mirror", "diff", "import"]),
     ("History and backup commands", &["snapshot", "history", "rewind", "fork", "backup", "restore"]),
     ("Access commands", &["user", "group", "policy", "key", "grant", "revoke", "grants", "quota"]),

@@ -181,6 +181,22 @@ def fill_replication(store):
     eventually(lambda: store.backlogs() == {"sent": 0, "stuck": 2})
 
 
+def text(name):
+    """Compressible, and long enough for several frames and content-defined chunks."""
+    return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
+
+
+def fill_storage_rules(store):
+    """From level 4: a default rule, a bucket's rules, and compressed chunks with and without an incompressible frame."""
+    s3 = store.s3()
+    s3.create_bucket(Bucket="packed")
+    store.cairn("config", "set", "average-chunk", "64KiB")
+    store.cairn("bucket", "set", "packed", "--compression", "zstd")
+    store.cairn("bucket", "set", "packed", "--suffix", ".sql", "--dedup", "content")
+    s3.put_object(Bucket="packed", Key="dump.sql", Body=text("dump"))
+    s3.put_object(Bucket="packed", Key="mixed", Body=body("mixed", 131_072) + text("mixed"))
+
+
 def write(archive):
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
@@ -189,6 +205,7 @@ def write(archive):
             (directory / "ids.json").write_text(json.dumps(fill(store)))
             fill_history(store)
             fill_replication(store)
+            fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:
             assert store.process.stop() == 0

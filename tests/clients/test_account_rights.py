@@ -306,6 +306,8 @@ ROUTES = {
     "ExplainAccess": ["GET access"],
     "GetBucketQuota": ["GET quota/none"],
     "SetBucketQuota": ["DELETE quota/none"],
+    "GetStorageRules": ["GET storage-rules/none"],
+    "SetStorageRules": ["PUT storage-rules/none"],
     "GetUserQuota": ["GET user-quota/none"],
     "SetUserQuota": ["DELETE user-quota/none"],
     "Prometheus": ["GET metrics"],

@@ -8,7 +8,7 @@ import tarfile
 import pytest
 from botocore.exceptions import ClientError
 from conftest import Keys
-from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SSE_C, Store, body
+from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SSE_C, Store, body, text
 from tools import eventually
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
@@ -84,10 +84,24 @@ def check_replicas(s3):
         assert [marker["Key"] for marker in s3.list_object_versions(Bucket=bucket)["DeleteMarkers"]] == ["marker"]
 
 
+def check_storage_rules(store):
+    s3 = store.s3()
+    assert contents(s3, "packed") == {"dump.sql": text("dump"), "mixed": body("mixed", 131_072) + text("mixed")}
+    shown = json.loads(store.cairn("bucket", "show", "packed", "--json"))
+    assert shown["default"]["average_chunk"] == 65_536
+    assert [(rule["suffix"], rule["dedup"], rule["compression"]) for rule in shown["rules"]] == [
+        ("", None, "zstd"),
+        (".sql", "content", None),
+    ]
+    chunks = json.loads(store.cairn("explain", "s3://packed/dump.sql", "--json"))["chunks"]
+    assert len(chunks) > 3 and all(chunk["compressed"] for chunk in chunks)
+
+
 def check(store, ids, level):
     if level >= 4:
         check_history(store)
         check_replicas(store.s3())
+        check_storage_rules(store)
     check_objects(store.s3())
     check_versions_and_locks(store.s3(), ids)
     check_users(store, ids)
@@ -151,6 +165,7 @@ def test_older_data_gets_snapshots_and_backups_only_after_the_upgrade(unpacked, 
     level, store, ids = unpacked
     backup = store.directory / "backup"
     commands = [("snapshot", "create", "plain", "old"), ("backup", backup), ("config", "set", "history-window", "1d")]
+    commands += [("bucket", "set", "plain", "--compression", "zstd"), ("config", "set", "dedup", "content")]
     for command in commands:
         assert "cairn upgrade finish" in store.cairn(*command, ok=False)
     store.cairn("upgrade", "finish")

@@ -426,7 +426,7 @@ async fn run(shape: Shape, kinds: &[Fault], seed: u64, long_run: Option<u64>) {
     let s3 = testbed.cluster.s3();
     s3.create_bucket(super::workload::BUCKET).await;
     s3.create_bucket(FILLED).await;
-    s3.create_bucket(snapshots::BUCKET).await;
+    snapshots::create_bucket(&s3).await;
     Versions::create_bucket(&s3).await;
     let mut ledger = Ledger::new(s3.clone(), shape).await;
     let (mut values, mut deck, mut done) = ([0; KEYS], Vec::new(), BTreeMap::<Fault, (u32, Duration)>::new());

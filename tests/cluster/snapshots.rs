@@ -1,6 +1,7 @@
 //! A client that changes a bucket and takes snapshots of it during a fault. Afterwards each snapshot must equal the
 //! client's record of it, and so must the bucket once it is restored.
 //!
+//! The bucket has content-defined chunks and compression, and its large objects share most of their chunks.
 //! Overwrites are conditional and no key is created twice, so an attempt that arrives late changes nothing.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,17 +17,37 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::workload::{attempt, bytes, new_value};
-use crate::harness::S3;
+use super::workload::{self, attempt, new_value};
 use crate::harness::s3::elements;
+use crate::harness::{S3, body};
 
-pub const BUCKET: &str = "snapshotted";
+const BUCKET: &str = "snapshotted";
 const MAX_KEYS: usize = 5;
 /// Beyond this many snapshots, one is checked and deleted.
 const MAX_SNAPSHOTS: usize = 4;
 
 /// How long a request is repeated. Longer than any fault.
 const TIME_LIMIT: Duration = Duration::from_secs(400);
+
+const RULES: &str = r#"{"rules": [{"dedup": "content", "average_chunk": 262144, "compression": "zstd"}]}"#;
+/// The length of the content that large objects have in common. Some of its chunks are long enough to be coded.
+const COMMON_LEN: usize = 1 << 20;
+
+/// Creates the bucket with its storage rules.
+pub async fn create_bucket(s3: &S3) {
+    s3.create_bucket(BUCKET).await;
+    let client = Client { s3: s3.clone(), live: Contents::new(), snapshots: VecDeque::new() };
+    client.send("PUT", &format!("/_cairn/admin/v1/storage-rules/{BUCKET}"), &[], RULES.into(), StatusCode::OK).await;
+}
+
+/// Returns the object with this value. One in four ends in the common content, which shrinks by a quarter.
+fn bytes(value: u64) -> Vec<u8> {
+    let mut bytes = workload::bytes(value);
+    if value.is_multiple_of(4) {
+        bytes.extend(body(value / 4 % 3, COMMON_LEN).into_iter().map(|byte| byte % 64));
+    }
+    bytes
+}
 
 /// The value of each key.
 type Contents = BTreeMap<String, u64>;

@@ -20,6 +20,9 @@ pub enum ReadError {
     /// The object's chunk list ended before the requested range did.
     #[error("the object's chunk list ends before the requested range does")]
     Manifest,
+    /// The chunk exists, but is not the compressed form of as many bytes as the object's chunk list records.
+    #[error("failed to decompress a chunk")]
+    Compressed,
 }
 
 impl From<ReadError> for S3Error {
@@ -27,7 +30,9 @@ impl From<ReadError> for S3Error {
         match error {
             ReadError::Unavailable => Code::ServiceUnavailable.into(),
             ReadError::Busy => Code::SlowDown.into(),
-            ReadError::Lost | ReadError::Sealed | ReadError::Manifest => Code::InternalError.into(),
+            ReadError::Lost | ReadError::Sealed | ReadError::Manifest | ReadError::Compressed => {
+                Code::InternalError.into()
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Hashes an incoming body: BLAKE3 per chunk, and MD5, SHA-256 and the checksum over the whole body. Encryption happens
-//! after the body hashes and before BLAKE3. Long work runs off the async workers, one batch of the body's buffers at a
-//! time, in order.
+//! Hashes an incoming body: BLAKE3 per chunk, and MD5, SHA-256 and the checksum over the whole body. Encryption or
+//! compression happens after the body hashes and before BLAKE3. Long work runs off the async workers, one batch of the
+//! body's buffers at a time, in order.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::cipher::{DataKey, SEGMENT};
 use super::pool::Block;
+use crate::compression::{self, Packer};
 use crate::multi_md5::Md5;
 
 /// Batches of body data up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little
@@ -139,6 +140,14 @@ pub(crate) struct Hashed {
     pub hash: [u8; 32],
     /// The chunk's bytes, in order.
     pub pieces: Vec<Bytes>,
+    pub is_compressed: bool,
+}
+
+/// What is done to a body's bytes before they are stored.
+pub(crate) enum Transform {
+    None,
+    Encrypt(DataKey),
+    Compress(Packer),
 }
 
 struct Hashers {
@@ -148,42 +157,69 @@ struct Hashers {
     /// Total length of `pieces`, in bytes.
     length: usize,
     body: Digests,
-    key: Option<DataKey>,
+    transform: Transform,
     /// Whether encryption has failed, after which no further chunk is completed.
     is_broken: bool,
 }
 
 impl Hashers {
-    fn new(body: Digests, key: Option<DataKey>) -> Self {
-        Self { chunk: blake3::Hasher::new(), pieces: Vec::new(), length: 0, body, key, is_broken: false }
+    fn new(body: Digests, transform: Transform) -> Self {
+        Self { chunk: blake3::Hasher::new(), pieces: Vec::new(), length: 0, body, transform, is_broken: false }
     }
 
-    /// Hashes a batch of buffers. Without encryption the chunk hash comes first, so that the chunk is written while the
-    /// slower hashes run. With encryption the body hashes must see the plaintext first.
+    /// Hashes a batch of buffers. If they are stored unchanged the chunk hash comes first, so that the chunk is written
+    /// while the slower hashes run. Otherwise the body hashes must see the original bytes first.
     fn take(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>, turn: HashPermit) {
+        let is_changed = match &self.transform {
+            Transform::None => false,
+            Transform::Encrypt(_) => true,
+            Transform::Compress(_) => blocks.iter().any(|block| compression::may_shrink(block.as_ref())),
+        };
         let new = self.pieces.len();
         for mut block in blocks {
-            if let Some(key) = &self.key {
+            if is_changed {
                 self.body.update(block.as_ref());
-                if !block.seal(key, self.length / SEGMENT) {
-                    tracing::error!("failed to encrypt a chunk");
-                    self.is_broken = true;
-                }
             }
-            let piece = block.freeze();
-            self.chunk.update(&piece);
-            self.length += piece.len();
-            self.pieces.push(piece);
+            match &mut self.transform {
+                Transform::None => {}
+                Transform::Encrypt(key) => {
+                    if !block.seal(key, self.length / SEGMENT) {
+                        tracing::error!("failed to encrypt a chunk");
+                        self.is_broken = true;
+                    }
+                }
+                Transform::Compress(packer) if is_changed => {
+                    let len = packer.compress(block.as_mut());
+                    block.truncate(len);
+                }
+                Transform::Compress(packer) => packer.skip(block.as_ref().len()),
+            }
+            self.add(block.freeze());
         }
-        let unseen = if self.key.is_none() { self.pieces[new..].to_vec() } else { Vec::new() };
+        let unseen = if is_changed { Vec::new() } else { self.pieces[new..].to_vec() };
         if let Some(end) = end.filter(|_| !self.is_broken) {
-            let hashed = Hashed { hash: *self.chunk.finalize().as_bytes(), pieces: std::mem::take(&mut self.pieces) };
             // A dropped receiver means that the upload has already failed.
-            let _ = end.send(hashed);
-            self.chunk.reset();
-            self.length = 0;
+            let _ = end.send(self.end_chunk());
         }
         self.body.take(&unseen, turn);
+    }
+
+    fn add(&mut self, piece: Bytes) {
+        self.chunk.update(&piece);
+        self.length += piece.len();
+        self.pieces.push(piece);
+    }
+
+    fn end_chunk(&mut self) -> Hashed {
+        let index = if let Transform::Compress(packer) = &mut self.transform { packer.finish() } else { None };
+        let is_compressed = index.is_some();
+        if let Some(index) = index {
+            self.add(index);
+        }
+        let hash = *self.chunk.finalize().as_bytes();
+        self.chunk.reset();
+        self.length = 0;
+        Hashed { hash, pieces: std::mem::take(&mut self.pieces), is_compressed }
     }
 }
 
@@ -202,9 +238,9 @@ enum State {
 }
 
 impl Lane {
-    /// Creates the hashing pipeline for a body. If `key` is set, the pipeline also encrypts the chunks.
-    pub(super) fn new(body: Digests, key: Option<DataKey>, turns: HashPermits, size: Size) -> Self {
-        Self { state: State::Idle(Box::new(Hashers::new(body, key))), turns, size }
+    /// Creates the hashing pipeline for a body. It also applies `transform` to the chunks.
+    pub(super) fn new(body: Digests, transform: Transform, turns: HashPermits, size: Size) -> Self {
+        Self { state: State::Idle(Box::new(Hashers::new(body, transform))), turns, size }
     }
 
     /// Whether more buffers can be submitted for hashing without waiting for the previous ones.
@@ -281,7 +317,7 @@ mod tests {
     const BLOCKED_TIMEOUT: Duration = Duration::from_secs(1);
 
     fn lane(turns: &HashPermits, size: Size) -> Lane {
-        Lane::new(Digests::new(false, None), None, turns.clone(), size)
+        Lane::new(Digests::new(false, None), Transform::None, turns.clone(), size)
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,12 +1,14 @@
-//! The object data path. Writes: decode, verify, split into chunks, hash, erasure-code, place, send and count
-//! acknowledgements. Reads: choose a copy or shard, read ahead, reconstruct and verify.
+//! The object data path. Writes: decode, verify, split into chunks, compress, hash, erasure-code, place, send and
+//! count acknowledgements. Reads: choose a copy or shard, read ahead, reconstruct and verify.
 //!
 //! This crate makes nothing visible. It produces durable chunks and a [`NewBody`] that lists them, which the operation
 //! publishes with a metadata command. It knows nothing about buckets, object keys or XML.
 
+mod boundaries;
 mod cipher;
 #[cfg(test)]
 mod coded_test;
+mod compression;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -21,6 +23,8 @@ mod recent;
 mod repair_reports;
 mod response_budget;
 mod restore;
+#[cfg(test)]
+mod rules_test;
 mod settings;
 mod shared;
 mod since;
@@ -38,7 +42,7 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{ChunkId, GroupId, Level};
+use cairn_storage_base::types::{ChunkId, GroupId, Level, StorageRule};
 use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
@@ -61,7 +65,7 @@ use self::write::Writer;
 
 /// The data path of this process. One for each process; cheap to clone.
 #[derive(Clone)]
-pub struct DataPath(Arc<Shared>);
+pub struct DataPath(Arc<Shared>, StorageRule);
 
 impl DataPath {
     /// Creates the data path. The settings must be valid; see [`DataSettings::validate`].
@@ -71,7 +75,7 @@ impl DataPath {
 
     fn with_placement(client: Client, settings: DataSettings, place: PlacementFn) -> Self {
         let room = ResponseBudget::new(settings.read_pool_bytes);
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             client: client.clone(),
             pool: Pool::new(settings.pool_bytes),
             writer: Writer::new(client.clone(), place, &settings),
@@ -80,7 +84,20 @@ impl DataPath {
             turns: HashPermits::new(),
             hash_now: Notify::new(),
             settings,
-        }))
+        });
+        Self(shared, StorageRule::default())
+    }
+
+    /// Returns a handle to the same data path that stores unencrypted bodies under `rule`. A rule other than the default
+    /// needs cluster level 4.
+    #[must_use]
+    pub fn with_rule(&self, rule: StorageRule) -> Self {
+        Self(self.0.clone(), rule)
+    }
+
+    /// The cluster's default storage rule.
+    pub fn default_rule(&self) -> StorageRule {
+        self.0.client.map().storage_rule
     }
 
     /// The cluster level, which limits the formats that may be stored.
@@ -95,7 +112,7 @@ impl DataPath {
     /// `BadDigest`, `InvalidRequest`. Cluster errors: `SlowDown`, `StorageFull`, `ServiceUnavailable`, `InternalError`.
     pub async fn store(&self, group: GroupId, intake: Intake) -> Result<Stored, S3Error> {
         let (source, spec) = intake.split();
-        store::store(&self.0, group, source, spec).await
+        store::store(&self.0, group, source, spec, self.1).await
     }
 
     /// Stores data from within the cluster, as [`Self::store`] does a request body. Used for copies between metadata
@@ -110,7 +127,7 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<Stored, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
-        store::store(&self.0, group, Source::Stream(stream.boxed()), spec).await
+        store::store(&self.0, group, Source::Stream(stream.boxed()), spec, self.1).await
     }
 
     /// Stores the `len` bytes of a chunk from a backup unchanged, as copies or shards, and replaces damaged pieces of

@@ -176,6 +176,11 @@ impl Block {
         self.as_ref().len() >= self.limit
     }
 
+    /// Shortens the block to `len` bytes.
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.bytes.truncate(self.start + len);
+    }
+
     /// Encrypts the block as the piece of its chunk that begins at encryption segment `first`. Returns false on
     /// failure.
     pub(super) fn seal(&mut self, key: &DataKey, first: usize) -> bool {
@@ -190,6 +195,12 @@ impl Block {
 impl AsRef<[u8]> for Block {
     fn as_ref(&self) -> &[u8] {
         &self.bytes[self.start..]
+    }
+}
+
+impl AsMut<[u8]> for Block {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.bytes[self.start..]
     }
 }
 

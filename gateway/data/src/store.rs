@@ -7,18 +7,22 @@ use bytes::{Bytes, BytesMut};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::queue::Size;
-use cairn_storage_base::types::{ChunkId, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId};
+use cairn_storage_base::types::{
+    ChunkId, Compression, Dedup, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule,
+};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cipher::{plaintext_len, sealed_len};
-use super::hash::{Digests, Hashed, Hashes, Lane};
+use super::hash::{Digests, Hashed, Hashes, Lane, Transform};
 use super::intake::Source;
 use super::pool::{Block, Reservation};
 use super::write::Written;
 use super::{Shared, Since, Stored};
+use crate::boundaries::{Boundaries, WINDOW, can_afford_short_chunk};
+use crate::compression::Packer;
 use crate::intake::BodySpec;
 
 /// Size in bytes of an upload's next chunk after a partly filled one was stored to free the memory that a slow client
@@ -29,12 +33,16 @@ const SLOW_CHUNK: usize = 256 << 10;
 /// (`DataSettings::stall`).
 const SLOW_STALLS: u32 = 6;
 
+/// At most this many times more content-defined chunks are in flight than chunks of a fixed length.
+const MAX_SHORT_CHUNK_FACTOR: usize = 8;
+
 /// Reads, verifies and stores a whole body. Implements `DataPath::store`, which lists the errors.
 pub(crate) async fn store(
     shared: &Arc<Shared>,
     group: GroupId,
     mut source: Source,
     spec: BodySpec,
+    rule: StorageRule,
 ) -> Result<Stored, S3Error> {
     let digests = Digests::new(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
@@ -49,7 +57,7 @@ pub(crate) async fn store(
         let inline = NewBody::Inline { id: ManifestId::random(), bytes: bytes.freeze() };
         (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, Since::now()))
     } else {
-        let mut chunker = Chunker::new(shared.clone(), group, digests, &spec);
+        let mut chunker = Chunker::new(shared.clone(), group, digests, &spec, rule);
         chunker.take_all(&mut source, spec.is_exact).await?;
         let Chunker { lane, writes, taken: size, .. } = chunker;
         let hashes = lane.finish().await?;
@@ -106,7 +114,7 @@ fn too_long(is_exact: bool) -> S3Error {
 /// Returns the next chunk's length in bytes, at most `longest`, given the `remaining` bytes and the `chunks` written so
 /// far. Aims to use half of the maximum chunk count, leaving slack for chunks that end early. Returns `None` if the
 /// rest of the body cannot fit.
-fn chunk_len((preferred, longest): (usize, usize), remaining: u64, chunks: usize) -> Option<usize> {
+pub(crate) fn chunk_len((preferred, longest): (usize, usize), remaining: u64, chunks: usize) -> Option<usize> {
     let fits = |left: usize| (left > 0).then(|| remaining.div_ceil(left as u64)).filter(|len| *len <= longest as u64);
     let left = MAX_CHUNKS_PER_BODY.saturating_sub(chunks);
     let least = fits(left.saturating_sub(MAX_CHUNKS_PER_BODY / 2)).or_else(|| fits(left))?;
@@ -123,7 +131,24 @@ struct OpenChunk {
     filled: usize,
     /// The chunk is complete at this length, in bytes.
     goal: usize,
+    /// Set if the chunk ends earlier at a boundary in its content.
+    boundaries: Option<Boundaries>,
     since: Instant,
+}
+
+impl OpenChunk {
+    /// Searches the window that has just been filled. If it has a boundary, removes and returns the bytes after it.
+    fn split_at_boundary(&mut self) -> Option<Bytes> {
+        let block = self.block.as_mut()?;
+        let (_, window) = block.as_ref().split_last_chunk::<WINDOW>()?;
+        let rest = self.boundaries?.search(self.filled, window)?;
+        let kept = block.as_ref().len() - rest;
+        let rest = Bytes::copy_from_slice(&block.as_ref()[kept..]);
+        block.truncate(kept);
+        self.block.take_if(|_| kept == 0);
+        self.filled -= rest.len();
+        Some(rest)
+    }
 }
 
 /// Splits one body into chunks.
@@ -135,6 +160,7 @@ struct Chunker {
     taken: u64,
     chunks: usize,
     is_sealed: bool,
+    boundaries: Option<Boundaries>,
     /// Preferred and maximum plaintext bytes per chunk, after subtracting encryption overhead.
     chunk_size: usize,
     longest: usize,
@@ -148,22 +174,32 @@ struct Chunker {
 }
 
 impl Chunker {
-    fn new(shared: Arc<Shared>, group: GroupId, digests: Digests, spec: &BodySpec) -> Self {
+    fn new(shared: Arc<Shared>, group: GroupId, digests: Digests, spec: &BodySpec, rule: StorageRule) -> Self {
         let is_sealed = spec.key.is_some();
+        // The lengths of compressed and of content-defined chunks would reveal something about encrypted content.
+        let boundaries = (rule.dedup == Dedup::Content && !is_sealed).then(|| Boundaries::new(rule.average_chunk));
+        let transform = match (&spec.key, rule.compression) {
+            (Some(key), _) => Transform::Encrypt(key.clone()),
+            (None, Compression::Zstd) => Transform::Compress(Packer::default()),
+            (None, Compression::Off) => Transform::None,
+        };
         let [chunk_size, longest] =
             [shared.settings.chunk_size, MAX_CHUNK_LEN].map(|room| if is_sealed { plaintext_len(room) } else { room });
+        let chunk_size = boundaries.map_or(chunk_size, Boundaries::max_len);
+        let factor = boundaries.map_or(1, |_| (MAX_CHUNK_LEN / chunk_size).min(MAX_SHORT_CHUNK_FACTOR));
         Self {
-            writes: Writes::new(shared.clone(), group),
+            writes: Writes::new(shared.clone(), group, shared.settings.chunks_in_flight.saturating_mul(factor)),
             length: spec.length,
             taken: 0,
             chunks: 0,
             is_sealed,
+            boundaries,
             chunk_size,
             longest,
             target_len: chunk_size,
             open: None,
             unhashed: Vec::new(),
-            lane: Lane::new(digests, spec.key.clone(), shared.turns.clone(), Size::of(spec.length)),
+            lane: Lane::new(digests, transform, shared.turns.clone(), Size::of(spec.length)),
             shared,
         }
     }
@@ -176,7 +212,11 @@ impl Chunker {
             }
             self.writes.keep()?;
             while !piece.is_empty() {
-                self.fill(&mut piece).await?;
+                // These bytes are fewer than the shortest chunk, so they contain no further boundary.
+                let mut after_boundary = self.fill(&mut piece).await?;
+                while !after_boundary.is_empty() {
+                    self.fill(&mut after_boundary).await?;
+                }
             }
         }
         if is_exact && self.taken < self.length {
@@ -221,8 +261,9 @@ impl Chunker {
         self.end_chunk().await
     }
 
-    /// Moves bytes from the front of `piece` into the open chunk, at most to the end of a block.
-    async fn fill(&mut self, piece: &mut Bytes) -> Result<(), S3Error> {
+    /// Moves bytes from the front of `piece` into the open chunk, at most to the end of a block. If the chunk then turns
+    /// out to have ended earlier, returns the bytes that belong to the next one.
+    async fn fill(&mut self, piece: &mut Bytes) -> Result<Bytes, S3Error> {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
@@ -234,31 +275,37 @@ impl Chunker {
             Some(block) => block,
             None => open.block.insert(open.room.block(self.is_sealed).ok_or(Code::InternalError)?),
         };
-        let count = block.fill(piece, open.goal - open.filled);
+        let search_at = open.boundaries.map_or(usize::MAX, |boundaries| boundaries.next_search(open.filled));
+        let count = block.fill(piece, open.goal.min(search_at) - open.filled);
+        let is_full = block.is_full();
         open.filled += count;
-        self.taken += count as u64;
-        let (is_full, is_complete) = (block.is_full(), open.filled >= open.goal);
+        let rest = if open.filled == search_at { open.split_at_boundary().unwrap_or_default() } else { Bytes::new() };
+        self.taken = self.taken + count as u64 - rest.len() as u64;
+        let is_complete = open.filled >= open.goal || !rest.is_empty();
         if is_full {
             self.unhashed.extend(open.block.take());
         }
         if is_complete {
             self.target_len = self.target_len.saturating_mul(2).min(self.chunk_size);
-            return self.end_chunk().await;
-        }
-        if is_full && self.lane.is_idle() && !self.writes.is_backed_up()? {
+            self.end_chunk().await?;
+        } else if is_full && self.lane.is_idle() && !self.writes.is_backed_up()? {
             self.lane.feed(std::mem::take(&mut self.unhashed)).await?;
         }
-        Ok(())
+        Ok(rest)
     }
 
     async fn open_chunk(&mut self) -> Result<OpenChunk, S3Error> {
-        let lengths = (self.target_len, self.longest);
-        let goal = chunk_len(lengths, self.length - self.taken, self.chunks).ok_or(Code::EntityTooLarge)?;
+        let remaining = self.length - self.taken;
+        let boundaries = self.boundaries.filter(|_| can_afford_short_chunk(remaining, self.chunks));
+        let goal = match boundaries {
+            Some(_) => usize::try_from(remaining).map_or(self.target_len, |remaining| remaining.min(self.target_len)),
+            None => chunk_len((self.target_len, self.longest), remaining, self.chunks).ok_or(Code::EntityTooLarge)?,
+        };
         let room = if self.is_sealed { sealed_len(goal) } else { goal };
         let form = self.shared.client.map().layout.form_for(u32::try_from(room).map_err(|_| Code::InternalError)?);
         let reserved = self.shared.pool.reserve_chunk(room, form, self.shared.settings.pool_wait).await;
         let (room, parity) = reserved.ok_or(Code::SlowDown)?;
-        Ok(OpenChunk { room, parity, block: None, filled: 0, goal, since: Instant::now() })
+        Ok(OpenChunk { room, parity, block: None, filled: 0, goal, boundaries, since: Instant::now() })
     }
 
     /// Ends the open chunk and starts writing it.
@@ -285,6 +332,7 @@ struct Writes {
     shared: Arc<Shared>,
     group: GroupId,
     tasks: JoinSet<Result<(usize, Written), S3Error>>,
+    max_in_flight: usize,
     started: usize,
     done: Vec<(usize, Written)>,
     /// When the finished chunks' protection from garbage collection was last renewed, and the task that renews it.
@@ -293,9 +341,18 @@ struct Writes {
 }
 
 impl Writes {
-    fn new(shared: Arc<Shared>, group: GroupId) -> Self {
+    fn new(shared: Arc<Shared>, group: GroupId, max_in_flight: usize) -> Self {
         let (kept, touch_interval_ms) = ((Since::now(), None), shared.writer.touch_interval_ms());
-        Self { shared, group, tasks: JoinSet::new(), started: 0, done: Vec::new(), kept, touch_interval_ms }
+        Self {
+            shared,
+            group,
+            tasks: JoinSet::new(),
+            max_in_flight,
+            started: 0,
+            done: Vec::new(),
+            kept,
+            touch_interval_ms,
+        }
     }
 
     /// Periodically renews the finished chunks' protection from garbage collection, so that a slow upload does not lose
@@ -318,16 +375,17 @@ impl Writes {
         parity: Option<Reservation>,
     ) -> Result<(), S3Error> {
         let length = u32::try_from(length).map_err(|_| Code::InternalError)?;
-        while self.tasks.len() >= self.shared.settings.chunks_in_flight {
+        while self.tasks.len() >= self.max_in_flight {
             self.wait_for_one().await?;
         }
         let (shared, group, place) = (self.shared.clone(), self.group, self.started);
         self.started += 1;
         self.tasks.spawn(async move {
-            let Hashed { hash, pieces } = hashed.await.map_err(|_| Code::InternalError)?;
+            let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
             shared.reader.recent.keep(id, &pieces);
-            Ok((place, shared.writer.write(id, pieces, length, parity).await?))
+            let written = shared.writer.write(id, pieces, length, parity).await?;
+            Ok((place, if is_compressed { written.compressed() } else { written }))
         });
         Ok(())
     }
@@ -336,7 +394,7 @@ impl Writes {
     /// two.
     fn is_backed_up(&mut self) -> Result<bool, S3Error> {
         self.collect_finished()?;
-        Ok(self.tasks.len() >= self.shared.settings.chunks_in_flight.max(2))
+        Ok(self.tasks.len() >= self.max_in_flight.max(2))
     }
 
     fn collect_finished(&mut self) -> Result<(), S3Error> {

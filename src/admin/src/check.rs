@@ -153,7 +153,13 @@ fn render(object: &Value) -> String {
     for chunk in array(object, "chunks") {
         let scheme = chunk["form"].as_str().filter(|form| *form != "copies");
         let coded = scheme.map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
-        out += &format!("\nChunk {} at {}, {} bytes{coded}\n", text(chunk, "hash"), chunk["offset"], chunk["length"]);
+        let stored = match &chunk["stored_length"] {
+            length if chunk["compressed"] == true => format!(", compressed to {length}"),
+            length if length.is_u64() && *length != chunk["length"] => format!(", {length} encrypted"),
+            _ => String::new(),
+        };
+        let (hash, offset, length) = (text(chunk, "hash"), &chunk["offset"], &chunk["length"]);
+        out += &format!("\nChunk {hash} at {offset}, {length} bytes{stored}{coded}\n");
         for copy in array(chunk, "copies") {
             let elsewhere = match (copy["home"] == true, copy["form"] == chunk["form"]) {
                 (true, _) => "",

@@ -12,6 +12,7 @@ use http::Method;
 use serde_json::Value;
 
 use crate::redundancy::{self, Confirmation};
+use crate::storage_rules;
 
 const API: &str = "/_cairn/admin/v1";
 /// Width of a disk usage bar, in characters.
@@ -179,6 +180,8 @@ pub async fn set_config_with(endpoint: &Endpoint, name: &str, value: &str, confi
     );
     let query = if name == "gc-pressure" {
         format!("percent={}", uri_encode(value.strip_suffix('%').unwrap_or(value)))
+    } else if storage_rules::SETTINGS.contains(&name) {
+        format!("value={}", uri_encode(value))
     } else {
         let time =
             humantime::parse_duration(value).with_context(|| format!("{value:?} is not a duration, such as 12h"))?;
@@ -213,6 +216,7 @@ fn print_config(config: &Value, json: bool) {
         for name in redundancy::SETTINGS.into_iter().filter(|name| !config[name].is_null()) {
             println!("{name:<19}{}", config[name].as_str().map_or_else(|| config[name].to_string(), str::to_owned));
         }
+        print!("{}", storage_rules::describe_default(config));
     }
 }
 
@@ -301,6 +305,7 @@ fn render(status: &Value) -> String {
             figure(&group["queued_repairs"]),
         );
     }
+    out += &storage_rules::describe_space(status);
     let count = |field: &str| status[field].as_u64().unwrap_or(0);
     let (queued, misplaced) = (count("queued_repairs").saturating_sub(count("lost_chunks")), count("misplaced"));
     if queued + misplaced > 0 && status["health"] != "healthy" {

@@ -9,4 +9,5 @@ pub mod grants;
 pub mod history;
 pub mod identities;
 pub mod redundancy;
+pub mod storage_rules;
 pub mod upgrade;

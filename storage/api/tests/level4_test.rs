@@ -2,11 +2,13 @@
 #![cfg(test)]
 
 use std::fmt::{Debug, Write};
+use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Attributes, Label};
-use cairn_storage_base::types::Level;
+use cairn_storage_api::meta::{Command, RootCommand};
+use cairn_storage_base::types::{Compression, Level};
 use cairn_storage_testing::{level4, samples};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -57,4 +59,25 @@ fn a_replication_label_raises_the_level_of_an_older_command() {
         marked += 1;
     }
     assert!(marked >= 4, "only {marked} samples carry labels");
+}
+
+#[test]
+fn a_compressed_chunk_or_a_default_rule_raises_the_level_of_an_older_command() {
+    let mut raised = 0;
+    for mut command in samples::commands() {
+        match &mut command {
+            Command::PutObject { body: NewBody::Chunks { chunks, .. }, .. }
+            | Command::PutPart { body: NewBody::Chunks { chunks, .. }, .. }
+            | Command::AppendObject { body: NewBody::Chunks { chunks, .. }, .. } => {
+                chunks[0].compressed_len = Some(NonZeroU32::MIN);
+            }
+            Command::Root(RootCommand::FormCluster { map } | RootCommand::ReplaceMap { map, .. }) => {
+                map.storage_rule.compression = Compression::Zstd;
+            }
+            _ => continue,
+        }
+        assert_eq!(command.level(), Level::V4, "{command:?}");
+        raised += 1;
+    }
+    assert!(raised >= 3, "only {raised} samples carry chunks or a map");
 }

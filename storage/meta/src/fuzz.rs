@@ -124,7 +124,7 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
         bucket_v1,
         seed(3, &header(ManifestKind::Chunks)),
         seed(3, &header(ManifestKind::Parts { count: 300, index: vec![(1, place)] })),
-        seed(4, &ChunkPage(vec![ChunkEntry { hash: [8; 32], len: 8 << 20 }; 2])),
+        seed(4, &ChunkPage(vec![ChunkEntry::new([8; 32], 8 << 20); 2])),
         seed(5, &PartPage(vec![entry])),
         seed(7, &UploadHandle { initiated_ms: 1 << 40 }),
         seed(8, &samples::upload()),

@@ -276,7 +276,7 @@ impl Walk<'_> {
                 if self.spans.len() == self.limit || offset > self.last {
                     return Ok(());
                 }
-                self.spans.push(ChunkSpan { offset, hash: chunk.hash, len: chunk.len });
+                self.spans.push(chunk.at(offset));
                 wanted = end;
             }
         }

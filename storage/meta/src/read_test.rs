@@ -14,7 +14,7 @@ fn layout(parts: &[(ManifestId, Vec<u32>)]) -> Vec<ChunkSpan> {
     let mut out = Vec::new();
     for (id, lens) in parts {
         for (place, len) in lens.iter().enumerate() {
-            out.push(ChunkSpan { offset, hash: hash(*id, place), len: *len });
+            out.push(ChunkSpan { offset, hash: hash(*id, place), len: *len, compressed_len: None });
             offset += u64::from(*len);
         }
     }

@@ -88,7 +88,7 @@ impl Load {
             for (word, bytes) in hash.chunks_exact_mut(8).enumerate() {
                 bytes.copy_from_slice(&self.random((place << 8) + (number << 3) + word as u64).to_be_bytes());
             }
-            ChunkEntry { hash, len: 8 << 20 }
+            ChunkEntry::new(hash, 8 << 20)
         };
         let body = NewBody::Chunks {
             id: ManifestId(id),

@@ -288,8 +288,7 @@ pub(crate) fn hash(id: ManifestId, place: usize) -> [u8; 32] {
 
 /// Returns a body of chunks with these lengths, acknowledged by all three assigned disks, and its size.
 pub(crate) fn chunks(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
-    let chunks: Vec<_> =
-        lens.iter().enumerate().map(|(place, len)| ChunkEntry { hash: hash(id, place), len: *len }).collect();
+    let chunks: Vec<_> = lens.iter().enumerate().map(|(place, len)| ChunkEntry::new(hash(id, place), *len)).collect();
     let body = NewBody::Chunks {
         id,
         acknowledged: vec![0b111; chunks.len()],

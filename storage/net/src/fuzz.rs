@@ -130,7 +130,7 @@ fn queries() -> Vec<Query> {
 fn answers() -> Vec<Answer> {
     let settings = Some(300);
     let part = PartOfObject { number: 1, count: 2, checksum: Some(samples::checksum()) };
-    let spans = vec![ChunkSpan { offset: 1 << 33, hash: [8; 32], len: 8 << 20 }];
+    let spans = vec![ChunkSpan { offset: 1 << 33, hash: [8; 32], len: 8 << 20, compressed_len: None }];
     let bytes = WantedBytes::Chunks { spans, first: 1, last: 2, part: Some(part) };
     let object = ObjectAnswer { record: samples::version(), bytes };
     let key = ListEntry::Key("k".to_owned(), samples::version());

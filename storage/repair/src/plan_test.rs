@@ -156,7 +156,7 @@ impl Model {
     fn commit(&self) -> Command {
         let body = NewBody::Chunks {
             id: ManifestId(u128::from(self.index).to_be_bytes()),
-            chunks: vec![ChunkEntry { hash: HASH, len: 5 }],
+            chunks: vec![ChunkEntry::new(HASH, 5)],
             disks: vec![DiskId([1; 16])],
             acknowledged: vec![1],
             homes: vec![1],

@@ -161,9 +161,9 @@ pub async fn settle_once(
     if let Some(recovery) = recovery {
         recovery.leave_out(&mut new);
     }
-    // `cairn recover` may have lost the log entry that allowed this layout.
-    if new.layout.level() > roots.layout.level() {
-        view.client.command(ROOT_GROUP, Command::SetLevel { level: new.layout.level() }).await??;
+    // `cairn recover` may have lost the log entry that allowed this map.
+    if new.level() > roots.level() {
+        view.client.command(ROOT_GROUP, Command::SetLevel { level: new.level() }).await??;
     }
     if new != roots {
         control::replace_map(view, roots.epoch, new).await?;

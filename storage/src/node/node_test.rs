@@ -84,7 +84,7 @@ pub(super) async fn put_on(
     }
     let body = NewBody::Chunks {
         id: ManifestId::random(),
-        chunks: vec![ChunkEntry { hash: chunk.hash, len: data.len() as u32 }],
+        chunks: vec![ChunkEntry::new(chunk.hash, data.len() as u32)],
         disks: disks.to_vec(),
         acknowledged: vec![acknowledged],
         homes: vec![(1 << disks.len()) - 1],

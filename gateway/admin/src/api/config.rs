@@ -6,6 +6,9 @@
 //! `POST .../config/history-window?ms=N` sets the default history window of buckets, and 0 turns it off. Each metadata
 //! group stores a copy. `"history_window_ms"` is the longest of them, and `"history_window_consistent"` says whether
 //! all groups responded with the same. Both are `null` below cluster level 4.
+//!
+//! `POST .../config/dedup`, `.../average-chunk` and `.../compression` with `?value=` change the default storage rule,
+//! which the JSON has as `"dedup"`, `"average_chunk"` (in bytes) and `"compression"`.
 
 use std::time::Duration;
 
@@ -16,6 +19,8 @@ use cairn_storage_api::meta::history::{HistoryAnswer, HistoryCommand, HistoryQue
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Level, Pressure, PressureChange};
 use serde_json::{Value, json};
+
+use super::storage_rules;
 
 /// The maximum number of attempts to change the cluster map when concurrent changes conflict.
 pub const ATTEMPTS: usize = 5;
@@ -33,6 +38,16 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
     if name == "history-window" {
         return set_history_window(gateway, pass, value).await;
     }
+    if storage_rules::SETTINGS.contains(&name) {
+        storage_rules::check_level(gateway)?;
+        let value = value.unwrap_or_default();
+        let map =
+            change_map(gateway, pass, |map| storage_rules::change_default(&mut map.storage_rule, name, value)).await?;
+        tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
+        // This gateway's next write must already follow the new rule.
+        gateway.client(pass).refreshed_map().await;
+        return Ok(render(gateway, pass, &map, &pressure(gateway, pass).await?).await);
+    }
     if name == "gc-pressure" {
         let rule = "The value of gc-pressure must be from 0% to 100%, or off.";
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
@@ -40,8 +55,8 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         return change_pressure(gateway, pass, PressureChange::Percent(percent), rule).await;
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
-        let message = "There is no such setting; choose failures, gc-grace, gc-pressure, gc-pressure-grace, \
-                       history-window, out-after, placement or redundancy.";
+        let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
+                       gc-pressure, gc-pressure-grace, history-window, out-after, placement or redundancy.";
         return Err(S3Error::with(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
@@ -51,20 +66,31 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         let rule = "The duration must be at least an hour, to protect uploads and downloads in progress.";
         return change_pressure(gateway, pass, PressureChange::GraceMs(ms), rule).await;
     }
-    for _ in 0..ATTEMPTS {
-        let mut map = newest(gateway, pass).await?;
-        let expected = map.epoch;
+    let change = |map: &mut ClusterMap| {
         match name {
             "gc-grace" => map.settings.gc_grace_ms = Some(ms),
             _ => map.settings.out_after_ms = Some(ms),
         }
-        match gateway.root_command(pass, RootCommand::ReplaceMap { expected, map }).await? {
-            Ok(Outcome::Map(map)) => {
-                tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
-                let pressure = pressure(gateway, pass).await?;
-                notify_groups(gateway, pass, &map, Grace::of(&map.settings, &pressure)).await;
-                return Ok(render(gateway, pass, &map, &pressure).await);
-            }
+        Ok(())
+    };
+    let map = change_map(gateway, pass, change).await?;
+    tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
+    let pressure = pressure(gateway, pass).await?;
+    notify_groups(gateway, pass, &map, Grace::of(&map.settings, &pressure)).await;
+    Ok(render(gateway, pass, &map, &pressure).await)
+}
+
+/// Applies `change` to the newest cluster map, and returns the committed result.
+async fn change_map(
+    gateway: &Gateway,
+    pass: Pass,
+    change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
+) -> Result<Box<ClusterMap>, S3Error> {
+    for _ in 0..ATTEMPTS {
+        let mut map = newest(gateway, pass).await?;
+        change(&mut map)?;
+        match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map }).await? {
+            Ok(Outcome::Map(map)) => return Ok(map),
             Err(Rejection::MapChanged) => {}
             _ => return Err(unexpected("ReplaceMap")),
         }
@@ -169,6 +195,9 @@ pub fn placement_name(layout: &DataLayout) -> &'static str {
 pub async fn render(gateway: &Gateway, pass: Pass, map: &ClusterMap, pressure: &Pressure) -> Value {
     let (history_window_ms, history_window_consistent) = history_window(gateway, pass, map).await;
     json!({
+        "average_chunk": map.storage_rule.average_chunk,
+        "compression": map.storage_rule.compression,
+        "dedup": map.storage_rule.dedup,
         "failures": map.layout.failures,
         "placement": placement_name(&map.layout),
         "redundancy": map.layout.redundancy.to_string(),

@@ -38,11 +38,12 @@ struct Counts {
     corrupt: usize,
 }
 
-/// Returns the status from [`cluster::status`], extended with the damage that the disks have recorded.
+/// Returns the status from [`cluster::status`], extended with the disks' recorded damage and their use of space.
 pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     let mut status = cluster::status(gateway, pass).await?;
     let client = gateway.client(pass);
     add_damage_report(client, &client.map(), &mut status).await;
+    status["space"] = super::storage_rules::space(client, &status).await;
     Ok(status)
 }
 

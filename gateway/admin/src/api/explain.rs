@@ -2,9 +2,10 @@
 //!
 //! The response describes the current version and up to [`CHUNKS`] chunks from byte `offset` on. Each copy is read and
 //! verified on its disk: `{"bucket", "key", "group", "etag", "size", "modified", "inline", "chunks": [{"offset",
-//! "length", "hash", "form", "spare", "copies": [{"disk", "node", "home", "state", "form", "shard"}]}], "next",
-//! "nodes": [{"node", "lost", "last_copy", "groups"}]}`.
+//! "length", "stored_length", "compressed", "hash", "form", "spare", "copies": [{"disk", "node", "home", "state",
+//! "form", "shard"}]}], "next", "nodes": [{"node", "lost", "last_copy", "groups"}]}`.
 //!
+//! `stored_length` is a chunk's length after compression or encryption, and before redundancy.
 //! `form` is `copies` or a scheme such as `4+2`. Shards are listed under `copies`, with their index in `shard`.
 //! `spare` is the number of further pieces whose loss the chunk survives, or `null` if it is unreadable.
 //!
@@ -18,10 +19,11 @@ use std::collections::BTreeMap;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
+use cairn_gateway_data::sealed_len;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Body, ChunkSpan, VersionSelector};
+use cairn_storage_api::meta::record::{Body, ChunkSpan, Label, VersionSelector};
 use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, NodeId, ROOT_GROUP};
 use serde_json::{Value, json};
@@ -79,6 +81,7 @@ pub async fn explain(gateway: &Gateway, pass: Pass, request: &Request) -> Result
         let command = Command::QueueRepair { hashes: corrupt, known: Vec::new() };
         gateway.client(pass).command(entry.group, command).await?.map_err(|_| unexpected("QueueRepair"))?;
     }
+    let is_encrypted = record.attributes.label(Label::Encryption).is_some();
     let end = spans.last().map_or(record.size, |span| span.offset + u64::from(span.len));
     Ok(json!({
         "bucket": bucket,
@@ -88,13 +91,13 @@ pub async fn explain(gateway: &Gateway, pass: Pass, request: &Request) -> Result
         "size": record.size,
         "modified": iso_8601(record.modified_ms),
         "inline": matches!(record.body, Body::Inline(_)),
-        "chunks": spans.iter().zip(&copies).map(|(span, copies)| chunk(&map, span, copies)).collect::<Vec<_>>(),
+        "chunks": spans.iter().zip(&copies).map(|(span, copies)| chunk(&map, span, is_encrypted, copies)).collect::<Vec<_>>(),
         "next": (end < record.size && !spans.is_empty()).then_some(end),
         "nodes": nodes(&map, entry.group, &copies, |disk| gateway.client(pass).is_up(disk)),
     }))
 }
 
-fn chunk(map: &ClusterMap, span: &ChunkSpan, copies: &Copies) -> Value {
+fn chunk(map: &ClusterMap, span: &ChunkSpan, is_encrypted: bool, copies: &Copies) -> Value {
     let copy = |home: bool| {
         move |Piece { disk, id, state }: &Piece| {
             json!({
@@ -112,6 +115,8 @@ fn chunk(map: &ClusterMap, span: &ChunkSpan, copies: &Copies) -> Value {
     json!({
         "offset": span.offset,
         "length": span.len,
+        "stored_length": if is_encrypted { sealed_len(span.len as usize) } else { span.entry().opaque().len as usize },
+        "compressed": span.compressed_len.is_some(),
         "hash": hex::encode(span.hash),
         "form": copies.form.to_string(),
         "spare": copies.spare_without(|_| false),

@@ -9,7 +9,8 @@
 //!
 //! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config` and
 //! `redundancy` (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities`
-//! (permissions), `rotate` (the master key), `backup`, `restore`, `replication`, and `faults` (fault injection).
+//! (permissions), `rotate` (the master key), `backup`, `restore`, `replication`, `storage_rules`, and `faults` (fault
+//! injection).
 
 mod access;
 mod affected;
@@ -34,6 +35,7 @@ mod rotate;
 #[cfg(test)]
 mod samples;
 mod scrub;
+pub mod storage_rules;
 mod upgrade;
 
 use axum::body::Body;
@@ -95,13 +97,20 @@ pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
             redundancy::set(gateway, pass, name, value, is_dry_run).await.map(json_response)
         }
         ("POST", ("config", name)) => {
-            let value = request.query.get(if name == "gc-pressure" { "percent" } else { "ms" });
-            config::set(gateway, pass, name, value).await.map(json_response)
+            let parameter = match name {
+                "gc-pressure" => "percent",
+                name if storage_rules::SETTINGS.contains(&name) => "value",
+                _ => "ms",
+            };
+            config::set(gateway, pass, name, request.query.get(parameter)).await.map(json_response)
         }
         (_, ("backup", rest)) => Box::pin(backup::handle(gateway, pass, request, rest)).await,
         (_, ("restore", rest)) => Box::pin(restore::handle(gateway, pass, request, rest)).await,
         ("GET", ("replication", "")) => replication::status(gateway, pass).await.map(json_response),
         (_, ("quota", bucket)) => quota::handle(gateway, pass, &request, bucket).await.map(json_response),
+        (_, ("storage-rules", bucket)) => {
+            storage_rules::handle(gateway, pass, request, bucket).await.map(json_response)
+        }
         (_, ("user-quota", name)) => quota::of_user(gateway, pass, &request, name).await.map(json_response),
         (_, ("faults", id)) => faults::handle(gateway, request, id).await.map(json_response),
         ("GET", ("gc", "")) => gc::status(gateway, pass, false).await.map(json_response),

@@ -136,7 +136,7 @@ pub async fn usage(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Option
     }
 }
 
-async fn entry(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<DirectoryEntry, S3Error> {
+pub(super) async fn entry(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<DirectoryEntry, S3Error> {
     let entry = gateway.directory_entry(pass, bucket).await?.filter(|entry| entry.state == DirectoryState::Active);
     entry.ok_or_else(|| no_such_bucket(bucket))
 }

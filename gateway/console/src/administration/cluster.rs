@@ -192,6 +192,7 @@ pub(super) fn figures(status: &Value) -> Markup {
         (t("Buckets"), sum("buckets").map(grouped)),
         (t("Objects"), sum("objects").map(grouped)),
         (t("Stored"), sum("object_bytes").map(size)),
+        (t("Chunks on the disks"), status["space"]["physical_bytes"].as_u64().map(size)),
         match status["redundancy_in_effect"].as_str().filter(|form| *form != "copies") {
             Some(scheme) => (t("Erasure coding"), Some(scheme.to_owned())),
             None => (t("Copies of each chunk"), status["copies"].as_u64().map(grouped)),

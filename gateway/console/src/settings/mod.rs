@@ -5,6 +5,7 @@ mod lifecycle;
 mod policy;
 mod public_read;
 pub(crate) mod quota;
+mod storage;
 pub(crate) mod table;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -30,6 +31,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         "policy" => (policy::TITLE, policy::HELP, Box::pin(policy::show(visit, bucket)).await?),
         "public" => (public_read::TITLE, public_read::HELP, Box::pin(public_read::show(visit, bucket)).await?),
         "quota" => (quota::TITLE, quota::HELP, Box::pin(quota::show(visit, bucket)).await?),
+        "storage" => (storage::TITLE, storage::HELP, Box::pin(storage::show(visit, bucket)).await?),
         name => {
             let setting = Setting::named(name)?;
             (setting.title, setting.help, Box::pin(setting.show(visit, bucket)).await?)
@@ -51,6 +53,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
         ("policy", "save") => policy::save(visit, bucket).await?,
         ("public", "save") => Box::pin(public_read::save(visit, bucket)).await?,
         ("quota", "save") => Box::pin(quota::set(visit, bucket, quota::wanted(visit)?)).await?,
+        ("storage", "save") => Box::pin(storage::save(visit, bucket)).await?,
         (_, "save") => id = Box::pin(Setting::named(name)?.save(visit, bucket)).await?,
         (_, "remove") if Setting::named(name)?.kept != SettingKind::Permanent => {
             let setting = Setting::named(name)?;
@@ -84,6 +87,12 @@ async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Er
         ("public", public_read::TITLE, public_read::HELP, public_read::is_on(visit, bucket).await),
         ("policy", policy::TITLE, policy::HELP, policy::stored(visit, bucket).await.map(|text| !text.is_empty())),
         ("quota", quota::TITLE, quota::HELP, quota::get(visit, bucket).await.map(|usage| usage.is_some())),
+        (
+            "storage",
+            storage::TITLE,
+            storage::HELP,
+            storage::get(visit, bucket).await.map(|found| !found.rules.rules().is_empty()),
+        ),
     ];
     let asked: Vec<_> = SETTINGS.iter().map(|setting| setting.is_set(visit, bucket)).collect();
     for (setting, is_set) in SETTINGS.iter().zip(join_all(asked).await) {

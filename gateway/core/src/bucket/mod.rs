@@ -16,7 +16,7 @@ use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::website::Website;
 use cairn_storage_api::meta::lifecycle::{self, Rule};
 use cairn_storage_api::meta::record::{DirectoryEntry, ObjectLock, Setting, Versioning};
-use cairn_storage_base::types::{Stamp, UserId};
+use cairn_storage_base::types::{BucketRules, Stamp, UserId};
 use parking_lot::Mutex;
 
 use self::grants::Grants;
@@ -71,6 +71,8 @@ pub struct Bucket {
     pub replicates: bool,
     /// The stored progress of the fork that is still filling this bucket. While it is set, S3 requests are refused.
     pub fork: Option<Bytes>,
+    /// The rules for deduplication and compression.
+    pub storage_rules: BucketRules,
     /// When the last query that loaded or confirmed this snapshot was sent.
     pub(crate) asked: Mutex<Instant>,
     /// The cluster generation when the snapshot was loaded. A disaster recovery starts a new generation, in which the
@@ -130,6 +132,12 @@ impl Bucket {
         let keys = of(Setting::Keys).cloned();
         let logging = of(Setting::Logging).and_then(|value| Logging::decode(value));
         let tells = of(Setting::Notification).or(of(Setting::Listened)).is_some();
+        let storage_rules = of(Setting::StorageRules).map_or_else(BucketRules::default, |json| {
+            serde_json::from_slice(json).unwrap_or_else(|error| {
+                tracing::error!(bucket = entry.name, %error, "failed to decode storage rules; ignoring them");
+                BucketRules::default()
+            })
+        });
         let asked = Mutex::new(asked);
         Self {
             entry,
@@ -154,6 +162,7 @@ impl Bucket {
             abac,
             replicates: of(Setting::Replication).is_some(),
             fork: of(Setting::Fork).cloned(),
+            storage_rules,
             asked,
             generation,
         }
@@ -252,6 +261,7 @@ impl Bucket {
             + cors / 512
             + self.tags.len() / 4
             + grants / 4
+            + self.storage_rules.rules().len() / 4
             + self.website.as_ref().map_or(0, Website::weight) / 4
     }
 }

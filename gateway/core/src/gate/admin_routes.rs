@@ -33,6 +33,8 @@ fn of_route(method: &Method, path: &str) -> Option<&'static str> {
         ("GET", "access", [""]) => "admin:ExplainAccess",
         ("GET", "quota", _) => "admin:GetBucketQuota",
         ("POST" | "DELETE", "quota", _) => "admin:SetBucketQuota",
+        ("GET", "storage-rules", _) => "admin:GetStorageRules",
+        ("PUT", "storage-rules", _) => "admin:SetStorageRules",
         ("GET", "user-quota", _) => "admin:GetUserQuota",
         ("POST" | "DELETE", "user-quota", _) => "admin:SetUserQuota",
 

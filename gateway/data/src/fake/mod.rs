@@ -156,7 +156,7 @@ impl Fake {
             for disk in &self.disks {
                 disk.chunks.lock().insert(id, chunk.clone());
             }
-            spans.push(ChunkSpan { offset, hash: id.hash, len: chunk.len() as u32 });
+            spans.push(ChunkSpan { offset, hash: id.hash, len: chunk.len() as u32, compressed_len: None });
             offset += chunk.len() as u64;
         }
         let id = ManifestId::random();
@@ -170,7 +170,7 @@ impl Fake {
         let mut offset = 0;
         let span = |chunk: &cairn_storage_api::meta::record::ChunkEntry| {
             offset += u64::from(chunk.len);
-            ChunkSpan { offset: offset - u64::from(chunk.len), hash: chunk.hash, len: chunk.len }
+            chunk.at(offset - u64::from(chunk.len))
         };
         chunks.iter().map(span).collect()
     }

@@ -2,6 +2,7 @@
 //!
 //! Each disk verifies the ranges that it returns; this module also checks their lengths.
 
+mod compressed;
 mod copies;
 mod findings;
 mod holders;
@@ -42,7 +43,7 @@ const BUSY_ATTEMPTS: u32 = 4;
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A range within a chunk of `len` bytes. A stream counts the object's bytes, and [`Reader::fetch`] the stored ones,
-/// which differ for an encrypted chunk.
+/// which differ for an encrypted or compressed chunk.
 struct Unit {
     id: ChunkId,
     range: Range<u32>,

@@ -16,6 +16,7 @@ use http_body::{Frame, SizeHint};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::compressed::CompressedChunk;
 use super::{LastForm, Reader, Unit};
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT, SEGMENT};
 use crate::error::ReadError;
@@ -45,6 +46,8 @@ pub(crate) struct ChunkStream {
     kind: Kind,
     key: Option<DataKey>,
     last_form: Arc<LastForm>,
+    /// Set once a range of the first chunk in `spans` has been requested, if that chunk is compressed.
+    compressed: Option<Arc<CompressedChunk>>,
 }
 
 /// The consumer of the bytes, which determines how their memory is accounted.
@@ -91,6 +94,7 @@ impl ChunkStream {
             kind,
             key: plan.key,
             last_form: Arc::default(),
+            compressed: None,
         }
     }
 
@@ -140,11 +144,12 @@ impl ChunkStream {
             self.next += bytes as u64;
             self.ahead_bytes += bytes;
             let reader = self.reader.clone();
-            let (key, last_form) = (self.key.clone(), self.last_form.clone());
+            let (key, compressed, last_form) = (self.key.clone(), self.compressed.clone(), self.last_form.clone());
             let fetch = async move {
-                match key {
-                    Some(key) => reader.fetch_sealed(unit, &key, &last_form).await,
-                    None => reader.fetch(&unit, &last_form).await,
+                match (key, compressed) {
+                    (Some(key), _) => reader.fetch_sealed(unit, &key, &last_form).await,
+                    (None, Some(chunk)) => Box::pin(chunk.read(&reader, &unit, &last_form)).await,
+                    (None, None) => reader.fetch(&unit, &last_form).await,
                 }
             };
             let answer: BoxFuture<'static, _> = if self.ahead.is_empty() && self.next == self.end {
@@ -191,6 +196,7 @@ impl ChunkStream {
             match self.spans.front() {
                 Some(span) if span.offset + u64::from(span.len) <= self.next => {
                     self.spans.pop_front();
+                    self.compressed = None;
                 }
                 Some(span) if span.offset <= self.next => {
                     let from = self.next - span.offset;
@@ -198,6 +204,9 @@ impl ChunkStream {
                     let to = to.min(u64::from(span.len)).min(self.end - span.offset);
                     let narrow = |at: u64| u32::try_from(at).map_err(|_| ReadError::Manifest);
                     let id = ChunkId { group: self.group, hash: span.hash };
+                    if self.compressed.is_none() {
+                        self.compressed = span.compressed_len.map(|len| Arc::new(CompressedChunk::new(len.get())));
+                    }
                     return Ok(Unit { id, range: narrow(from)?..narrow(to)?, len: span.len });
                 }
                 Some(_) => return Err(ReadError::Manifest),

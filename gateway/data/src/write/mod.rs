@@ -8,6 +8,7 @@ mod puts;
 mod shards;
 mod touch;
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ pub(crate) struct Writer {
 pub(crate) struct Written {
     id: ChunkId,
     entry: ChunkEntry,
-    /// The chunk's length after encryption.
+    /// The chunk's length after encryption or compression.
     stored_len: u32,
     form: Form,
     /// The form that the cluster map of `epoch` asked for.
@@ -68,6 +69,14 @@ pub(crate) struct Written {
 }
 
 impl Written {
+    /// Records that the chunk's stored bytes are compressed.
+    pub(crate) fn compressed(mut self) -> Self {
+        let saved = self.entry.len.saturating_sub(self.stored_len);
+        metrics::counter!("cairn_compression_saved_bytes_total").increment(saved.into());
+        self.entry.compressed_len = NonZeroU32::new(self.stored_len);
+        self
+    }
+
     fn sought(&self) -> Sought {
         Sought { id: self.id, len: self.stored_len, recorded: self.stored.lock().clone() }
     }
@@ -159,7 +168,7 @@ impl Writer {
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
         let rest = self.complete(rest, held).await;
-        let (entry, intended) = (ChunkEntry { hash: id.hash, len }, map.layout.form_for(stored_len));
+        let (entry, intended) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
         Ok(Written { id, entry, stored_len, form, intended, homes, epoch: map.epoch, stored, began, rest })
     }
 

@@ -128,7 +128,8 @@ impl Writer {
             let named = disks.iter().take(MAX_NAMED_DISKS).enumerate().filter(|(place, _)| bits >> place & 1 == 1);
             let holders = named.map(|(_, disk)| *disk).chain(naming::assigned(&map, self.place, &id, Form::Copies));
             // The body does not say whether it is encrypted.
-            let len = u32::try_from(sealed_len(chunk.len as usize)).unwrap_or(u32::MAX);
+            let sealed = u32::try_from(sealed_len(chunk.len as usize)).unwrap_or(u32::MAX);
+            let len = chunk.compressed_len.map_or(sealed, u32::from);
             sought.push(Sought { id, len, recorded: holders.map(|disk| (disk, id)).collect() });
         }
         (*disks, *acknowledged, *homes) = name_disks(&self.find_and_touch(map, &sought).await?);

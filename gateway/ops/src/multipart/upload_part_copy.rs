@@ -56,7 +56,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     group::check_quota(&access, length, Some((id, number))).await?;
     let asked = RequestedChecksum::computed(upload.checksum.map_or(DEFAULT, |(algorithm, _)| algorithm));
     let stream = found.stream(gateway.data(), from.group);
-    let stored = gateway.data().store_stream(opened.group, stream, length, asked, false, key.clone()).await?;
+    let stored =
+        group::data_path(&access).store_stream(opened.group, stream, length, asked, false, key.clone()).await?;
     let slot = Slot { access: &access, opened: &opened, upload: id, number, key };
     let record = part::put(slot, stored).await?;
 

@@ -103,7 +103,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
     intake.key.clone_from(&key);
     group::check_growth(&access, intake.length).await?;
 
-    let data = access.gateway().data();
+    let data = group::data_path(&access);
     let stored = data.store(opened.group, intake).await?;
     // Parts must be in chunks, so move an inline body there. These chunks are written last, so their protection from
     // garbage collection cannot expire before that of the request body.

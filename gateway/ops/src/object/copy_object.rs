@@ -293,7 +293,8 @@ impl Copy<'_> {
         }
         let stream = found.stream(data, from.group);
         let key = sealing.map(Sealing::key);
-        let stored = data.store_stream(access.entry().group, stream, length, asked, true, key.clone()).await?;
+        let target = group::data_path(access);
+        let stored = target.store_stream(access.entry().group, stream, length, asked, true, key.clone()).await?;
         // Store annotations after the body. Either may take long, but only the body's chunks are touched again to
         // protect them from garbage collection.
         let mut annotations = None;

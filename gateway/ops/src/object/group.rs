@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::shares;
-use cairn_gateway_data::{Intake, Since, Stored, aged};
+use cairn_gateway_data::{DataPath, Intake, Since, Stored, aged};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_response};
 use cairn_gateway_protocol::lock::Asked;
 use cairn_gateway_sse::{self as sse, Opened};
@@ -156,6 +156,12 @@ pub async fn check_growth(access: &Access, length: u64) -> Result<(), S3Error> {
     }
 }
 
+/// Returns the data path, set to the storage rule for the request's key.
+pub fn data_path(access: &Access) -> DataPath {
+    let data = access.gateway().data();
+    data.with_rule(access.found().storage_rules.resolve(access.key(), data.default_rule()))
+}
+
 /// Stores the body of an object or part after [`check_quota`]. A body of unknown length is aborted when it exceeds the
 /// quota, but never within its first 1 MiB.
 ///
@@ -174,7 +180,7 @@ pub async fn store(
         is_capped = room < limit;
         intake.limit = Some(limit.min(room));
     }
-    access.gateway().data().store(group, intake).await.map_err(|error| match error.code {
+    data_path(access).store(group, intake).await.map_err(|error| match error.code {
         Code::EntityTooLarge if is_capped => rejected(Rejection::QuotaExceeded, access.key()),
         _ => error,
     })

@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn chunks_are_read_by_the_objects_manifest() {
         let manifest = ManifestId([7; 16]);
-        let spans = vec![ChunkSpan { offset: 0, hash: [1; 32], len: 100 }];
+        let spans = vec![ChunkSpan { offset: 0, hash: [1; 32], len: 100, compressed_len: None }];
         let chunks = WantedBytes::Chunks { spans: spans.clone(), first: 10, last: 19, part: None };
         let found = find(&record(100, Body::Manifest(manifest)), chunks, None).unwrap();
         assert_eq!(found.len(), 10);

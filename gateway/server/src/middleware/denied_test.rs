@@ -230,7 +230,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
     (
         "GET",
         "users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
-         user-quota/ben gc scrub upgrade backup backup/sessions/1/groups/1/frames/0 backup/chunks/1/00 replication \
+         user-quota/ben gc scrub upgrade backup backup/sessions/1/groups/1/frames/0 backup/chunks/1/00 storage-rules/annas replication \
          unknown",
     ),
     (
@@ -244,7 +244,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
     (
         "PUT",
         "groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
-         groups/g/inline/p users/new keys/K restore/chunks/1/00 unknown",
+         groups/g/inline/p users/new keys/K restore/chunks/1/00 storage-rules/annas unknown",
     ),
     ("PATCH", "users/ben groups/g keys/K unknown"),
     (

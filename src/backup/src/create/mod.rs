@@ -43,6 +43,7 @@ async fn write(arguments: &Create, session: &Session, repository: &Repository, l
         name,
         cluster: moment.cluster.clone(),
         level: moment.level,
+        storage_rule: moment.storage_rule,
         time_ms: moment.time_ms,
         groups,
         chunks: totals.chunks,

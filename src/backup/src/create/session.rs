@@ -11,7 +11,7 @@ use cairn_cli_common::endpoint::{Endpoint, call, call_bytes, status_of};
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_api::seal::PortableKey;
 use cairn_storage_api::seal::transport::Receiver;
-use cairn_storage_base::types::{GroupId, Level, ROOT_GROUP, UnixMillis};
+use cairn_storage_base::types::{GroupId, Level, ROOT_GROUP, StorageRule, UnixMillis};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
@@ -30,6 +30,7 @@ pub(super) struct Description {
     id: String,
     pub cluster: String,
     pub level: Level,
+    pub storage_rule: StorageRule,
     pub time_ms: UnixMillis,
     pub groups: Vec<Export>,
     lease_ms: u64,

@@ -69,7 +69,7 @@ fn next_needed(needed: &mut Merge<'_, 72>, stored: &mut Merge<'_, 40>) -> Result
 
 fn needed_fields(mut record: &[u8]) -> Result<(ChunkName, ChunkEntry, u32)> {
     let name = field(&mut record)?;
-    let entry = ChunkEntry { hash: field(&mut record)?, len: u32::from_be_bytes(field(&mut record)?) };
+    let entry = ChunkEntry::new(field(&mut record)?, u32::from_be_bytes(field(&mut record)?));
     Ok((name, entry, u32::from_be_bytes(field(&mut record)?)))
 }
 

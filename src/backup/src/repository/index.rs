@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use cairn_storage_base::types::{GroupId, Level, UnixMillis};
+use cairn_storage_base::types::{GroupId, Level, StorageRule, UnixMillis};
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use zeroize::{ZeroizeOnDrop, Zeroizing};
@@ -23,12 +23,14 @@ pub struct Index {
     /// The id of the cluster that was backed up.
     pub cluster: String,
     pub level: Level,
+    /// The cluster's default for deduplication and compression.
+    pub storage_rule: StorageRule,
     /// The moment of the backup, by the cluster's clock.
     pub time_ms: UnixMillis,
     pub groups: Vec<GroupIndex>,
     /// The number of distinct chunks in all groups.
     pub chunks: u64,
-    /// The sum of their lengths, as manifests record them.
+    /// The sum of their lengths, after compression and before encryption.
     pub chunk_bytes: u64,
     pub(crate) portable_key: KeyBytes,
 }

@@ -89,7 +89,7 @@ impl SeriesWriter {
 
 /// Decodes an item of a chunk list.
 pub(crate) fn chunk_entry(mut item: &[u8]) -> Result<ChunkEntry> {
-    Ok(ChunkEntry { hash: field(&mut item)?, len: u32::from_be_bytes(field(&mut item)?) })
+    Ok(ChunkEntry::new(field(&mut item)?, u32::from_be_bytes(field(&mut item)?)))
 }
 
 impl Repository {

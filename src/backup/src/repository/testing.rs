@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use cairn_storage_api::meta::record::ChunkEntry;
-use cairn_storage_base::types::{GroupId, Level};
+use cairn_storage_base::types::{GroupId, Level, StorageRule};
 use tempfile::TempDir;
 
 use super::{Content, GroupIndex, Index, KeyBytes, Repository, RepositoryOptions, Series, SeriesWriter};
@@ -17,7 +17,7 @@ pub struct Fixture {
 }
 
 pub fn entry(chunk: &[u8]) -> ChunkEntry {
-    ChunkEntry { hash: *blake3::hash(chunk).as_bytes(), len: chunk.len() as u32 }
+    ChunkEntry::new(*blake3::hash(chunk).as_bytes(), chunk.len() as u32)
 }
 
 impl Fixture {
@@ -72,6 +72,7 @@ impl Fixture {
             name,
             cluster: "cluster".into(),
             level: Level::V4,
+            storage_rule: StorageRule::default(),
             time_ms,
             groups,
             chunks: chunks.len() as u64,

@@ -159,7 +159,7 @@ impl Source {
             for span in spans.into_iter().filter(|span| span.offset <= last) {
                 ensure!(span.offset == offset, "the backup's list of chunks has a gap");
                 offset = offset.saturating_add(span.len.into());
-                chunks.push(ChunkEntry { hash: span.hash, len: span.len });
+                chunks.push(span.entry());
             }
             if offset > last {
                 return Ok(Data::Chunks(chunks));

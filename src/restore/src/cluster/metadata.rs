@@ -5,11 +5,11 @@ use bytes::Bytes;
 use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::{Index, Repository};
 use cairn_storage::client::{Client, ServiceError};
-use cairn_storage::types::{BucketId, GroupId, ROOT_GROUP};
+use cairn_storage::types::{BucketId, ClusterMap, GroupId, ROOT_GROUP};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::replication::{MAX_ENTRIES, ReplicationAnswer, ReplicationCommand, ReplicationQuery};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::summary::Summary;
@@ -37,7 +37,27 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index) -> Re
     };
     let groups = stream::iter(&index.groups).map(|group| Ok(group.group));
     let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
-    groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await
+    groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
+    set_storage_rule(client, index).await
+}
+
+/// Gives the new cluster's map the default storage rule of the old one.
+async fn set_storage_rule(client: &Client, index: &Index) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        let Answer::Map(Some(map)) = client.query(ROOT_GROUP, Query::Map).await? else { bail!(unexpected(ROOT_GROUP)) };
+        if map.storage_rule == index.storage_rule {
+            return Ok(());
+        }
+        let (expected, map) = (map.epoch, ClusterMap { storage_rule: index.storage_rule, ..*map });
+        match client.command(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            failed => drop(failed??),
+        }
+    }
+    bail!("failed to set the default storage rule, because the cluster map keeps changing")
 }
 
 /// Disables lifecycle and replication rules unless the operator keeps them, and describes the loaded metadata.

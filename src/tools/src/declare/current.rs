@@ -8,6 +8,7 @@ use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
 use cairn_gateway_protocol::lock::read_configuration;
 use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
 use cairn_storage_api::meta::record::Versioning;
+use cairn_storage_base::types::BucketRules;
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +27,11 @@ struct Lists {
     users: Vec<HolderState>,
     groups: Vec<HolderState>,
     policies: Vec<PolicyState>,
+}
+
+#[derive(Deserialize)]
+struct StorageRules {
+    rules: BucketRules,
 }
 
 /// Reads only the state that the plan for `declared` depends on, so that the caller needs no other permissions.
@@ -170,6 +176,14 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
         match get_json(client, &["quota", name]).await {
             Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("quota"),
             quota => state.quota = quota?,
+        }
+    }
+    if declared.is_none_or(|bucket| bucket.storage.is_some()) {
+        match get_json::<StorageRules>(client, &["storage-rules", name]).await {
+            Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("storage"),
+            // An older server has no storage rules.
+            Err(error) if declared.is_none() && code_of(&error) == Some("MethodNotAllowed") => {}
+            storage => state.storage = storage?.rules,
         }
     }
     Ok(state)

@@ -7,7 +7,7 @@ use cairn_storage_api::meta::record::Versioning;
 use super::model::{BucketState, Current, HolderState};
 use super::rules::{self, Settings, quote, quote_list, quote_retention, quote_size};
 use super::section::join;
-use super::{bucket_policy, names};
+use super::{bucket_policy, names, storage_rules};
 
 const HEADER: &str = "\
 # Written by `cairn export`, for `cairn apply` and `cairn server --apply`.
@@ -82,6 +82,9 @@ impl File {
             self.omitted(&format!("the settings that the caller may not read ({})", bucket.denied.join(", ")));
         }
         let path = join("buckets", name);
+        for rule in bucket.storage.rules() {
+            self.table(&format!("[[{path}.storage]]"), storage_rules::settings(rule));
+        }
         // A partial list would remove the other rules.
         match bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>() {
             Some(list) => list.into_iter().for_each(|rule| self.table(&format!("[[{path}.lifecycle]]"), rule)),

@@ -15,6 +15,7 @@ mod remote;
 mod rules;
 mod section;
 mod startup;
+mod storage_rules;
 
 use std::io::Write;
 use std::path::PathBuf;

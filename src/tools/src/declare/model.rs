@@ -6,6 +6,7 @@ use cairn_gateway_protocol::cors;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::lifecycle;
 use cairn_storage_api::meta::record::{DefaultRetention, ObjectLock, Quota, Versioning};
+use cairn_storage_base::types::BucketRules;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -32,6 +33,7 @@ pub(super) struct Bucket {
     pub policy: Option<String>,
     pub lifecycle: Option<Vec<lifecycle::Rule>>,
     pub cors: Option<Vec<cors::Rule>>,
+    pub storage: Option<BucketRules>,
 }
 
 impl Bucket {
@@ -112,6 +114,7 @@ pub(super) struct BucketState {
     pub block: PublicAccessBlock,
     pub lifecycle: Vec<lifecycle::Rule>,
     pub cors: Vec<cors::Rule>,
+    pub storage: BucketRules,
     /// The settings that the caller was not allowed to read. Their fields have the default value.
     pub denied: Vec<&'static str>,
 }

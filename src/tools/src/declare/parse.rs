@@ -31,6 +31,7 @@ const BUCKET_SETTINGS: &[&str] = &[
     "policy_file",
     "lifecycle",
     "cors",
+    "storage",
 ];
 
 impl Declared {
@@ -134,6 +135,7 @@ fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
         policy: policy.map(|(_, text)| text),
         lifecycle: rules::parse_lifecycle(&mut table)?,
         cors: rules::parse_cors(&mut table)?,
+        storage: super::storage_rules::parse(&mut table)?,
     };
     if matches!(bucket.retention, Some(Some(_))) && bucket.lock.replace(true) == Some(false) {
         return Err(table.error("retention", "a default retention needs Object Lock; remove `lock = false`"));

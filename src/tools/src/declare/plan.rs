@@ -12,6 +12,7 @@ use cairn_storage_api::meta::lifecycle::{Expiration, Rule};
 use cairn_storage_api::meta::record::{
     MAX_ATTACHED_POLICIES, MAX_GROUPS_OF_USER, MAX_KEYS_OF_USER, ObjectLock, Quota, Versioning,
 };
+use cairn_storage_base::types::BucketRule;
 use http::Method;
 use serde_json::json;
 
@@ -268,6 +269,13 @@ impl Plan<'_> {
             let document = (!new.is_empty()).then(|| rules::cors_document(new));
             let origins = |rule: &cairn_gateway_protocol::cors::Rule| rule.origins.join(" ");
             self.push(&format!("{path}.cors"), list_changes(&old.cors, new, origins), call("cors", document));
+        }
+        if let Some(new) = wanted.storage.as_ref().filter(|new| **new != old.storage) {
+            let keys = |rule: &BucketRule| format!("{}*{}", rule.prefix, rule.suffix);
+            let changes = list_changes(old.storage.rules(), new.rules(), keys);
+            let call =
+                Call::admin(Method::PUT, &["storage-rules", name]).with_body(json!({ "rules": new }).to_string());
+            self.push(&format!("{path}.storage"), format!("{changes} (for new, unencrypted objects)"), call);
         }
         let effective = |list: &[Rule]| list.iter().map(rules::effective).collect::<Vec<_>>();
         let old = effective(&old.lifecycle);

@@ -136,6 +136,11 @@ pub trait RepairService: DiskService {
         std::future::ready(Ok(None)).boxed()
     }
 
+    /// Returns the total length of the disk's copies and shards; `None` if the node's release does not report it.
+    fn chunk_bytes(&self) -> BoxFuture<'_, Result<Option<u64>, DiskError>> {
+        std::future::ready(Ok(None)).boxed()
+    }
+
     /// Waits a few seconds for the disk's metadata scan, after starting one if `start` and none is running. `None` if
     /// the node's release has no such scan.
     fn check_metadata(&self, _start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {

@@ -20,7 +20,7 @@ impl Level {
     pub const V2: Self = Self(2);
     /// Two failures, placement by ranges and erasure coding.
     pub const V3: Self = Self(3);
-    /// Online backup, snapshots, rewind, forks and replication.
+    /// Online backup, snapshots, rewind, forks, replication and storage rules.
     pub const V4: Self = Self(4);
     /// The highest level that this binary supports. New clusters start at it.
     pub const NEWEST: Self = Self::V4;

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, DataLayout, DiskId, Epoch, Generation, GroupId, NodeId, Relation, ReplicaId};
+use super::{
+    ClusterId, DataLayout, DiskId, Epoch, Generation, GroupId, Level, NodeId, Relation, ReplicaId, StorageRule,
+};
 
 /// Everything that placement and routing need to know about the cluster. Its epoch only grows. This is the current
 /// format; [`ClusterMapV1`] is the previous one. `map_codec` encodes it.
@@ -17,6 +19,8 @@ pub struct ClusterMap {
     pub generation: Generation,
     pub settings: ClusterSettings,
     pub layout: DataLayout,
+    /// How objects are stored where their bucket has no rule of its own.
+    pub storage_rule: StorageRule,
 }
 
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
@@ -72,8 +76,7 @@ pub struct ClusterMapV1 {
 impl From<ClusterMapV1> for ClusterMap {
     fn from(map: ClusterMapV1) -> Self {
         let ClusterMapV1 { cluster, epoch, nodes, disks, groups } = map;
-        let (generation, settings) = (Generation::default(), ClusterSettings::default());
-        Self { cluster, epoch, nodes, disks, groups, generation, settings, layout: DataLayout::default() }
+        Self { cluster, epoch, nodes, disks, groups, ..Self::default() }
     }
 }
 
@@ -154,6 +157,11 @@ impl GroupEntry {
 }
 
 impl ClusterMap {
+    /// The lowest cluster level at which this map may be stored or sent.
+    pub fn level(&self) -> Level {
+        if self.storage_rule == StorageRule::default() { self.layout.level() } else { Level::V4 }
+    }
+
     /// The target number of copies of each chunk: three, or fewer if fewer disks accept chunks.
     #[inline]
     pub fn copies(&self) -> usize {

@@ -8,7 +8,10 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, Epoch, Generation, GroupEntry, NodeEntry};
+use super::{
+    ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, Epoch, Generation, GroupEntry, NodeEntry,
+    StorageRule,
+};
 
 #[derive(Serialize, Deserialize)]
 struct Encoded<'a> {
@@ -27,13 +30,16 @@ enum Tail<'a> {
     NoOutAfter,
     OutAfter(u64),
     Level3 { out_after_ms: Option<u64>, layout: Cow<'a, DataLayout> },
+    Level4 { out_after_ms: Option<u64>, layout: Cow<'a, DataLayout>, storage_rule: StorageRule },
 }
 
 impl Serialize for ClusterMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout } = self;
+        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout, storage_rule } = self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
-        let tail = if *layout == DataLayout::default() {
+        let tail = if *storage_rule != StorageRule::default() {
+            Tail::Level4 { out_after_ms, layout: Cow::Borrowed(layout), storage_rule: *storage_rule }
+        } else if *layout == DataLayout::default() {
             out_after_ms.map_or(Tail::NoOutAfter, Tail::OutAfter)
         } else {
             Tail::Level3 { out_after_ms, layout: Cow::Borrowed(layout) }
@@ -47,10 +53,11 @@ impl Serialize for ClusterMap {
 impl<'de> Deserialize<'de> for ClusterMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = Encoded::deserialize(deserializer)?;
-        let (out_after_ms, layout) = match map.tail {
-            Tail::NoOutAfter => (None, DataLayout::default()),
-            Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default()),
-            Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned()),
+        let (out_after_ms, layout, storage_rule) = match map.tail {
+            Tail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
+            Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default(), StorageRule::default()),
+            Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned(), StorageRule::default()),
+            Tail::Level4 { out_after_ms, layout, storage_rule } => (out_after_ms, layout.into_owned(), storage_rule),
         };
         Ok(Self {
             cluster: map.cluster,
@@ -61,6 +68,7 @@ impl<'de> Deserialize<'de> for ClusterMap {
             generation: map.generation.into_owned(),
             settings: ClusterSettings { gc_grace_ms: map.gc_grace_ms, out_after_ms },
             layout,
+            storage_rule,
         })
     }
 }
@@ -70,7 +78,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::types::{DiskId, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
+    use crate::types::{Compression, Dedup, DiskId, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
 
     #[test]
     fn the_default_layout_keeps_the_encoding_of_level_1() {
@@ -82,6 +90,16 @@ mod tests {
             assert_eq!(postcard::to_stdvec(&map).unwrap(), old);
             assert_eq!(postcard::from_bytes(&old), Ok(map));
         }
+    }
+
+    #[test]
+    fn the_encoding_of_level_4_is_frozen() {
+        let storage_rule =
+            StorageRule { dedup: Dedup::Content, compression: Compression::Zstd, ..StorageRule::default() };
+        let map = ClusterMap { storage_rule, ..ClusterMap::default() };
+        let bytes = postcard::to_stdvec(&map).unwrap();
+        assert_eq!(hex::encode(&bytes[22..]), "03000100000000000180802001");
+        assert_eq!(postcard::from_bytes(&bytes), Ok(map));
     }
 
     #[test]

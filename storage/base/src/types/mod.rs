@@ -9,6 +9,7 @@ mod level;
 mod map;
 mod map_codec;
 mod piece;
+mod storage_rule;
 mod table;
 
 pub use data_layout::{DataLayout, ShardTable};
@@ -22,6 +23,7 @@ pub use incarnation::Incarnation;
 pub use level::{Level, LevelTooLow, Levels};
 pub use map::{ClusterMap, ClusterMapV1, ClusterSettings, DiskEntry, DiskState, GroupEntry, Joining, NodeEntry};
 pub use piece::{Form, InvalidForm, Scheme, Shard};
+pub use storage_rule::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, InvalidRule, StorageRule};
 pub use table::{Leaver, Row, Slot, Table};
 
 /// Milliseconds since the Unix epoch, UTC.

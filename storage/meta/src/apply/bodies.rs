@@ -27,6 +27,7 @@ impl Applier<'_> {
                 require(!chunks.is_empty() && chunks.len() <= MAX_CHUNKS_PER_BODY)?;
                 require(chunks.len() == acknowledged.len() && chunks.len() == homes.len())?;
                 require(chunks.iter().all(|chunk| chunk.len >= 1 && chunk.len as usize <= MAX_CHUNK_LEN))?;
+                require(chunks.iter().all(|chunk| chunk.compressed_len.is_none_or(|len| len.get() < chunk.len)))?;
                 require(chunks.iter().map(|chunk| u64::from(chunk.len)).sum::<u64>() == size)?;
                 require(disks.len() <= MAX_DISKS)?;
                 let unknown = if disks.len() == MAX_DISKS { 0 } else { u32::MAX << disks.len() };

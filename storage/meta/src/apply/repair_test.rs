@@ -78,7 +78,7 @@ fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() 
     let commit = |rig: &mut Rig, acknowledged: u32| {
         let body = NewBody::Chunks {
             id: rig.id(),
-            chunks: vec![ChunkEntry { hash: [1; 32], len: 5 }],
+            chunks: vec![ChunkEntry::new([1; 32], 5)],
             disks: vec![disk(1), disk(2), disk(3)],
             acknowledged: vec![acknowledged],
             homes: vec![0b111],

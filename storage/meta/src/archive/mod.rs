@@ -28,7 +28,7 @@ use crate::stored::{self, ChunkPage, ManifestHeader, ManifestKind};
 /// The block cache of an [`Archive`], in bytes.
 const CACHE_LEN: usize = 32 << 20;
 
-/// Returns the chunks that one frame of an export lists, with the lengths that their manifests record. A chunk may
+/// Returns the chunks that one frame of an export lists, each as [`ChunkEntry::opaque`] describes it. A chunk may
 /// appear several times, and in several frames.
 ///
 /// # Errors
@@ -49,7 +49,9 @@ fn chunks_of(frame: &Frame) -> Result<Vec<ChunkEntry>, MetaError> {
             continue;
         }
         match manifest.as_ref().filter(|(current, _)| *current == id) {
-            Some((_, ManifestKind::Chunks)) => chunks.extend(stored::decode::<ChunkPage>(value, key)?.0),
+            Some((_, ManifestKind::Chunks)) => {
+                chunks.extend(stored::decode::<ChunkPage>(value, key)?.0.iter().map(ChunkEntry::opaque));
+            }
             Some((_, ManifestKind::Parts { .. })) => {}
             None => return Err(MetaError::BadSnapshot("a manifest's page has no header")),
         }

@@ -65,7 +65,7 @@ fn forms() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             &ManifestHeader { holders: 1, size: 300, kind: ManifestKind::Parts { count: 2, index: vec![(1, place)] } },
             "104d52f9d4fde76a",
         ),
-        form(&ChunkPage(vec![ChunkEntry { hash: [1; 32], len: 8 << 20 }]), "c24dd23423e1443d"),
+        form(&ChunkPage(vec![ChunkEntry::new([1; 32], 8 << 20)]), "c24dd23423e1443d"),
         form(&PartPage(vec![part_entry]), "fdfde68968584298"),
         form(&UploadHandle { initiated_ms: 5 }, "741e00871976560e"),
         form(&UploadCount(300), "f8561f702af56bc9"),

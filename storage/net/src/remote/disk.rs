@@ -104,6 +104,10 @@ impl RepairService for RemoteDisk {
         self.post_message(path::condition(self.id), ()).map(|response| or_without_route(response, None)).boxed()
     }
 
+    fn chunk_bytes(&self) -> BoxFuture<'_, Result<Option<u64>, DiskError>> {
+        self.post_message(path::chunk_bytes(self.id), ()).map(|response| or_without_route(response, None)).boxed()
+    }
+
     fn check_metadata(&self, start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {
         self.post_message(path::check_metadata(self.id), start).map(|response| or_without_route(response, None)).boxed()
     }

@@ -117,6 +117,11 @@ pub(super) async fn condition(State(state): Shared, Path(disk): Path<String>) ->
     encode_response(&with_disk_timeout(disk.condition()).await?)
 }
 
+pub(super) async fn chunk_bytes(State(state): Shared, Path(disk): Path<String>) -> Reply {
+    let disk = find(&state, &disk)?;
+    encode_response(&with_disk_timeout(disk.chunk_bytes()).await?)
+}
+
 pub(super) async fn check_metadata(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Reply {
     let (disk, start) = (find(&state, &disk)?, decode(&body)?);
     encode_response(&with_disk_timeout(disk.check_metadata(start)).await?)

@@ -182,6 +182,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         .route("/v1/disks/{disk}/stat", post(chunks::stat))
         .route("/v1/disks/{disk}/damaged", post(chunks::damaged))
         .route("/v1/disks/{disk}/condition", post(chunks::condition))
+        .route("/v1/disks/{disk}/chunk-bytes", post(chunks::chunk_bytes))
         .route("/v1/disks/{disk}/metadata", post(chunks::check_metadata))
         .route("/v1/disks/{disk}/verify", post(chunks::verify))
         .route("/v1/disks/{disk}/list", post(chunks::list))

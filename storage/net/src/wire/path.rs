@@ -68,6 +68,11 @@ pub fn condition(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/condition")
 }
 
+/// POST: takes an empty message, and returns the total length of the disk's copies and shards.
+pub fn chunk_bytes(disk: DiskId) -> String {
+    format!("/v1/disks/{disk}/chunk-bytes")
+}
+
 /// POST: takes whether to start a check of the disk's metadata, and returns a
 /// [`cairn_storage_api::status::MetadataCheck`].
 pub fn check_metadata(disk: DiskId) -> String {

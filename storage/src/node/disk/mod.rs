@@ -500,6 +500,10 @@ impl RepairService for LocalDisk {
         std::future::ready(condition).boxed()
     }
 
+    fn chunk_bytes(&self) -> BoxFuture<'_, Result<Option<u64>, DiskError>> {
+        std::future::ready(self.serving().map(|store| Some(store.usage().bytes))).boxed()
+    }
+
     fn check_metadata(&self, start: bool) -> BoxFuture<'_, Result<Option<MetadataCheck>, DiskError>> {
         async move {
             self.serving()?;

@@ -188,7 +188,7 @@ pub fn commands() -> Vec<Command> {
     let (bucket, key, owner) = (BUCKET, "a\0/b".to_owned(), OWNER);
     let chunks = NewBody::Chunks {
         id: MANIFEST,
-        chunks: vec![ChunkEntry { hash: [8; 32], len: 8 << 20 }],
+        chunks: vec![ChunkEntry::new([8; 32], 8 << 20)],
         disks: vec![DISK],
         acknowledged: vec![1],
         homes: vec![u32::MAX],

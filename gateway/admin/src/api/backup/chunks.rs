@@ -72,7 +72,7 @@ async fn read_assigned(client: &Client, chunk: ChunkId) -> Option<Vec<Bytes>> {
 /// Reads the chunk as a GET does, which also searches other disks and combines the intact blocks of damaged pieces.
 async fn read_degraded(gateway: &Gateway, chunk: ChunkId, len: u32) -> Option<Vec<Bytes>> {
     // The one span covers the range, so the manifest is never queried.
-    let spans = vec![ChunkSpan { offset: 0, hash: chunk.hash, len }];
+    let spans = vec![ChunkSpan { offset: 0, hash: chunk.hash, len, compressed_len: None }];
     let plan = ReadPlan { manifest: ManifestId([0; 16]), spans, first: 0, last: u64::from(len) - 1, key: None };
     let mut stream = gateway.data().read(chunk.group, plan).boxed();
     let mut bytes = Vec::with_capacity(len as usize);

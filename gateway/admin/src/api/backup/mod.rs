@@ -2,7 +2,8 @@
 //!
 //! - `GET backup`: `{"running", "last_completed": {"name", "time"} or null}`. All other routes are for root only.
 //! - `POST backup/sessions` with `{"public_key"}`, an X25519 key in base64: captures all groups, and returns `{"id",
-//!   "cluster", "level", "time_ms", "groups": [{"group", "source"}], "lease_ms", "keys": {"public_key", "sealed"}}`.
+//!   "cluster", "level", "storage_rule", "time_ms", "groups": [{"group", "source"}], "lease_ms", "keys": {"public_key",
+//!   "sealed"}}`.
 //!   `keys` is the cluster's portable key, sealed to the caller's key. Any gateway serves the later requests.
 //! - `GET backup/sessions/ID/groups/GROUP/frames/N?source=`: a frame of a group's metadata, or 204 after the last.
 //!   Frames are requested in order from 0, and the last request may be repeated.
@@ -91,6 +92,7 @@ async fn begin(client: &Client, keys: Value) -> Result<Value, S3Error> {
         "id": id,
         "cluster": client.map().cluster.to_string(),
         "level": client.level().0,
+        "storage_rule": client.map().storage_rule,
         "time_ms": session.time_ms,
         "groups": groups.collect::<Vec<_>>(),
         "lease_ms": LEASE_MS,

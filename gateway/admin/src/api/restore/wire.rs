@@ -174,6 +174,7 @@ impl Restored {
             | Setting::Website
             | Setting::Metrics
             | Setting::Analytics
+            | Setting::StorageRules
             | Setting::Abac => Self::AtBegin,
             Setting::ObjectLock | Setting::Lifecycle | Setting::Inventory => Self::AtFinish,
             Setting::Notification | Setting::Listened | Setting::Replication | Setting::Fork => Self::Never,

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use cairn_storage_base::types::Level;
 
 use super::super::record::Label;
-use super::{Command, RootCommand};
+use super::annotation::NewContent;
+use super::{Command, NewBody, RootCommand};
 
 impl Command {
     /// The lowest cluster level at which the command may be sent and applied.
@@ -21,28 +22,28 @@ impl Command {
             Self::CreateBucketWith { settings, .. } => {
                 settings.iter().map(|(setting, _)| setting.level()).max().unwrap_or(Level::V1)
             }
-            Self::PutObject { attributes, .. }
-            | Self::CreateUpload { attributes, .. }
+            Self::PutObject { attributes, body, .. } => level_of(&attributes.labels).max(body.level()),
+            Self::PutObjectV1 { body, .. } | Self::PutPart { body, .. } => body.level(),
+            Self::AppendObject { moved, body, .. } => moved.iter().map(NewBody::level).fold(body.level(), Level::max),
+            Self::CreateUpload { attributes, .. }
             | Self::CreateUploadWithin { attributes, .. }
             | Self::CreateUploadBy { attributes, .. } => level_of(&attributes.labels),
             Self::CopyObject { attributes, labels, .. } => {
                 level_of(attributes.iter().flat_map(|attributes| &attributes.labels).chain(labels))
             }
             Self::SetLabel { label, .. } => label.level(),
-            Self::SetAnnotation(set) => level_of(set.content.iter().flat_map(|content| &content.attributes.labels)),
+            Self::SetAnnotation(set) => set.content.as_ref().map_or(Level::V1, level_of_content),
             Self::PutAnnotated(put) => {
                 let contents = put.annotations.iter().map(|(_, content)| content).chain([&put.object]);
-                level_of(contents.flat_map(|content| &content.attributes.labels))
+                contents.map(level_of_content).fold(Level::V1, Level::max)
             }
             Self::Nothing
             | Self::CreateBucket { .. }
             | Self::SealBucket { .. }
             | Self::PurgeBucket { .. }
-            | Self::PutObjectV1 { .. }
             | Self::CopyObjectV1 { .. }
             | Self::DeleteObjects { .. }
             | Self::CreateUploadV1 { .. }
-            | Self::PutPart { .. }
             | Self::CompleteUpload { .. }
             | Self::AbortUpload { .. }
             | Self::CollectGarbage { .. }
@@ -56,7 +57,6 @@ impl Command {
             | Self::RenameObject { .. }
             | Self::SetQuota { .. }
             | Self::ServeEvents { .. }
-            | Self::AppendObject { .. }
             | Self::Share { .. }
             | Self::SetBookmark { .. }
             | Self::Listen { .. } => Level::V1,
@@ -71,6 +71,20 @@ impl Label {
     }
 }
 
+impl NewBody {
+    /// The lowest cluster level at which the body may be sent or stored.
+    fn level(&self) -> Level {
+        match self {
+            Self::Chunks { chunks, .. } if chunks.iter().any(|chunk| chunk.compressed_len.is_some()) => Level::V4,
+            _ => Level::V1,
+        }
+    }
+}
+
+fn level_of_content(content: &NewContent) -> Level {
+    level_of(&content.attributes.labels).max(content.body.level())
+}
+
 fn level_of<'a>(labels: impl IntoIterator<Item = &'a (Label, Bytes)>) -> Level {
     labels.into_iter().map(|(label, _)| label.level()).max().unwrap_or(Level::V1)
 }
@@ -79,7 +93,7 @@ impl RootCommand {
     /// The lowest cluster level at which the command may be sent and applied; see [`Command::level`].
     pub fn level(&self) -> Level {
         match self {
-            Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.layout.level(),
+            Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.level(),
             Self::FormClusterV1 { .. }
             | Self::ReplaceMapV1 { .. }
             | Self::AddUser { .. }

@@ -1,6 +1,7 @@
 //! The state machine's records, as sent between nodes. `cairn-storage-meta` versions their stored encodings.
 
 mod annotation;
+mod chunk;
 mod details;
 mod event;
 mod lock;
@@ -13,6 +14,7 @@ use cairn_storage_base::types::{BucketId, DiskId, GroupId, ManifestId, UnixMilli
 use serde::{Deserialize, Serialize};
 
 pub use self::annotation::{AnnotationSet, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS};
+pub use self::chunk::{ChunkEntry, ChunkSpan};
 pub use self::details::{
     Details, Entity, MAX_ENTITY_TAGS, MAX_PATH_LEN, MAX_POLICY_VERSIONS, MAX_TAG_KEY_LEN, MAX_TAG_VALUE_LEN,
     NamedDetails, PolicyVersion,
@@ -326,23 +328,6 @@ pub struct CompletedUpload {
     pub version: VersionId,
     pub size: u64,
     pub checksum: Option<Checksum>,
-}
-
-/// One chunk of a body, in the order of the bytes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkEntry {
-    pub hash: [u8; 32],
-    /// The chunk's length, from 1 byte to 8 MiB.
-    pub len: u32,
-}
-
-/// A chunk and its position within an object or part.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkSpan {
-    /// The offset of the chunk's first byte from the start of the object.
-    pub offset: u64,
-    pub hash: [u8; 32],
-    pub len: u32,
 }
 
 /// A user of the cluster. The root user is one of them.

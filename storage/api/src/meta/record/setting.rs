@@ -40,10 +40,12 @@ pub enum Setting {
     Replication,
     /// Present while the bucket is being filled as a fork of another. The gateway defines its contents.
     Fork,
+    /// The rules for deduplication and compression: `BucketRules`, as JSON.
+    StorageRules,
 }
 
 impl Setting {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Policy,
         Self::PublicAccessBlock,
         Self::OwnershipControls,
@@ -66,6 +68,7 @@ impl Setting {
         Self::Abac,
         Self::Replication,
         Self::Fork,
+        Self::StorageRules,
     ];
 
     /// The lowest cluster level at which the setting may be stored or named in a query.

@@ -1,0 +1,135 @@
+//! The rules for deduplication and compression, and the space that they save.
+//!
+//! `GET /_cairn/admin/v1/storage-rules/BUCKET` returns `{"bucket", "rules", "default", "encrypted"}`. Each rule is
+//! `{"prefix", "suffix", "dedup", "average_chunk", "compression"}`, with `null` for an inherited setting. `default` is
+//! the cluster's rule, and `encrypted` says whether the bucket has default encryption. `PUT` with `{"rules"}` replaces
+//! all rules, and returns the same as `GET`.
+
+use std::time::Duration;
+
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::request::Request;
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
+use cairn_storage_base::types::{BucketRules, DiskState, Form, InvalidRule, Level, StorageRule};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::quota::entry;
+
+/// The cluster-wide settings that make up the default rule.
+pub(super) const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
+/// How long a disk may take to report the length of its chunks.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A bucket's rules, with what else decides how its objects are stored.
+#[derive(Debug, Serialize)]
+pub struct Overview {
+    pub bucket: String,
+    pub rules: BucketRules,
+    pub default: StorageRule,
+    pub encrypted: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    rules: BucketRules,
+}
+
+pub(super) async fn handle(
+    gateway: &Gateway,
+    pass: Pass,
+    mut request: Request,
+    bucket: &str,
+) -> Result<Value, S3Error> {
+    match request.method.as_str() {
+        "GET" => {}
+        "PUT" => {
+            let change = serde_json::from_slice::<Change>(&request.read_document(gateway).await?);
+            let invalid = |error| S3Error::with(Code::InvalidArgument, format!("The rules are not valid: {error}"));
+            set(gateway, pass, bucket, &change.map_err(invalid)?.rules).await?;
+        }
+        _ => return Err(Code::MethodNotAllowed.into()),
+    }
+    Ok(json!(get(gateway, pass, bucket).await?))
+}
+
+/// Reads a bucket's rules.
+///
+/// # Errors
+/// `NoSuchBucket`, or the error of a Raft group that does not respond.
+pub async fn get(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Overview, S3Error> {
+    let (entry, client) = (entry(gateway, pass, bucket).await?, gateway.client(pass));
+    let query = Query::BucketSettings { bucket: entry.id };
+    let Answer::BucketSettings { values, .. } = client.query(entry.group, query).await? else {
+        return Err(unexpected("BucketSettings"));
+    };
+    let of = |wanted| values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
+    // Writes ignore rules that cannot be decoded, too.
+    let rules = of(Setting::StorageRules).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+    let encrypted = of(Setting::Encryption).is_some();
+    Ok(Overview { bucket: bucket.to_owned(), rules, default: client.map().storage_rule, encrypted })
+}
+
+/// Replaces a bucket's rules.
+///
+/// # Errors
+/// `NoSuchBucket`, `InvalidRequest` below cluster level 4, or the error of a Raft group that does not respond.
+pub async fn set(gateway: &Gateway, pass: Pass, bucket: &str, rules: &BucketRules) -> Result<(), S3Error> {
+    check_level(gateway)?;
+    let (entry, text) = (entry(gateway, pass, bucket).await?, json!(rules).to_string());
+    let value = (!rules.rules().is_empty()).then(|| text.clone().into());
+    let command = Command::SetBucketSetting { bucket: entry.id, setting: Setting::StorageRules, value };
+    match gateway.client(pass).command(entry.group, command).await? {
+        Ok(_) => tracing::info!(bucket, rules = text, "the storage rules of a bucket were changed"),
+        Err(Rejection::UnknownBucket) => return Err(no_such_bucket(bucket)),
+        Err(_) => return Err(unexpected("SetBucketSetting")),
+    }
+    gateway.forget_bucket(bucket);
+    Ok(())
+}
+
+pub(super) fn check_level(gateway: &Gateway) -> Result<(), S3Error> {
+    let available = gateway.level().require(Level::V4, "A storage rule");
+    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))
+}
+
+/// Sets the part of `rule` that one of [`SETTINGS`] names.
+pub(super) fn change_default(rule: &mut StorageRule, name: &str, value: &str) -> Result<(), S3Error> {
+    let invalid = |error: InvalidRule| S3Error::with(Code::InvalidArgument, error.to_string());
+    match name {
+        "dedup" => rule.dedup = value.parse().map_err(invalid)?,
+        "compression" => rule.compression = value.parse().map_err(invalid)?,
+        _ => rule.average_chunk = value.parse().map_err(invalid)?,
+    }
+    Ok(())
+}
+
+/// Returns `{"logical_bytes", "physical_bytes", "unreduced_bytes"}`: the size of all versions in `status`, that of the
+/// copies and shards on all disks, and what the versions would take with redundancy alone. A sum is `null` unless every
+/// metadata group or disk has reported its part.
+pub(super) async fn space(client: &Client, status: &Value) -> Value {
+    let map = client.map();
+    let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
+        let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
+        timeout(DISK_TIMEOUT, service.chunk_bytes()).await.ok()?.ok()?
+    });
+    let total = |parts: Vec<Option<u64>>| parts.into_iter().try_fold(0u64, |sum, part| sum.checked_add(part?));
+    let groups = status["groups"].as_array().into_iter().flatten();
+    let logical = total(groups.map(|group| group["object_bytes"].as_u64()).collect());
+    let (stored, data) = match map.layout.form_for(u32::MAX) {
+        Form::Copies => (map.copies(), 1),
+        Form::Shards(scheme) => (scheme.width(), scheme.data()),
+    };
+    json!({
+        "logical_bytes": logical,
+        "physical_bytes": total(join_all(disks).await),
+        "unreduced_bytes": logical.map(|bytes| bytes.saturating_mul(stored as u64) / data as u64),
+    })
+}

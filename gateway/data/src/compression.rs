@@ -1,0 +1,155 @@
+//! The format of a compressed chunk. Pure.
+//!
+//! The chunk's data is split into frames of [`FRAME`] bytes, so that a range read decompresses only what it needs. Each
+//! is stored as one zstd frame, or unchanged if that saves too little. The index follows: each frame's stored length as
+//! a little-endian `u32`, then the byte [`VERSION`]. A frame is compressed exactly if it is shorter than its data.
+//!
+//! A chunk's id is the hash of these stored bytes, and only its manifest entry says that they are compressed. Disks can
+//! therefore verify and repair it like any other chunk, and another version of zstd can only produce another id.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use cairn_storage_base::types::MAX_CHUNK_LEN;
+use zstd::bulk::{Compressor, Decompressor};
+
+use crate::error::ReadError;
+
+/// The data in one frame, in bytes. It divides the length of an upload buffer.
+pub(crate) const FRAME: usize = 128 << 10;
+const VERSION: u8 = 1;
+const ZSTD_LEVEL: i32 = 3;
+
+/// The probe examines this many runs of [`RUN`] bytes, spread over a frame.
+const RUNS: usize = 32;
+const RUN: usize = 64;
+
+/// Returns the length of the index of a chunk with `len` bytes of data.
+pub(crate) const fn index_len(len: usize) -> usize {
+    len.div_ceil(FRAME) * size_of::<u32>() + 1
+}
+
+/// Whether any frame of `data` is worth an attempt to compress it.
+pub(crate) fn may_shrink(data: &[u8]) -> bool {
+    data.chunks(FRAME).any(frame_may_shrink)
+}
+
+/// Tests whether a sample has clearly more pairs of equal bytes than random data. Compressed and encrypted data has not.
+fn frame_may_shrink(frame: &[u8]) -> bool {
+    let (mut counts, mut sampled, mut pairs) = ([0u32; 256], 0u32, 0u32);
+    for run in frame.chunks((frame.len() / RUNS).max(RUN)) {
+        for byte in run.iter().take(RUN) {
+            pairs += counts[usize::from(*byte)];
+            counts[usize::from(*byte)] += 1;
+            sampled += 1;
+        }
+    }
+    let expected = sampled * sampled / 512;
+    pairs > expected + expected / 8
+}
+
+/// Builds one chunk, piece by piece. Every piece but the last must hold whole frames.
+#[derive(Default)]
+pub(crate) struct Packer {
+    index: Vec<u8>,
+    has_shrunk: bool,
+}
+
+impl Packer {
+    /// Adds `len` bytes that are stored unchanged.
+    pub(crate) fn skip(&mut self, len: usize) {
+        (0..len).step_by(FRAME).for_each(|start| self.add_frame(FRAME.min(len - start)));
+    }
+
+    /// Compresses a piece in place. Returns its new length.
+    pub(crate) fn compress(&mut self, piece: &mut [u8]) -> usize {
+        let (mut compressor, mut buffer) = (Compressor::new(ZSTD_LEVEL).ok(), vec![0; piece.len().min(FRAME)]);
+        let mut end = 0;
+        for start in (0..piece.len()).step_by(FRAME) {
+            let range = start..piece.len().min(start + FRAME);
+            // Any one compressed frame pays for the index, so a chunk never grows.
+            let limit = range.len().saturating_sub((range.len() / 16).max(index_len(MAX_CHUNK_LEN) + 1));
+            let (frame, output) = (&piece[range.clone()], &mut buffer[..limit]);
+            // zstd fails if the output does not fit. After any failure, the frame is stored unchanged.
+            let compressor = compressor.as_mut().filter(|_| frame_may_shrink(frame));
+            let compressed = compressor.and_then(|compressor| compressor.compress_to_buffer(frame, output).ok());
+            let len = compressed.unwrap_or(range.len());
+            match compressed {
+                Some(_) => piece[end..end + len].copy_from_slice(&buffer[..len]),
+                None => piece.copy_within(range, end),
+            }
+            self.has_shrunk |= compressed.is_some();
+            self.add_frame(len);
+            end += len;
+        }
+        end
+    }
+
+    fn add_frame(&mut self, stored_len: usize) {
+        self.index.extend_from_slice(&(stored_len as u32).to_le_bytes());
+    }
+
+    /// Ends the chunk, and returns the index to append to it. `None` if no frame shrank: the chunk is then unchanged.
+    pub(crate) fn finish(&mut self) -> Option<Bytes> {
+        let Self { mut index, has_shrunk } = std::mem::take(self);
+        index.push(VERSION);
+        has_shrunk.then(|| index.into())
+    }
+}
+
+/// The validated index of a compressed chunk.
+pub(crate) struct Index(Vec<Frame>);
+
+/// The position of a frame in the chunk's data and in its stored bytes.
+pub(crate) struct Frame {
+    pub data: Range<usize>,
+    pub stored: Range<usize>,
+}
+
+impl Index {
+    /// Parses the index at the end of `tail`, the last bytes of a chunk with these lengths.
+    pub(crate) fn parse(tail: &[u8], len: usize, stored_len: usize) -> Result<Self, ReadError> {
+        let index = tail.len().checked_sub(index_len(len)).and_then(|start| tail.get(start..));
+        let Some((&VERSION, lengths)) = index.and_then(<[u8]>::split_last) else { return Err(ReadError::Compressed) };
+        let (mut frames, mut end) = (Vec::new(), 0);
+        for (length, start) in lengths.as_chunks().0.iter().zip((0..len).step_by(FRAME)) {
+            let (data, length) = (start..len.min(start + FRAME), u32::from_le_bytes(*length) as usize);
+            if !(1..=data.len()).contains(&length) {
+                return Err(ReadError::Compressed);
+            }
+            frames.push(Frame { data, stored: end..end + length });
+            end += length;
+        }
+        if end + index_len(len) == stored_len { Ok(Self(frames)) } else { Err(ReadError::Compressed) }
+    }
+
+    /// Returns the frames that hold a range of the data.
+    pub(crate) fn frames(&self, range: &Range<usize>) -> &[Frame] {
+        self.0.get(range.start / FRAME..range.end.div_ceil(FRAME)).unwrap_or_default()
+    }
+}
+
+/// Decompresses frames.
+pub(crate) struct Unpacker(Decompressor<'static>);
+
+impl Unpacker {
+    pub(crate) fn new() -> Result<Self, ReadError> {
+        Decompressor::new().map(Self).map_err(|_| ReadError::Busy)
+    }
+
+    /// Returns the part of a frame's data that lies in the range `wanted` of the chunk. The output is limited to the
+    /// frame's recorded length, whatever `stored` claims.
+    pub(crate) fn unpack(&mut self, frame: &Frame, stored: &[u8], wanted: &Range<usize>) -> Result<Bytes, ReadError> {
+        let len = frame.data.len();
+        let [start, end] = [wanted.start, wanted.end].map(|at| at.saturating_sub(frame.data.start).min(len));
+        if stored.len() == len {
+            return Ok(Bytes::copy_from_slice(&stored[start..end]));
+        }
+        let mut data = vec![0; len];
+        if self.0.decompress_to_buffer(stored, data.as_mut_slice()).ok() != Some(len) {
+            return Err(ReadError::Compressed);
+        }
+        // Copy a part, so that it does not keep the whole frame alive.
+        Ok(if end - start == len { data.into() } else { Bytes::copy_from_slice(&data[start..end]) })
+    }
+}
