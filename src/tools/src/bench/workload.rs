@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::{S3Request, Store, code_of, elements, with_md5};
 
-/// Size of the random buffer. Bodies are assembled from random slices of it, so they neither compress nor deduplicate.
+/// Size of the random buffer. Bodies are assembled from random slices of it, so they do not compress, and share no
+/// chunks unless a storage rule splits them by content.
 const NOISE: usize = 64 << 20;
 /// Size in bytes of each slice of the random buffer, and of a range request.
 const PIECE: u64 = 1 << 20;
