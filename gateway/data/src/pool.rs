@@ -140,7 +140,7 @@ impl Reservation {
         let start = (PAGE + self.place - bytes.as_ptr().addr() % PAGE) % PAGE;
         bytes.resize(start, 0);
         let limit = if is_to_be_sealed { plaintext_len(room) } else { room };
-        Some(Block { bytes, start, limit, room, pool: self.pool.clone(), _permit: permit })
+        Some(Block { bytes, start, limit, room, pool: self.pool.clone(), permit })
     }
 }
 
@@ -154,7 +154,7 @@ pub(crate) struct Block {
     start: usize,
     room: usize,
     pool: Arc<Pool>,
-    _permit: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Block {
@@ -176,9 +176,30 @@ impl Block {
         self.as_ref().len() >= self.limit
     }
 
-    /// Shortens the block to `len` bytes.
+    /// Ends the block at `len` bytes. If it is then mostly empty, it returns the unused memory to the pool, because the
+    /// budget for background writes counts only the bytes of chunks.
     pub(super) fn truncate(&mut self, len: usize) {
         self.bytes.truncate(self.start + len);
+        let len = self.as_ref().len();
+        if len < self.room / 2 {
+            let exact = self.as_ref().to_vec();
+            self.recycle();
+            drop(self.permit.split(self.room - len));
+            (self.bytes, self.start, self.room) = (exact, 0, len);
+        }
+        self.limit = len;
+    }
+
+    /// Gives up the buffer, and keeps it for reuse if it has the full length.
+    fn recycle(&mut self) {
+        if self.room == BLOCK {
+            let mut bytes = std::mem::take(&mut self.bytes);
+            bytes.clear();
+            let mut spare = self.pool.spare.lock();
+            if spare.len() < SPARE_BLOCKS {
+                spare.push(bytes);
+            }
+        }
     }
 
     /// Encrypts the block as the piece of its chunk that begins at encryption segment `first`. Returns false on
@@ -206,14 +227,7 @@ impl AsMut<[u8]> for Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        if self.room == BLOCK {
-            let mut bytes = std::mem::take(&mut self.bytes);
-            bytes.clear();
-            let mut spare = self.pool.spare.lock();
-            if spare.len() < SPARE_BLOCKS {
-                spare.push(bytes);
-            }
-        }
+        self.recycle();
     }
 }
 
@@ -244,6 +258,19 @@ mod tests {
         drop(slice);
         assert_eq!(pool.in_use(), 0);
         assert_eq!(pool.spare.lock().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_truncated_block_holds_at_most_twice_its_length() {
+        let pool = Pool::new(BLOCK);
+        for (len, held) in [(BLOCK / 2, BLOCK), (10, 10), (0, 0)] {
+            let mut block = pool.reserve(BLOCK, LONG).await.unwrap().block(false).unwrap();
+            block.append(&vec![7; BLOCK]);
+            block.truncate(len);
+            let bytes = block.freeze();
+            assert_eq!((&bytes[..], pool.in_use()), (&vec![7; len][..], held));
+        }
+        assert_eq!(pool.in_use(), 0);
     }
 
     #[tokio::test]

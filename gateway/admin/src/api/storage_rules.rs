@@ -2,8 +2,8 @@
 //!
 //! `GET /_cairn/admin/v1/storage-rules/BUCKET` returns `{"bucket", "rules", "default", "encrypted"}`. Each rule is
 //! `{"prefix", "suffix", "dedup", "average_chunk", "compression"}`, with `null` for an inherited setting. `default` is
-//! the cluster's rule, and `encrypted` says whether the bucket has default encryption. `PUT` with `{"rules"}` replaces
-//! all rules, and returns the same as `GET`.
+//! the cluster's rule, and `encrypted` says whether new objects are encrypted by default. `PUT` with `{"rules"}`
+//! replaces all rules, and returns the same as `GET`.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ pub async fn get(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Overview
     let of = |wanted| values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
     // Writes ignore rules that cannot be decoded, too.
     let rules = of(Setting::StorageRules).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
-    let encrypted = of(Setting::Encryption).is_some();
+    let encrypted = gateway.settings().encrypt || of(Setting::Encryption).is_some();
     Ok(Overview { bucket: bucket.to_owned(), rules, default: client.map().storage_rule, encrypted })
 }
 

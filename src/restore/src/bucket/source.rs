@@ -12,7 +12,7 @@ use cairn_storage::meta::archive::Archive;
 use cairn_storage::types::{GroupId, ROOT_GROUP, VersionId};
 use cairn_storage_api::meta::query::{ListFrom, ObjectAnswer, ObjectPart, VersionEntry, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
-    Body, ChunkEntry, DirectoryEntry, Quota, Setting, VersionRecord, VersionSelector, Versioning,
+    Body, DirectoryEntry, Quota, Setting, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_api::meta::{Answer, Query};
 use futures::StreamExt;
