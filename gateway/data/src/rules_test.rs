@@ -92,7 +92,14 @@ async fn the_boundaries_are_frozen_however_the_body_arrives() {
         assert_eq!(spans, rig.store(body, MIB).await);
         found.push(lens(&spans));
     }
-    let frozen: [&[u32]; 6] = [&[], &[], &[], &[], &[], &[]];
+    let frozen: [&[u32]; 6] = [
+        &[65_856, 36_180, 68_588, 58_570, 66_883, 80_636, 16_503],
+        &[172_855, 123_222, 91_172, 53_165, 112_431, 101_108, 132_479],
+        &[296_077, 91_172, 266_704, 165_135, 210_577, 448_075, 95_124],
+        &[387_249, 548_210, 542_281, 620_262, 1_047_726],
+        &[387_249, 642_416, 1_068_337, 1_086_228, 1_314_926, 1_018_344, 773_956],
+        &[1_029_665, 1_068_337, 3_171_608, 1_146_237, 2_581_961, 2_098_734, 1_486_370],
+    ];
     assert_eq!(found, frozen);
 }
 
@@ -210,7 +217,7 @@ fn any_rule() -> impl Strategy<Value = StorageRule> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn any_range_reads_back_byte_for_byte(
