@@ -187,7 +187,7 @@ def text(name):
 
 
 def fill_storage_rules(store):
-    """From level 4: a default rule, a bucket's rules, and compressed chunks with and without an incompressible frame."""
+    """From level 4: a default rule, a bucket's rules, and compressed chunks, one with an incompressible frame."""
     s3 = store.s3()
     s3.create_bucket(Bucket="packed")
     store.cairn("config", "set", "average-chunk", "64KiB")

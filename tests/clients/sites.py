@@ -8,7 +8,6 @@ import uuid
 import boto3
 import botocore.config
 import botocore.exceptions
-
 from conftest import BINARY, REGION, Keys, Process, free_port
 from tools import eventually, run
 
@@ -55,7 +54,15 @@ class Site:
         self.flags += ["--replication-target", f"{name}={url}", "--replication-allow", f"{name}={allow}"]
 
     def start(self, *flags, ca=None):
-        arguments = ["server", self.directory / "disk", "--rpc", f"127.0.0.1:{self.rpc}", "--metadata-groups", "1", *flags]
+        arguments = [
+            "server",
+            self.directory / "disk",
+            "--rpc",
+            f"127.0.0.1:{self.rpc}",
+            "--metadata-groups",
+            "1",
+            *flags,
+        ]
         self.run(arguments, self.port, ca)
         return self
 
@@ -126,7 +133,7 @@ def status(s3, bucket, key, **version):
 
 
 def history(s3, bucket):
-    """The ETags of each key's versions, newest first, with None for a delete marker. For Cairn, whose ids are ordered."""
+    """The ETags of each key's versions, newest first, with None for a delete marker. Needs Cairn's ordered ids."""
     keys = {}
     for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
         for version in page.get("Versions", []) + page.get("DeleteMarkers", []):
@@ -135,7 +142,11 @@ def history(s3, bucket):
 
 
 def put_in_parts(s3, bucket, key, parts, **options):
-    upload = {"Bucket": bucket, "Key": key, "UploadId": s3.create_multipart_upload(Bucket=bucket, Key=key, **options)["UploadId"]}
+    upload = {
+        "Bucket": bucket,
+        "Key": key,
+        "UploadId": s3.create_multipart_upload(Bucket=bucket, Key=key, **options)["UploadId"],
+    }
     etags = [s3.upload_part(**upload, PartNumber=number, Body=part)["ETag"] for number, part in enumerate(parts, 1)]
     listed = [{"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, 1)]
     return s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": listed})

@@ -135,7 +135,10 @@ def test_a_configuration_is_read_back_as_it_was_put_until_it_is_deleted(owner, s
     ]
     for rules in (filtered, [legacy("one", "a/"), legacy("two", "b/")]):
         configure(owner, source, *rules)
-        assert owner.get_bucket_replication(Bucket=source)["ReplicationConfiguration"] == {"Role": "role", "Rules": rules}
+        assert owner.get_bucket_replication(Bucket=source)["ReplicationConfiguration"] == {
+            "Role": "role",
+            "Rules": rules,
+        }
     configure(owner, source, rule(ID=None))
     assert owner.get_bucket_replication(Bucket=source)["ReplicationConfiguration"]["Rules"][0]["ID"]
     for _ in range(2):
@@ -152,7 +155,9 @@ def test_invalid_and_unsupported_rules_are_refused_with_their_cause(owner, sourc
         "AccessControlTranslation": {"Owner": "Destination"},
         "EncryptionConfiguration": {"ReplicaKmsKeyID": "key"},
     }
-    cases = [([rule(Destination=TO | {name: value})], "NotImplemented", name) for name, value in unsupported.items()] + [
+    cases = [
+        ([rule(Destination=TO | {name: value})], "NotImplemented", name) for name, value in unsupported.items()
+    ] + [
         ([rule(SourceSelectionCriteria={"ReplicaModifications": ON})], "NotImplemented", "ReplicaModifications"),
         ([rule(SourceSelectionCriteria={"SseKmsEncryptedObjects": OFF})], "NotImplemented", "SSE-KMS"),
         ([], "MalformedXML", "Rule"),
@@ -254,7 +259,7 @@ def test_a_replica_keeps_its_time_and_is_stored_once(service, s3, versioned):
     assert len(ids) == 1 and history(s3, versioned) == list(ids)
     found = s3.get_object(Bucket=versioned, Key="k")
     assert (found["Body"].read(), found["ReplicationStatus"]) == (b"two", "REPLICA")
-    assert found["LastModified"] == datetime.datetime.fromtimestamp(1_600_000_000, datetime.timezone.utc)
+    assert found["LastModified"] == datetime.datetime.fromtimestamp(1_600_000_000, datetime.UTC)
     s3.copy_object(Bucket=versioned, Key="copy", CopySource=f"{versioned}/k")
     assert status(s3, versioned, "copy") is None
 
@@ -276,7 +281,9 @@ def test_of_two_uploads_of_one_replica_only_the_first_completed_is_stored(servic
     ids = set()
     for upload in uploads:
         part = {"PartNumber": 1, "ETag": sender.upload_part(**place, UploadId=upload, PartNumber=1, Body=b"x")["ETag"]}
-        ids.add(sender.complete_multipart_upload(**place, UploadId=upload, MultipartUpload={"Parts": [part]})["VersionId"])
+        ids.add(
+            sender.complete_multipart_upload(**place, UploadId=upload, MultipartUpload={"Parts": [part]})["VersionId"]
+        )
     assert len(ids) == 1 and history(s3, versioned) == list(ids)
     assert status(s3, versioned, "k") == "REPLICA"
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=versioned)

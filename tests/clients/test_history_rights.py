@@ -182,7 +182,9 @@ def test_the_audit_log_names_each_operation_its_snapshot_and_each_restored_key(a
     assert logged("CreateSnapshot", target_snapshot="one")
     assert logged("DiffBucket") and logged("PutHistoryWindow")
     assert logged("RestoreBucket", action="s3:RewindBucket")
-    of_keys = {(line["key"], line["action"]) for line in lines() if line["operation"] == "RestoreBucket" and is_of_key(line)}
+    of_keys = {
+        (line["key"], line["action"]) for line in lines() if line["operation"] == "RestoreBucket" and is_of_key(line)
+    }
     assert of_keys == {("added", "s3:DeleteObject"), ("open", "s3:PutObject"), ("secret", "s3:PutObject")}
     assert logged("PutSnapshotSchedule", target_schedule="daily") and logged("DeleteSnapshotSchedule")
     assert logged("ForkBucket", target_bucket=fork)

@@ -41,7 +41,7 @@ class Site:
 
     def put(self, *keys, size=40_000, **more):
         bodies = [os.urandom(size) for _ in keys]
-        for key, body in zip(keys, bodies):
+        for key, body in zip(keys, bodies, strict=True):
             self.s3.put_object(Bucket=BUCKET, Key=key, Body=body, **more)
         return bodies
 

@@ -9,7 +9,6 @@ import botocore.awsrequest
 import botocore.credentials
 import pytest
 import requests
-
 from conftest import BINARY, REGION, Keys, free_port
 from expect import error
 from sites import Site, history, put_in_parts, replicate, rule, status, versioned_bucket
@@ -53,7 +52,12 @@ def tags(s3, bucket, key, **version):
 
 def test_versions_and_markers_arrive_in_order_with_their_metadata(near, far, bucket):
     key = "dir/a b+c%25 ä?&=#"
-    headers = {"ContentType": "text/x-cat", "CacheControl": "no-cache", "ContentEncoding": "gzip", "Metadata": {"by": "me"}}
+    headers = {
+        "ContentType": "text/x-cat",
+        "CacheControl": "no-cache",
+        "ContentEncoding": "gzip",
+        "Metadata": {"by": "me"},
+    }
     for body in (b"", b"small", os.urandom(300_000)):
         near.s3.put_object(Bucket=bucket, Key=key, Body=body)
         near.s3.delete_object(Bucket=bucket, Key=key)
@@ -102,7 +106,11 @@ def test_multipart_appended_and_encrypted_objects_arrive_whole(near, far, bucket
     near.wait_until_sent(bucket)
     near.wait_until_sent(older)
 
-    for key, body, kind in [("parts", b"".join(parts), "AES256"), ("kms", parts[1], "aws:kms"), ("log", b"onetwo", None)]:
+    for key, body, kind in [
+        ("parts", b"".join(parts), "AES256"),
+        ("kms", parts[1], "aws:kms"),
+        ("log", b"onetwo", None),
+    ]:
         copy = far.s3.get_object(Bucket=bucket, Key=key)
         assert (copy["Body"].read() == body, copy.get("ServerSideEncryption")) == (True, kind), key
     assert history(far.s3, bucket)["parts"] == history(near.s3, bucket)["parts"]
@@ -161,10 +169,14 @@ def test_changed_tags_and_locks_reach_the_right_version(near, far):
     assert (tags(far.s3, bucket, "key", VersionId=copy["VersionId"]), tags(far.s3, bucket, "key")) == ({"b": "2"}, {})
 
     near.s3.delete_object_tagging(**first)
-    near.s3.put_object_retention(**first, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True)
+    near.s3.put_object_retention(
+        **first, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True
+    )
     assert lock_of_copy() == ["GOVERNANCE", later, "OFF"]
     assert tags(far.s3, bucket, "key", VersionId=copy["VersionId"]) == {}
-    near.s3.put_object_retention(**first, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True)
+    near.s3.put_object_retention(
+        **first, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": soon}, BypassGovernanceRetention=True
+    )
     assert lock_of_copy() == ["COMPLIANCE", later, "OFF"]
     assert history(far.s3, bucket) == history(near.s3, bucket)
 
@@ -177,12 +189,19 @@ def test_a_deny_holds_back_its_keys_until_it_is_lifted(near, far, action):
     replicate(s3, bucket, rule("far", bucket))
     deny = {"Effect": "Deny", "Principal": "*", "Action": action}
     by_key = deny | {"Resource": f"arn:aws:s3:::{bucket}/secret"}
-    by_tag = deny | {"Resource": f"arn:aws:s3:::{bucket}/*", "Condition": {"StringEquals": {"s3:ExistingObjectTag/keep": "here"}}}
+    by_tag = deny | {
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+        "Condition": {"StringEquals": {"s3:ExistingObjectTag/keep": "here"}},
+    }
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [by_key, by_tag]}))
     for key, tagging in [("secret", ""), ("tagged", "keep=here"), ("tagged", ""), ("unrestricted", "")]:
         s3.put_object(Bucket=bucket, Key=key, Body=tagging, Tagging=tagging)
 
-    found = eventually(lambda: (found := near.backlog(bucket))["failed"] == 2 and found["entries"] == 3 and found["last_error"] and found)
+    found = eventually(
+        lambda: (
+            (found := near.backlog(bucket))["failed"] == 2 and found["entries"] == 3 and found["last_error"] and found
+        )
+    )
     assert "AccessDenied" in found["last_error"]
     assert list(history(far.s3, bucket)) == ["unrestricted"]
     assert status(s3, bucket, "tagged") == "PENDING"
@@ -210,7 +229,10 @@ def test_a_failure_shows_in_the_header_the_status_the_admin_route_and_the_metric
     credentials = botocore.credentials.Credentials(near.keys.access_key, near.keys.secret_key)
     botocore.auth.S3SigV4Auth(credentials, "s3", REGION).add_auth(request)
     route = requests.get(request.url, headers=dict(request.headers), timeout=60).json()
-    assert (route["targets"], route["complete"]) == ([{"name": "far", "endpoint": far.url, "buckets": ["sent-*"]}], True)
+    assert (route["targets"], route["complete"]) == (
+        [{"name": "far", "endpoint": far.url, "buckets": ["sent-*"]}],
+        True,
+    )
     assert [(one["entries"], one["lag_ms"] > 0) for one in route["buckets"] if one["bucket"] == bucket] == [(2, True)]
 
     def is_exported(count):
@@ -234,7 +256,9 @@ def test_two_way_rules_do_not_loop(near, far, bucket):
     far.s3.put_object(Bucket=bucket, Key="from-far", Body=b"2")
     eventually(lambda: status(far.s3, bucket, "from-near") == "REPLICA")
     far.s3.delete_object(Bucket=bucket, Key="from-near")
-    near.s3.put_object_tagging(Bucket=bucket, Key="from-near", VersionId=version, Tagging={"TagSet": [{"Key": "a", "Value": "1"}]})
+    near.s3.put_object_tagging(
+        Bucket=bucket, Key="from-near", VersionId=version, Tagging={"TagSet": [{"Key": "a", "Value": "1"}]}
+    )
     for site in (near, far, near, far):
         site.wait_until_sent(bucket)
     assert history(near.s3, bucket) == history(far.s3, bucket)

@@ -13,11 +13,9 @@ import botocore.auth
 import botocore.credentials
 import pytest
 from botocore.awsrequest import AWSRequest
-
 from conftest import REGION, Keys
 from pages import DOCS, follow, section
 from sites import Site, history, put_in_parts, replicate, rule, status, versioned_bucket
-from test_migration import minio, webhook
 from tools import eventually
 
 WRITERS = 16
@@ -39,7 +37,9 @@ def far(tmp_path):
 
 def write_share(site, bucket, numbers):
     """Writes three versions and a marker of each numbered key, on one connection. Returns what `history` must show."""
-    signer = botocore.auth.S3SigV4Auth(botocore.credentials.Credentials(site.keys.access_key, site.keys.secret_key), "s3", REGION)
+    signer = botocore.auth.S3SigV4Auth(
+        botocore.credentials.Credentials(site.keys.access_key, site.keys.secret_key), "s3", REGION
+    )
     connection, expected = http.client.HTTPConnection("127.0.0.1", site.port, timeout=120), {}
     for number in numbers:
         key = f"key-{number:06}"
@@ -121,7 +121,7 @@ def etag(body):
 
 
 class OtherStore(http.server.BaseHTTPRequestHandler):
-    """Records each request, and responds with the status, headers and body from `server.respond`, or else not at all."""
+    """Records each request, and responds with the status, headers and body from `server.respond`, or not at all."""
 
     def handle_request(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -152,7 +152,9 @@ def other(near):
         store.shutdown()
 
 
-@pytest.mark.parametrize(("code", "headers", "problem"), [(307, {"Location": "/elsewhere"}, "307"), (200, {}, "no ETag")])
+@pytest.mark.parametrize(
+    ("code", "headers", "problem"), [(307, {"Location": "/elsewhere"}, "307"), (200, {}, "no ETag")]
+)
 def test_a_redirect_or_the_response_of_a_web_server_is_a_failure(near, other, code, headers, problem):
     other.respond = lambda *_: (code, headers, b"")
     near.s3.put_object(Bucket=other.bucket, Key="key")
@@ -179,7 +181,11 @@ def test_a_part_that_fails_is_sent_again_without_the_others(near, other):
 
     def respond(method, path, body):
         if method == "PUT":
-            return (503, {}, b"") if (method, path) == second and other.requests.count(second) < 3 else (200, etag(body), b"")
+            return (
+                (503, {}, b"")
+                if (method, path) == second and other.requests.count(second) < 3
+                else (200, etag(body), b"")
+            )
         root, child = ("Complete", "ETag") if body else ("Initiate", "UploadId")
         return 200, {}, f"<{root}MultipartUploadResult><{child}>id</{child}></{root}MultipartUploadResult>".encode()
 
@@ -217,7 +223,9 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
     until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
     key, parts = "a b+c%25/ä", [os.urandom(5 << 20), b"tail"]
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
-    first = near.s3.put_object(Bucket=bucket, Key=key, Body=b"first", Tagging="a=1", Metadata={"by": "me"}, **lock)["VersionId"]
+    first = near.s3.put_object(Bucket=bucket, Key=key, Body=b"first", Tagging="a=1", Metadata={"by": "me"}, **lock)[
+        "VersionId"
+    ]
     near.s3.put_object(Bucket=bucket, Key=key, Body=b"second", Metadata={"spaces": "a  b"}, ChecksumAlgorithm="SHA256")
     near.s3.put_object(Bucket=bucket, Key="deleted")
     near.s3.delete_object(Bucket=bucket, Key="deleted")
@@ -243,7 +251,10 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
     assert there.get_object_tagging(**first)["TagSet"] == [{"Key": "b", "Value": "2"}]
 
     near.s3.put_object_retention(
-        Bucket=bucket, Key="parts", Retention={"Mode": "COMPLIANCE", "RetainUntilDate": until}, BypassGovernanceRetention=True
+        Bucket=bucket,
+        Key="parts",
+        Retention={"Mode": "COMPLIANCE", "RetainUntilDate": until},
+        BypassGovernanceRetention=True,
     )
     near.wait_until_sent(bucket)
     assert there.head_object(Bucket=bucket, Key="parts")["ObjectLockMode"] == "COMPLIANCE"
@@ -258,7 +269,11 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
 def test_the_pages_set_up_replication_and_fail_over_and_back(near, far, tmp_path):
     variables = {"AWS_DEFAULT_REGION": REGION}
     for name, site in [("PRIMARY", near), ("STANDBY", far)]:
-        variables |= {f"{name}_URL": site.url, f"{name}_KEY": site.keys.access_key, f"{name}_SECRET": site.keys.secret_key}
+        variables |= {
+            f"{name}_URL": site.url,
+            f"{name}_KEY": site.keys.access_key,
+            f"{name}_SECRET": site.keys.secret_key,
+        }
     functions = (DOCS / "replication.md").read_text().split("\n## ")[0]
 
     def do(page, heading):
@@ -293,6 +308,8 @@ def test_the_pages_set_up_replication_and_fail_over_and_back(near, far, tmp_path
     near.s3.put_object(Bucket="photos", Key="bird.txt", Body=b"tweet")
     near.wait_until_sent("photos")
     for site in (near, far):
-        contents = [site.s3.get_object(Bucket="photos", Key=f"{key}.txt")["Body"].read() for key in ("cat", "dog", "bird")]
+        contents = [
+            site.s3.get_object(Bucket="photos", Key=f"{key}.txt")["Body"].read() for key in ("cat", "dog", "bird")
+        ]
         assert contents == [b"meow\n", b"woof\n", b"tweet"]
     assert all(len(versions) == 1 for versions in history(far.s3, "photos").values())

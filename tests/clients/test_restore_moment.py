@@ -66,7 +66,7 @@ def facts_of(site):
 
 
 def is_one_moment(operations, facts, began=0, ended=math.inf):
-    """Whether the period has an instant after which no present operation began, and before which no absent one ended."""
+    """Whether at some instant of the period every present operation had begun, and no absent one had ended."""
     latest_start = max(operation.start for operation in operations if operation.fact in facts)
     earliest_end = min(operation.end for operation in operations if operation.fact not in facts)
     is_possible = max(latest_start, began) <= min(earliest_end, ended)

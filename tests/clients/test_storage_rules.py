@@ -159,15 +159,18 @@ def test_copies_appends_snapshots_and_forks_work_across_rules(site, b):
     b.append("appended", body[MIB:])
     site.s3.copy_object(Bucket=b.name, Key="copy", CopySource=f"{b}/appended")
     site.s3.copy_object(Bucket=b.name, Key="sealed", CopySource=f"{b}/appended", ServerSideEncryption="AES256")
-    site.s3.copy_object(Bucket=b.name, Key="opened", CopySource=f"{b}/sealed")
+    site.s3.copy_object(Bucket=b.name, Key="rewritten", CopySource=f"{b}/appended", ChecksumAlgorithm="SHA256")
     at["UploadId"] = site.s3.create_multipart_upload(**at)["UploadId"]
     parts = []
     for number, span in enumerate([f"0-{5 * MIB}", f"{5 * MIB + 1}-{len(body) - 1}"], 1):
-        part = site.s3.upload_part_copy(**at, PartNumber=number, CopySource=f"{b}/copy", CopySourceRange=f"bytes={span}")
+        part = site.s3.upload_part_copy(
+            **at, PartNumber=number, CopySource=f"{b}/copy", CopySourceRange=f"bytes={span}"
+        )
         parts.append({"PartNumber": number, "ETag": part["CopyPartResult"]["ETag"]})
     site.s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts})
     keys = b.keys()
     assert [key for key in keys if not is_compressed(site, b, key)] == ["sealed"]
+    assert [chunks(site, b, key)[0]["compressed"] for key in ["copy", "rewritten"]] == [False, True]
 
     site.cairn("snapshot", "create", b, "one")
     site.cairn("rm", "-r", "--force", f"s3://{b}/")
