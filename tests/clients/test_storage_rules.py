@@ -170,7 +170,7 @@ def test_copies_appends_snapshots_and_forks_work_across_rules(site, b):
     site.s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts})
     keys = b.keys()
     assert [key for key in keys if not is_compressed(site, b, key)] == ["sealed"]
-    assert [chunks(site, b, key)[0]["compressed"] for key in ["copy", "rewritten"]] == [False, True]
+    assert [chunks(site, b, key)[0]["compressed"] for key in ["appended", "rewritten"]] == [False, True]
 
     site.cairn("snapshot", "create", b, "one")
     site.cairn("rm", "-r", "--force", f"s3://{b}/")
