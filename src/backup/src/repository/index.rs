@@ -24,6 +24,7 @@ pub struct Index {
     pub cluster: String,
     pub level: Level,
     /// The cluster's default for deduplication and compression.
+    #[serde(default)]
     pub storage_rule: StorageRule,
     /// The moment of the backup, by the cluster's clock.
     pub time_ms: UnixMillis,
