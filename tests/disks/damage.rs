@@ -1,6 +1,5 @@
 //! Flipped bits and lost segment files: what is still good is kept and repaired, and status and fsck report the rest.
 
-use std::cell::Cell;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -127,16 +126,11 @@ async fn a_deleted_or_truncated_segment_is_shown_in_status_and_repaired() {
     for number in 0..20 {
         s3.put(BUCKET, &number.to_string(), body(number, 100_000)).await;
     }
-    let last_loss = |server: &Server| {
-        server.log_tail().lines().rfind(|line| line.contains("a segment file was deleted")).map(str::to_owned)
-    };
-    let was_named = Cell::new(false);
     for (disk, truncates, restarts) in [(0, false, false), (1, true, false), (2, false, true), (0, true, true)] {
         wait_until_healthy(&server).await;
         let files = segments(&server.disks()[disk]);
         let len = |path: &Path| path.metadata().map_or(0, |metadata| metadata.len());
         let path = files.iter().max_by_key(|path| len(path)).expect("a segment");
-        let earlier_loss = last_loss(&server);
         if restarts {
             server.terminate().await;
         }
@@ -148,20 +142,15 @@ async fn a_deleted_or_truncated_segment_is_shown_in_status_and_repaired() {
         if restarts {
             server.restart().await;
         }
-        // The repair can begin and end between two polls. fsck checks it below.
-        eventually("status names the file, or its loss is logged and over", WAIT_TIMEOUT, async || {
-            let is_logged = last_loss(&server).is_some_and(|line| Some(line) != earlier_loss);
+        eventually("status names the file", WAIT_TIMEOUT, async || {
             let status = run(&server, &["status"]).await;
-            let is_named = status.contains("is degraded") && status.contains(&*path.to_string_lossy());
-            was_named.set(was_named.get() || is_named);
-            is_named || is_logged && status.contains("is healthy")
+            status.contains("is degraded") && status.contains(&*path.to_string_lossy())
         })
         .await;
         wait_until_healthy(&server).await;
         let found = run_json(&server, &["fsck", "--verify"]).await;
         assert_eq!((&found["clean"], &found["copies"]), (&json!(true), &json!(60)), "{found}");
     }
-    assert!(was_named.get(), "status named none of the files");
 }
 
 /// Sends a request that must succeed.
