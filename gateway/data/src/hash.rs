@@ -143,7 +143,7 @@ pub(crate) struct Hashed {
     pub is_compressed: bool,
 }
 
-/// What is done to a body's bytes before they are stored.
+/// The transformation applied to a body's bytes before they are stored.
 pub(crate) enum Transform {
     None,
     Encrypt(DataKey),

@@ -12,7 +12,7 @@ pub enum Dedup {
     /// At fixed offsets, so only data at the same offset is shared.
     #[default]
     Fixed,
-    /// Where the content says, so data that has moved is shared too.
+    /// At content-defined boundaries, so data that has moved is shared too.
     Content,
 }
 
