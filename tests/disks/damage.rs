@@ -122,7 +122,10 @@ async fn the_only_copy_keeps_its_good_blocks_and_an_upload_of_the_same_bytes_rep
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_or_truncated_segment_is_shown_in_status_and_repaired() {
-    let (mut server, s3) = start(3).await;
+    // At full speed, a repair can begin and end between two polls of the status.
+    let mut server = Server::start(3, &["--metadata-groups", "1", "--repair-rate", "256KiB"]).await;
+    let s3 = server.s3();
+    s3.create_bucket(BUCKET).await;
     for number in 0..20 {
         s3.put(BUCKET, &number.to_string(), body(number, 100_000)).await;
     }
