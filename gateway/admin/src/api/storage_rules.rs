@@ -63,7 +63,7 @@ pub(super) async fn handle(
 /// Reads a bucket's rules.
 ///
 /// # Errors
-/// `NoSuchBucket`, or the error of a Raft group that does not respond.
+/// `NoSuchBucket`, `InternalError` if the stored rules are malformed, or the error of a Raft group that does not respond.
 pub async fn get(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Overview, S3Error> {
     let (entry, client) = (entry(gateway, pass, bucket).await?, gateway.client(pass));
     let query = Query::BucketSettings { bucket: entry.id };
@@ -71,10 +71,19 @@ pub async fn get(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Overview
         return Err(unexpected("BucketSettings"));
     };
     let of = |wanted| values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
-    // Writes ignore rules that cannot be decoded, too.
-    let rules = of(Setting::StorageRules).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
+    let rules = of(Setting::StorageRules).map(|json| decode(bucket, json)).transpose()?.unwrap_or_default();
     let encrypted = gateway.settings().encrypt || of(Setting::Encryption).is_some();
     Ok(Overview { bucket: bucket.to_owned(), rules, default: client.map().storage_rule, encrypted })
+}
+
+fn decode(bucket: &str, json: &[u8]) -> Result<BucketRules, S3Error> {
+    serde_json::from_slice(json).map_err(|error| {
+        let message = format!(
+            "The stored rules of {bucket} are malformed, so writes ignore them: {error}. \
+             Replace them with PUT /_cairn/admin/v1/storage-rules/{bucket}."
+        );
+        S3Error::with(Code::InternalError, message)
+    })
 }
 
 /// Replaces a bucket's rules.
@@ -132,4 +141,16 @@ pub(super) async fn space(client: &Client, status: &Value) -> Value {
         "physical_bytes": total(join_all(disks).await),
         "unreduced_bytes": logical.map(|bytes| bytes.saturating_mul(stored as u64) / data as u64),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malformed_stored_rules_are_an_error_and_not_an_empty_list() {
+        assert!(decode("logs", b"[]").unwrap().rules().is_empty());
+        let error = format!("{:?}", decode("logs", b"[{").unwrap_err());
+        assert!(error.contains("rules of logs are malformed"), "{error}");
+    }
 }
