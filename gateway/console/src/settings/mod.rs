@@ -8,6 +8,8 @@ pub(crate) mod quota;
 mod storage;
 pub(crate) mod table;
 
+use cairn_gateway_core::gate::{Pass, admit_by_minio};
+use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::table::RESOURCE_TAGS;
@@ -65,6 +67,11 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     }
     let done = if visit.field("do") == "save" { "saved" } else { "removed" };
     Ok(Done::Next(link("settings", &[("bucket", bucket), ("of", name), ("id", &id), ("done", done)])))
+}
+
+/// Authorizes an admin action, for settings that are not part of the S3 API.
+fn admit(visit: &ConsoleRequest<'_>, request: &Request, action: &str) -> Result<Pass, S3Error> {
+    Ok(admit_by_minio(visit.gateway, request, &visit.caller, &[action], false)?.0)
 }
 
 /// Returns the URL of the current page.

@@ -2,14 +2,13 @@
 
 use bytesize::ByteSize;
 use cairn_gateway_admin::api::quota;
-use cairn_gateway_core::gate::{Pass, admit_by_minio};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{Quota, Usage};
 use http::Method;
 use maud::{Markup, html};
 
-use super::{buttons, here};
+use super::{admit, buttons, here};
 use crate::call::Call;
 use crate::language::{msg, t};
 use crate::{ConsoleRequest, form};
@@ -18,10 +17,6 @@ pub(super) const TITLE: &str = msg("Quota");
 pub(super) const HELP: &str = msg(
     "Rejects writes that exceed a size or object limit. Earlier versions count too. Leave a field empty for no limit.",
 );
-
-fn admit(visit: &ConsoleRequest<'_>, request: &Request, action: &str) -> Result<Pass, S3Error> {
-    Ok(admit_by_minio(visit.gateway, request, &visit.caller, &[action], false)?.0)
-}
 
 pub fn may_set(visit: &ConsoleRequest<'_>) -> bool {
     admit(visit, &visit.unrecorded(), "SetBucketQuota").is_ok()

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use cairn_gateway_admin::api::storage_rules::{self, Overview};
-use cairn_gateway_core::gate::{Pass, admit_by_minio};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, InvalidRule};
@@ -13,7 +12,7 @@ use http::Method;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::{buttons, here};
+use super::{admit, buttons, here};
 use crate::call::Call;
 use crate::language::{msg, t, tf};
 use crate::{ConsoleRequest, editor, form};
@@ -22,10 +21,6 @@ pub(super) const TITLE: &str = msg("Deduplication and compression");
 pub(super) const HELP: &str = msg(
     "Stores new objects in less space. Encrypted objects are neither deduplicated nor compressed, because both would reveal something about their content.",
 );
-
-fn admit(visit: &ConsoleRequest<'_>, request: &Request, action: &str) -> Result<Pass, S3Error> {
-    Ok(admit_by_minio(visit.gateway, request, &visit.caller, &[action], false)?.0)
-}
 
 pub(super) async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Overview, S3Error> {
     let pass = admit(visit, &visit.unrecorded(), "GetStorageRules")?;
