@@ -117,6 +117,15 @@ def test_the_most_specific_rule_applies_to_new_writes_only(site, b):
     assert [rule["suffix"] for rule in site.root.json("bucket", "show", b)["rules"]] == [".raw"]
 
 
+def test_a_plain_copy_shares_its_sources_chunks_under_a_new_rule(site, b):
+    b["source"] = letters(100 * KIB)
+    site.root("bucket", "set", b, "--compression", "zstd")
+    site.s3.copy_object(Bucket=b.name, Key="copy", CopySource=f"{b}/source")
+    b["uploaded"] = b["source"]
+    assert b["copy"] == b["source"]
+    assert [is_compressed(site, b, key) for key in ("source", "copy", "uploaded")] == [False, False, True]
+
+
 def test_the_clusters_default_applies_where_a_bucket_has_no_rule(fresh):
     plain, following = Bucket.create(fresh.s3), Bucket.create(fresh.s3)
     fresh.root("bucket", "set", plain, "--dedup", "fixed", "--compression", "off")
