@@ -287,7 +287,7 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "text")]
     pub body_pool: Option<ByteSize>,
 
-    /// Memory for the chunks this gateway wrote last, to serve them without a disk read [default: 0]
+    /// Memory for chunks that this gateway has just written or reads repeatedly, to serve them without a disk read [default: 0]
     #[arg(long, env = "CAIRN_RECENT_CHUNKS", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     pub recent_chunks: Option<ByteSize>,

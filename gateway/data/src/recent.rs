@@ -1,88 +1,170 @@
-//! Cache of the chunks that this process wrote most recently. Large chunks bypass the page cache, so the first read of
-//! a new object would otherwise wait for a disk. Chunks are content-addressed, so entries are never stale.
+//! Cache of the chunks that this process has recently written or repeatedly read. Large chunks bypass the page cache, so
+//! the first read of a new object would otherwise wait for a disk, and every read on a separate gateway crosses the
+//! network. Chunks are content-addressed, so entries are never stale.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_base::types::ChunkId;
 use parking_lot::Mutex;
 
-/// The length of the pieces in which a chunk is cached, in bytes.
+/// The length and alignment of the pieces in which a chunk is cached, in bytes. A chunk's last piece may be shorter.
 const PIECE: usize = 256 << 10;
-/// Estimated per-entry overhead, in bytes.
+/// Estimated per-piece overhead, in bytes.
 const OVERHEAD: usize = 256;
+/// The cache remembers one missed read for each this many bytes of its capacity, within [`REMEMBERED_MISSES`].
+const BYTES_PER_MISS: usize = 16 << 10;
+const REMEMBERED_MISSES: (usize, usize) = (1 << 10, 1 << 20);
 
-/// A FIFO chunk cache.
+/// A chunk, its stored length, and the number of one of its pieces. The length determines where shards begin, so a
+/// reader that guesses it wrongly, as a backup may, gets other bytes. Those must not reach other readers.
+type PieceKey = (ChunkId, usize, usize);
+
+/// A chunk cache with second-chance (CLOCK) eviction. A range that is read from a disk enters it only when it is read
+/// again, so that a scan neither evicts hot data nor pays for a copy.
 pub(crate) struct RecentChunks {
     /// Maximum size of the cache, in bytes. 0 disables the cache.
     capacity: usize,
-    kept: Mutex<CacheState>,
+    hasher: RandomState,
+    state: Mutex<CacheState>,
 }
 
 #[derive(Default)]
 struct CacheState {
-    chunks: HashMap<ChunkId, Arc<[Bytes]>>,
-    /// The cached chunks in insertion order, each with its memory use in bytes. `cost` is the total.
-    order: VecDeque<(ChunkId, usize)>,
+    pieces: HashMap<PieceKey, Piece>,
+    /// The cached pieces, the next candidate for eviction first.
+    order: VecDeque<PieceKey>,
+    /// The memory use of all pieces, in bytes.
     cost: usize,
+    /// Hashes of recently missed reads. Each has one possible slot, and replaces its previous occupant.
+    misses: Vec<u64>,
+}
+
+struct Piece {
+    bytes: Bytes,
+    /// Whether the piece was read since it was last a candidate for eviction.
+    was_read: bool,
 }
 
 impl RecentChunks {
     pub(super) fn new(capacity: usize) -> Self {
-        Self { capacity, kept: Mutex::default() }
+        let slots = (capacity / BYTES_PER_MISS).clamp(REMEMBERED_MISSES.0, REMEMBERED_MISSES.1);
+        let state = CacheState { misses: vec![0; slots], ..CacheState::default() };
+        Self { capacity, hasher: RandomState::new(), state: Mutex::new(state) }
     }
 
-    /// Caches a copy of the chunk. The bytes are copied because the original pieces hold upload pool capacity that
-    /// other uploads need.
+    /// Caches a chunk that is being written.
     pub(super) fn keep(&self, id: ChunkId, pieces: &[Bytes]) {
-        let cost = OVERHEAD + pieces.iter().map(Bytes::len).sum::<usize>();
-        if cost > self.capacity {
+        self.insert(id, pieces.iter().map(Bytes::len).sum(), 0, pieces);
+    }
+
+    /// Records that `pieces` were read from a disk, starting at byte `start` of a chunk of `chunk_len` bytes. Caches
+    /// them if a recent read began at the same byte.
+    pub(super) fn note_miss(&self, id: ChunkId, chunk_len: u32, start: u32, pieces: &[Bytes]) {
+        if self.capacity == 0 {
             return;
         }
-        let copy = pieces.iter().flat_map(|piece| piece.chunks(PIECE)).map(Bytes::copy_from_slice).collect();
-        let mut kept = self.kept.lock();
-        if kept.chunks.insert(id, copy).is_none() {
-            kept.order.push_back((id, cost));
-            kept.cost += cost;
-        }
-        while kept.cost > self.capacity
-            && let Some((oldest, cost)) = kept.order.pop_front()
-        {
-            kept.chunks.remove(&oldest);
-            kept.cost -= cost;
+        let hash = self.hasher.hash_one((id, chunk_len, start));
+        let mut state = self.state.lock();
+        let slot = (hash % state.misses.len() as u64) as usize;
+        let is_repeated = std::mem::replace(&mut state.misses[slot], hash) == hash;
+        drop(state);
+        if is_repeated {
+            self.insert(id, chunk_len as usize, start as usize, pieces);
         }
     }
 
-    /// Reads a range. Returns `None` if the chunk is not cached or the range extends past its end.
-    pub(super) fn read(&self, id: &ChunkId, range: &Range<u32>) -> Option<Vec<Bytes>> {
-        if self.capacity == 0 {
-            return None;
+    /// Caches the whole pieces among `bytes`, which start at byte `start` of a chunk. The bytes are copied because the
+    /// originals count against the memory budgets of uploads and responses.
+    fn insert(&self, id: ChunkId, chunk_len: usize, start: usize, bytes: &[Bytes]) {
+        let end = start + bytes.iter().map(Bytes::len).sum::<usize>();
+        if end - start + OVERHEAD > self.capacity {
+            return;
         }
-        let chunk = self.kept.lock().chunks.get(id)?.clone();
-        let (mut pieces, mut at) = (Vec::new(), 0);
-        for piece in chunk.iter() {
-            let [from, to] = [range.start, range.end].map(|end| (end as usize).saturating_sub(at).min(piece.len()));
-            at += piece.len();
-            match piece.get(from..to)? {
-                [] => {}
-                all if all.len() == piece.len() => pieces.push(piece.clone()),
-                // Copy, so that a slow client does not pin more memory than it has reserved.
-                part => pieces.push(Bytes::copy_from_slice(part)),
+        for number in start.div_ceil(PIECE)..end.div_ceil(PIECE) {
+            let (from, to) = (number * PIECE, chunk_len.min((number + 1) * PIECE));
+            let key = (id, chunk_len, number);
+            if from < to && to <= end && !self.state.lock().pieces.contains_key(&key) {
+                let copy = copy_range(bytes, from - start..to - start);
+                self.state.lock().insert(key, copy, self.capacity);
             }
         }
-        (range.end as usize <= at).then_some(pieces)
     }
+
+    /// Reads a range of a chunk of `chunk_len` bytes. Returns `None` unless all of it is cached.
+    pub(super) fn read(&self, id: &ChunkId, chunk_len: u32, range: &Range<u32>) -> Option<Vec<Bytes>> {
+        if self.capacity == 0 || range.is_empty() {
+            return None;
+        }
+        let (start, end) = (range.start as usize, range.end as usize);
+        let numbers = start / PIECE..end.div_ceil(PIECE);
+        let mut state = self.state.lock();
+        let cached: Vec<Bytes> =
+            numbers.clone().map(|number| state.read(&(*id, chunk_len as usize, number))).collect::<Option<_>>()?;
+        drop(state);
+        let cut = |(piece, number): (Bytes, usize)| {
+            let part = piece.get(start.saturating_sub(number * PIECE)..(end - number * PIECE).min(PIECE))?;
+            // Copy a part, so that a slow client does not pin more memory than it has reserved.
+            Some(if part.len() == piece.len() { piece.clone() } else { Bytes::copy_from_slice(part) })
+        };
+        cached.into_iter().zip(numbers).map(cut).collect()
+    }
+}
+
+impl CacheState {
+    fn read(&mut self, key: &PieceKey) -> Option<Bytes> {
+        let piece = self.pieces.get_mut(key)?;
+        piece.was_read = true;
+        Some(piece.bytes.clone())
+    }
+
+    fn insert(&mut self, key: PieceKey, bytes: Bytes, capacity: usize) {
+        if self.pieces.contains_key(&key) {
+            return;
+        }
+        let cost = OVERHEAD + bytes.len();
+        while self.cost + cost > capacity
+            && let Some(oldest) = self.order.pop_front()
+        {
+            if self.pieces.get_mut(&oldest).is_some_and(|piece| std::mem::take(&mut piece.was_read)) {
+                self.order.push_back(oldest);
+            } else if let Some(piece) = self.pieces.remove(&oldest) {
+                self.cost -= OVERHEAD + piece.bytes.len();
+            }
+        }
+        self.cost += cost;
+        self.order.push_back(key);
+        self.pieces.insert(key, Piece { bytes, was_read: false });
+    }
+}
+
+/// Copies a range of the concatenation of `pieces`.
+fn copy_range(pieces: &[Bytes], range: Range<usize>) -> Bytes {
+    let (mut copy, mut at) = (Vec::with_capacity(range.len()), 0);
+    for piece in pieces {
+        let [from, to] = [range.start, range.end].map(|end| end.saturating_sub(at).min(piece.len()));
+        copy.extend_from_slice(&piece[from..to]);
+        at += piece.len();
+    }
+    copy.into()
 }
 
 #[cfg(test)]
 mod tests {
-
     use proptest::prelude::*;
 
     use super::super::fake::GROUP;
     use super::*;
+
+    static FOUR: [Bytes; 1] = [Bytes::from_static(b"four")];
+
+    fn noise(len: usize, seed: u8) -> Bytes {
+        let mut bytes = vec![0; len];
+        blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
+        bytes.into()
+    }
 
     fn id(number: u8) -> ChunkId {
         ChunkId { group: GROUP, hash: [number; 32] }
@@ -92,21 +174,81 @@ mod tests {
     fn the_oldest_chunk_is_evicted_and_duplicates_count_once() {
         let recent = RecentChunks::new(2 * (OVERHEAD + 4));
         for number in [1, 2, 3, 3] {
-            recent.keep(id(number), &[Bytes::from_static(b"four")]);
+            recent.keep(id(number), &FOUR);
         }
         recent.keep(id(4), &[vec![0; 1000].into()]);
-        assert_eq!([1, 2, 3, 4].map(|number| recent.read(&id(number), &(0..4)).is_some()), [false, true, true, false]);
+        assert_eq!(
+            [1, 2, 3, 4].map(|number| recent.read(&id(number), 4, &(0..4)).is_some()),
+            [false, true, true, false]
+        );
+    }
+
+    #[test]
+    fn a_chunk_that_keeps_being_read_outlasts_writes() {
+        let recent = RecentChunks::new(3 * (OVERHEAD + 4));
+        for number in 0..20 {
+            recent.keep(id(number), &FOUR);
+            assert!(recent.read(&id(0), 4, &(0..4)).is_some());
+        }
+    }
+
+    #[test]
+    fn a_range_is_cached_on_its_second_miss_so_a_scan_evicts_nothing() {
+        let recent = RecentChunks::new(OVERHEAD + 4);
+        recent.note_miss(id(0), 4, 0, &FOUR);
+        assert_eq!(recent.read(&id(0), 4, &(0..4)), None);
+        recent.note_miss(id(0), 4, 0, &FOUR);
+        (1..=255).for_each(|number| recent.note_miss(id(number), 4, 0, &FOUR));
+        assert_eq!(recent.read(&id(0), 4, &(0..4)).unwrap(), FOUR);
+    }
+
+    #[test]
+    fn bytes_read_under_a_wrong_chunk_length_reach_no_other_reader() {
+        let (recent, len, range) = (RecentChunks::new(1 << 20), 4 * PIECE as u32, 0..PIECE as u32);
+        for (chunk_len, seed) in [(len + 16, 1), (len + 16, 1), (len, 2), (len, 2)] {
+            assert!(recent.read(&id(0), chunk_len, &range).is_none());
+            recent.note_miss(id(0), chunk_len, 0, &[noise(PIECE, seed)]);
+        }
+        assert!(recent.read(&id(0), len, &range).unwrap() == [noise(PIECE, 2)]);
+    }
+
+    /// An offset at or near a piece's boundary, or anywhere.
+    fn offset() -> impl Strategy<Value = usize> {
+        prop_oneof![(0..4usize, 0..3usize).prop_map(|(piece, by)| (piece * PIECE + by).saturating_sub(1)), 0..3 * PIECE]
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
-        fn a_range_is_that_of_the_pieces_end_to_end(
-            pieces in prop::collection::vec(any::<Vec<u8>>(), 0..5), start in 0..200u32, len in 0..100u32,
+        fn a_written_chunk_serves_exactly_the_ranges_within_it(
+            len in offset(), split in offset(), start in offset(), end in offset(),
         ) {
-            let (recent, whole) = (RecentChunks::new(1 << 20), pieces.concat());
-            recent.keep(id(1), &pieces.into_iter().map(Bytes::from).collect::<Vec<_>>());
-            let read = recent.read(&id(1), &(start..start + len)).map(|pieces| pieces.concat());
-            prop_assert_eq!(read.as_deref(), whole.get(start as usize..(start + len) as usize));
+            let (recent, whole) = (RecentChunks::new(1 << 20), noise(len, 1));
+            recent.keep(id(1), &[whole.slice(..split.min(len)), whole.slice(split.min(len)..)]);
+            let read = recent.read(&id(1), len as u32, &(start as u32..end as u32)).map(|pieces| pieces.concat());
+            prop_assert!(read.as_deref() == whole.get(start..end).filter(|range| !range.is_empty()));
+        }
+
+        #[test]
+        fn any_reads_return_the_chunks_bytes_and_stay_within_the_capacity(
+            len in offset(), reads in prop::collection::vec((0..2u8, offset(), offset()), 1..30),
+        ) {
+            let capacity = 3 * PIECE;
+            let (recent, chunks) = (RecentChunks::new(capacity), [0, 1].map(|seed| noise(len, seed)));
+            for (number, start, end) in reads {
+                let (start, end) = (start.min(end).min(len), start.max(end).min(len));
+                let wanted = &chunks[usize::from(number)][start..end];
+                for _ in 0..3 {
+                    match recent.read(&id(number), len as u32, &(start as u32..end as u32)) {
+                        Some(pieces) => prop_assert!(pieces.concat() == wanted),
+                        None => recent.note_miss(id(number), len as u32, start as u32, &[wanted.to_vec().into()]),
+                    }
+                }
+                let state = recent.state.lock();
+                let cost: usize = state.pieces.values().map(|piece| OVERHEAD + piece.bytes.len()).sum();
+                prop_assert!(cost == state.cost && cost <= capacity && state.order.len() == state.pieces.len());
+            }
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct DataSettings {
     pub read_ahead_bytes: usize,
     /// Limit on all bytes that responses and server-side copies of objects have read but not yet consumed.
     pub read_pool_bytes: usize,
-    /// Size of the in-memory cache of recently written chunks.
+    /// Size of the in-memory cache of recently written and repeatedly read chunks.
     pub recent_bytes: usize,
     /// If a client sends nothing for this long while other uploads wait for buffer memory, its partly filled chunk is
     /// stored as a shorter chunk to free that memory.

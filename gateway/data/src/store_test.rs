@@ -331,6 +331,20 @@ async fn recent_chunks_are_read_from_the_cache_if_it_is_enabled() {
     }
 }
 
+#[tokio::test]
+async fn chunks_that_another_gateway_wrote_are_cached_after_two_reads() {
+    let fake = Fake::new(3);
+    let bytes = noise(150 * KIB, 1);
+    let stored = fake.path(settings()).store(GROUP, intake(&bytes, bytes.len())).await.unwrap();
+    let path = fake.path(DataSettings { recent_bytes: 1 << 30, ..settings() });
+    for disk_reads in [3, 6, 6] {
+        let (manifest, spans) = (fake.manifest(&[]).0, Fake::spans(&stored.body));
+        let plan = ReadPlan { manifest, spans, first: 0, last: stored.size - 1, key: None };
+        assert_eq!(path.read(GROUP, plan).map(|piece| piece.unwrap().to_vec()).concat().await, bytes[..]);
+        assert_eq!(fake.disks[0].gets.lock().len(), disk_reads);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn uploads_that_wait_for_slow_disks_keep_their_own_hashes() {
     let fake = Fake::new(3);

@@ -78,7 +78,7 @@ impl Reader {
 
     /// Reads a range of a chunk's stored bytes, from whichever form has them.
     async fn fetch(&self, unit: &Unit, last_form: &LastForm) -> Result<Vec<Bytes>, ReadError> {
-        if let Some(pieces) = self.recent.read(&unit.id, &unit.range) {
+        if let Some(pieces) = self.recent.read(&unit.id, unit.len, &unit.range) {
             metrics::counter!("cairn_recent_chunk_reads_total").increment(1);
             return Ok(pieces);
         }
@@ -89,6 +89,9 @@ impl Reader {
         };
         if let Some(known) = findings.repair() {
             self.notes.bad(unit.id, known);
+        }
+        if let Ok(pieces) = &result {
+            self.recent.note_miss(unit.id, unit.len, unit.range.start, pieces);
         }
         result
     }
