@@ -124,6 +124,15 @@ impl Remote {
         timeout: Duration,
     ) -> Result<Answer, CallError> {
         let sent = self.send(between, address, method, target, body, Instant::now() + timeout).await;
+        self.check_status(address, sent).await
+    }
+
+    /// Converts an error response into a [`CallError`], and avoids a node that failed or rejected this process.
+    pub(super) async fn check_status(
+        &self,
+        address: &str,
+        sent: Result<Answer, CallError>,
+    ) -> Result<Answer, CallError> {
         let answer = sent.inspect_err(|_| self.avoid(address))?;
         let (status, headers) = (answer.response.status(), answer.response.headers());
         if status == StatusCode::OK {
@@ -146,8 +155,13 @@ impl Remote {
         })
     }
 
+    pub(super) async fn lease(&self, address: &str, lane: Lane, deadline: Instant) -> Result<Lease, CallError> {
+        let lease = timeout_at(deadline, self.pool.lease(address, lane)).await;
+        lease.map_err(|_| CallError::NotSent(format!("{address}: no connection was free in time")))?
+    }
+
     /// Sends the request, retrying once if the connection was already closed. Never resends one that may have arrived.
-    async fn send(
+    pub(super) async fn send(
         &self,
         (from, to): DiskRoute,
         address: &str,
@@ -166,16 +180,14 @@ impl Remote {
         let signed = small.as_deref().map_or(SignedBody::Chunk, SignedBody::Small);
         let mut is_first = true;
         loop {
-            let lease = timeout_at(deadline, self.pool.lease(address, lane)).await;
-            let lease =
-                lease.map_err(|_| CallError::NotSent(format!("{address}: no connection was free in time")))??;
+            let lease = self.lease(address, lane, deadline).await?;
             let body = Pieces::new(small.iter().chain(&pieces).cloned().collect());
             let request = Request::builder().method(&method).uri(target).body(body);
             let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
             lease.connection.signer.sign(request.headers_mut(), &method, target, signed, &context, now_ms());
             let sent = timeout_at(deadline, lease.connection.send(request, deadline)).await;
             match sent.map_err(|late| unreachable(&late))? {
-                Ok(response) => return Ok(Answer { response, deadline, _lease: lease }),
+                Ok(response) => return Ok(Answer::new(response, deadline, lease)),
                 Err(Failure::NotSent(_)) if is_first => is_first = false,
                 Err(Failure::NotSent(cause)) => return Err(CallError::NotSent(describe(&*cause))),
                 Err(Failure::Unknown(cause)) => return Err(unreachable(&*cause)),
@@ -199,6 +211,10 @@ fn lane(target: &str, body: &Body, to: Option<DiskId>) -> Lane {
 }
 
 impl Answer {
+    pub(super) fn new(response: Response<axum::body::Body>, deadline: Instant, lease: Lease) -> Self {
+        Self { response, deadline, _lease: lease }
+    }
+
     /// Returns the disk of the Raft group's leader, if the response has that hint.
     pub fn leader(&self) -> Option<DiskId> {
         self.response.headers().get(message::LEADER_HEADER)?.to_str().ok()?.parse().ok()
@@ -233,6 +249,6 @@ impl Answer {
     }
 }
 
-fn unreachable(error: &(dyn std::error::Error + 'static)) -> CallError {
+pub(super) fn unreachable(error: &(dyn std::error::Error + 'static)) -> CallError {
     CallError::Unreachable(describe(error))
 }

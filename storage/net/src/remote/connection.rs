@@ -18,10 +18,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, AlertDescription};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::call::MAX_TEXT_LEN;
@@ -34,9 +36,11 @@ use crate::wire::{AuthError, Pieces, Signer, path};
 
 /// Timeout for opening a connection, including name resolution, the handshakes and fetching the node's authentication
 /// challenge.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of a host name's addresses that are tried. They are tried concurrently.
 const MAX_ADDRESSES: usize = 8;
+/// How long a stopping node lets requests in flight finish.
+const STOP_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) type Cause = Box<dyn Error + Send + Sync>;
 
@@ -79,8 +83,15 @@ pub(super) struct Connection {
 
 enum Sender {
     Http1(Mutex<http1::SendRequest<Pieces>>, AbortOnDropHandle<hyper::Result<()>>),
-    Http2(http2::SendRequest<Pieces>),
+    Http2(http2::SendRequest<Pieces>, Peer),
     Http3(http3::Sender),
+}
+
+/// The node at the other end of an HTTP/2 connection.
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    /// Cancelled when the connection fails, or [`STOP_GRACE`] after the node has closed it.
+    pub(super) lost: CancellationToken,
 }
 
 impl Connector {
@@ -108,7 +119,7 @@ impl Connector {
         let (sender, (status, body)) = answered.map_err(|cause: Cause| self.explain(address, &*cause))?;
         match (status, Challenge::try_from(&body[..])) {
             (StatusCode::OK, Ok(challenge)) => {
-                let signer = Signer::new(self.credentials.secret(), challenge);
+                let signer = self.signer(challenge);
                 Ok(Arc::new(Connection { sender, signer, opened, has_ended: AtomicBool::new(false) }))
             }
             (StatusCode::UNAUTHORIZED, _) => Err(CallError::Unauthorized(String::from_utf8_lossy(&body).into_owned())),
@@ -118,26 +129,39 @@ impl Connector {
         }
     }
 
+    pub(super) fn signer(&self, challenge: Challenge) -> Signer {
+        Signer::new(self.credentials.secret(), challenge)
+    }
+
     async fn connect_to(&self, address: SocketAddr) -> Result<Sender, Cause> {
-        let tls = || self.credentials.tls(now_ms()).client(self.protocol.alpn());
-        if self.protocol == Protocol::Http3 {
-            return Ok(Sender::Http3(self.endpoints.connect(address, &self.server_name, tls()).await?));
+        match self.protocol {
+            Protocol::Plain => Sender::http1(connect_tcp(address).await?).await,
+            Protocol::Http1 => Sender::http1(self.connect_tls(address, Protocol::Http1).await?).await,
+            Protocol::Http2 => {
+                let mut stream = self.connect_tls(address, Protocol::Http2).await?;
+                // Wait for the node's SETTINGS frame or a TLS alert. The HTTP/2 library would discard the alert.
+                stream.fill_buf().await?;
+                Sender::http2(stream, address).await
+            }
+            Protocol::Http3 => {
+                let tls = self.credentials.tls(now_ms()).client(Protocol::Http3.alpn());
+                Ok(Sender::Http3(self.endpoints.connect(address, &self.server_name, tls).await?))
+            }
         }
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        if self.protocol == Protocol::Plain {
-            return Sender::http1(stream).await;
-        }
+    }
+
+    /// Opens a TCP connection, and performs the TLS handshake for `protocol`.
+    pub(super) async fn connect_tls(
+        &self,
+        address: SocketAddr,
+        protocol: Protocol,
+    ) -> Result<Box<TlsStream<BufReader<TcpStream>>>, Cause> {
+        let stream = BufReader::with_capacity(READ_LEN, connect_tcp(address).await?);
         let name = ServerName::try_from(self.server_name.clone())?;
-        let stream = BufReader::with_capacity(READ_LEN, stream);
-        let mut stream = Box::new(TlsConnector::from(tls()).connect(name, stream).await?);
+        let tls = self.credentials.tls(now_ms()).client(protocol.alpn());
+        let mut stream = Box::new(TlsConnector::from(tls).connect(name, stream).await?);
         stream.get_mut().1.set_buffer_limit(Some(WRITE_LEN));
-        if self.protocol == Protocol::Http1 {
-            return Sender::http1(stream).await;
-        }
-        // Wait for the node's SETTINGS frame or a TLS alert. The HTTP/2 library would discard the alert.
-        stream.fill_buf().await?;
-        Sender::http2(stream).await
+        Ok(stream)
     }
 
     /// Converts a failure to connect into a [`CallError`], distinguishing a certificate that either side rejected from
@@ -177,10 +201,18 @@ impl Connection {
     pub(super) fn is_usable(&self) -> bool {
         let is_closed = match &self.sender {
             Sender::Http1(sender, _) => sender.lock().is_closed(),
-            Sender::Http2(sender) => sender.is_closed(),
+            Sender::Http2(sender, _) => sender.is_closed(),
             Sender::Http3(sender) => sender.close_cause().is_some(),
         };
         !is_closed && !self.has_ended.load(Ordering::Relaxed) && self.opened.elapsed() < protocol::RETIRE_AFTER
+    }
+
+    /// Returns the node, if this is an HTTP/2 connection.
+    pub(super) fn http2_peer(&self) -> Option<&Peer> {
+        match &self.sender {
+            Sender::Http2(_, peer) => Some(peer),
+            Sender::Http1(..) | Sender::Http3(_) => None,
+        }
     }
 
     /// Whether this is an HTTP/1.1 connection that is still occupied by its previous request.
@@ -195,7 +227,10 @@ impl Sender {
         Ok(Self::Http1(Mutex::new(sender), AbortOnDropHandle::new(tokio::spawn(driver))))
     }
 
-    async fn http2(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Self, Cause> {
+    async fn http2(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        address: SocketAddr,
+    ) -> Result<Self, Cause> {
         let (sender, driver) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(protocol::STREAM_WINDOW)
@@ -207,8 +242,16 @@ impl Sender {
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(stream))
             .await?;
-        tokio::spawn(driver);
-        Ok(Self::Http2(sender))
+        let lost = CancellationToken::new();
+        let report_loss = lost.clone().drop_guard();
+        tokio::spawn(async move {
+            // A node that is stopping closes this connection, but still completes the requests on its others.
+            if driver.await.is_ok() {
+                sleep(STOP_GRACE).await;
+            }
+            drop(report_loss);
+        });
+        Ok(Self::Http2(sender, Peer { address, lost }))
     }
 
     async fn fetch_challenge(&self, deadline: Instant) -> Result<(StatusCode, Bytes), Cause> {
@@ -227,7 +270,7 @@ impl Sender {
                 let answer = sender.lock().try_send_request(request);
                 Ok(answer.await?.map(Body::new))
             }
-            Self::Http2(sender) => Ok(sender.clone().try_send_request(absolute(request)?).await?.map(Body::new)),
+            Self::Http2(sender, _) => Ok(sender.clone().try_send_request(absolute(request)?).await?.map(Body::new)),
             Self::Http3(sender) => Box::pin(sender.send(absolute(request)?, deadline)).await,
         }
     }
@@ -236,10 +279,16 @@ impl Sender {
     async fn close_cause(&mut self) -> Option<Cause> {
         match self {
             Self::Http1(_, driver) => Some(driver.await.ok()?.err()?.into()),
-            Self::Http2(_) => None,
+            Self::Http2(..) => None,
             Self::Http3(sender) => Some(sender.close_cause()?.into()),
         }
     }
+}
+
+async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// Adds the scheme and authority that HTTP/2 and HTTP/3 require.

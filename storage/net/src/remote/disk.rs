@@ -29,10 +29,13 @@ pub struct RemoteDisk {
 }
 
 impl RemoteDisk {
-    async fn call(&self, method: Method, target: &str, body: Body, timeout: Duration) -> Result<Answer, DiskError> {
+    fn address(&self) -> Result<String, DiskError> {
         let gone = || DiskError::Unavailable("the disk is not in the cluster map".to_owned());
-        let address = self.remote.address_of(self.id).ok_or_else(gone)?;
-        Ok(self.remote.call_as((None, Some(self.id)), &address, method, target, body, timeout).await?)
+        self.remote.address_of(self.id).ok_or_else(gone)
+    }
+
+    async fn call(&self, method: Method, target: &str, body: Body, timeout: Duration) -> Result<Answer, DiskError> {
+        Ok(self.remote.call_as((None, Some(self.id)), &self.address()?, method, target, body, timeout).await?)
     }
 
     pub(super) async fn post_message<Q: Serialize, A: DeserializeOwned>(
@@ -58,7 +61,8 @@ impl DiskService for RemoteDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         async move {
             let target = path::chunk(self.id, &id);
-            self.call(Method::PUT, &target, Body::Chunk(data), CHUNK_TIMEOUT).await.map(drop)
+            self.remote.upload((self.id, &self.address()?), &target, data, CHUNK_TIMEOUT).await?;
+            Ok(())
         }
         .boxed()
     }

@@ -2,6 +2,7 @@
 //! on unchanged, and avoids an unresponsive node for a while.
 
 mod batch;
+mod bulk;
 mod call;
 mod changes;
 mod connection;
@@ -12,6 +13,7 @@ mod meta;
 mod pool;
 mod ranges;
 mod report;
+mod upload;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU32;
@@ -432,6 +434,10 @@ impl Disks for Cluster {
 #[cfg(test)]
 #[path = "transport_test.rs"]
 mod transport_tests;
+
+#[cfg(test)]
+#[path = "upload_test.rs"]
+mod upload_tests;
 
 #[cfg(test)]
 #[path = "certificates_test.rs"]

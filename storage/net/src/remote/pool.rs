@@ -1,5 +1,5 @@
 //! Connection pool. An HTTP/1.1 request has a connection to itself. With HTTP/2 and HTTP/3, the requests of one class
-//! (lane) to a node share a connection.
+//! (lane) to a node share a connection. A disk's HTTP/2 lane also has dedicated connections for long uploads (`bulk`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::CallError;
+use super::bulk::{self, BulkPool};
 use super::connection::{Connection, Connector};
 use crate::wire::protocol::{MAX_STREAMS, Protocol};
 
@@ -39,6 +40,7 @@ type PendingConnection = Shared<BoxFuture<'static, Result<Arc<Connection>, CallE
 pub(super) struct Pool {
     connector: Arc<Connector>,
     kept: Arc<Mutex<PoolState>>,
+    bulk_slots: Arc<Semaphore>,
 }
 
 struct PoolState {
@@ -51,6 +53,7 @@ struct PoolState {
 struct Multiplexed {
     connection: PendingConnection,
     streams: Arc<Semaphore>,
+    bulk: Arc<BulkPool>,
     used: Instant,
 }
 
@@ -62,13 +65,18 @@ pub(super) struct Lease {
 
 enum Share {
     Whole { kept: Arc<Mutex<PoolState>>, address: String },
-    Stream { _permit: OwnedSemaphorePermit },
+    Stream { _permit: OwnedSemaphorePermit, bulk: Arc<BulkPool> },
 }
 
 impl Pool {
     pub(super) fn new(connector: Connector) -> Self {
         let kept = PoolState { idle: HashMap::new(), lanes: HashMap::new(), swept: Instant::now() };
-        Self { connector: Arc::new(connector), kept: Arc::new(Mutex::new(kept)) }
+        let bulk_slots = Arc::new(Semaphore::new(bulk::MAX_PER_PROCESS));
+        Self { connector: Arc::new(connector), kept: Arc::new(Mutex::new(kept)), bulk_slots }
+    }
+
+    pub(super) fn protocol(&self) -> Protocol {
+        self.connector.protocol
     }
 
     /// Leases a connection to `address` for one request. A new connection is opened in a separate task that survives
@@ -78,10 +86,10 @@ impl Pool {
         if matches!(self.connector.protocol, Protocol::Plain | Protocol::Http1) {
             return self.whole(address.to_owned()).await;
         }
-        let (opening, streams) = self.multiplexed(address, lane);
+        let (opening, streams, bulk) = self.multiplexed(address, lane);
         let connection = opening.await?;
         let permit = streams.acquire_owned().await.map_err(|error| CallError::NotSent(error.to_string()))?;
-        Ok(Lease { connection, share: Share::Stream { _permit: permit } })
+        Ok(Lease { connection, share: Share::Stream { _permit: permit, bulk } })
     }
 
     async fn whole(&self, address: String) -> Result<Lease, CallError> {
@@ -97,12 +105,14 @@ impl Pool {
         opening.await.map_err(|error| CallError::NotSent(error.to_string()))?
     }
 
-    fn multiplexed(&self, address: &str, lane: Lane) -> (PendingConnection, Arc<Semaphore>) {
+    fn multiplexed(&self, address: &str, lane: Lane) -> (PendingConnection, Arc<Semaphore>, Arc<BulkPool>) {
         let open = || {
             let (connector, address) = (self.connector.clone(), address.to_owned());
             let connection = async move { connector.open(&address).await }.boxed().shared();
             tokio::spawn(connection.clone());
-            Multiplexed { connection, streams: Arc::new(Semaphore::new(MAX_STREAMS as usize)), used: Instant::now() }
+            let bulk = BulkPool::new(self.connector.clone(), self.bulk_slots.clone());
+            let streams = Arc::new(Semaphore::new(MAX_STREAMS as usize));
+            Multiplexed { connection, streams, bulk, used: Instant::now() }
         };
         let mut kept = self.kept.lock();
         kept.sweep();
@@ -111,7 +121,7 @@ impl Pool {
             _ => lane.used = Instant::now(),
         });
         let lane = lane.or_insert_with(open);
-        (lane.connection.clone(), lane.streams.clone())
+        (lane.connection.clone(), lane.streams.clone(), lane.bulk.clone())
     }
 }
 
@@ -130,6 +140,7 @@ impl PoolState {
         }
         self.swept = Instant::now();
         self.lanes.retain(|_, lane| lane.used.elapsed() < IDLE_TIMEOUT);
+        self.lanes.values().for_each(|lane| lane.bulk.sweep(IDLE_TIMEOUT));
         self.idle.retain(|_, idle| {
             idle.retain(|(connection, since)| {
                 // A connection that stays busy is still writing a cancelled request, and holds its bytes.
@@ -138,6 +149,16 @@ impl PoolState {
             });
             !idle.is_empty()
         });
+    }
+}
+
+impl Lease {
+    /// Returns the lane's dedicated connections, if its requests share a connection.
+    pub(super) fn bulk(&self) -> Option<&Arc<BulkPool>> {
+        match &self.share {
+            Share::Stream { bulk, .. } => Some(bulk),
+            Share::Whole { .. } => None,
+        }
     }
 }
 

@@ -174,7 +174,7 @@ async fn a_stopping_node_completes_requests_in_flight_and_later_requests_are_not
 }
 
 /// Starts a relay to `node`. A `cut` silences its existing TCP connections for good, and UDP until the next `cut`.
-async fn relay(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
+pub(super) async fn relay(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(address).await.unwrap();

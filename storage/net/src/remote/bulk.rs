@@ -1,0 +1,150 @@
+//! Dedicated HTTP/1.1 connections for long uploads, beside a disk's HTTP/2 connection.
+//!
+//! Over HTTP/2, one task encrypts all uploads to a disk, and each upload waits for flow control. A dedicated connection
+//! is driven by the upload's own task instead. It is only a shortcut: an upload never waits for one, and the HTTP/2
+//! connection detects a dead node. Downloads gain nothing from it; see docs/design.md.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse, FusedFuture};
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::call::MAX_TEXT_LEN;
+use super::connection::{CONNECT_TIMEOUT, Cause, Connector, describe};
+use crate::wire::auth::Challenge;
+use crate::wire::protocol::{Protocol, STREAM_WINDOW};
+use crate::wire::tls::MEMBER_NAME;
+use crate::wire::{Pieces, Signer, path};
+
+/// Uploads of at least this many bytes, which exceed an HTTP/2 stream's window, use a dedicated connection if one is idle.
+pub(super) const MIN_LEN: usize = STREAM_WINDOW as usize + 1;
+/// Maximum number of dedicated connections to one disk, and of all that one process opens.
+pub(super) const MAX_PER_DISK: usize = 16;
+pub(super) const MAX_PER_PROCESS: usize = 48;
+/// How long after a failed attempt no further connection to the disk is opened.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a connection may make no progress. Longer than a node lets an upload wait for memory.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The dedicated connections beside one HTTP/2 connection. They are discarded with it, because whatever broke that one
+/// may have broken them too.
+pub(super) struct BulkPool {
+    connector: Arc<Connector>,
+    /// Idle connections and when they became idle, the newest last.
+    idle: Mutex<Vec<(BulkConnection, Instant)>>,
+    disk_slots: Arc<Semaphore>,
+    process_slots: Arc<Semaphore>,
+    /// Held while a connection is being opened.
+    opening: Arc<Semaphore>,
+}
+
+/// A connection that carries one request at a time. Dropping it closes it.
+pub(super) struct BulkConnection {
+    pub(super) transport: Transport,
+    pub(super) signer: Signer,
+    _slots: [OwnedSemaphorePermit; 2],
+}
+
+pub(super) struct Transport {
+    sender: http1::SendRequest<Pieces>,
+    /// Does the connection's I/O, and is polled only during an exchange.
+    driver: Fuse<BoxFuture<'static, hyper::Result<()>>>,
+}
+
+impl BulkPool {
+    pub(super) fn new(connector: Arc<Connector>, process_slots: Arc<Semaphore>) -> Arc<Self> {
+        let [disk_slots, opening] = [MAX_PER_DISK, 1].map(|permits| Arc::new(Semaphore::new(permits)));
+        Arc::new(Self { connector, idle: Mutex::default(), disk_slots, process_slots, opening })
+    }
+
+    /// Takes an idle connection. If there is none, starts opening one to `peer` for a later request, limits permitting.
+    pub(super) fn take(self: &Arc<Self>, peer: SocketAddr) -> Option<BulkConnection> {
+        if let Some((connection, _)) = self.idle.lock().pop() {
+            return Some(connection);
+        }
+        let acquire = |semaphore: &Arc<Semaphore>| semaphore.clone().try_acquire_owned().ok();
+        let (opening, slots) = (acquire(&self.opening)?, [acquire(&self.disk_slots)?, acquire(&self.process_slots)?]);
+        let pool = self.clone();
+        tokio::spawn(async move {
+            let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, slots)).await;
+            match opened.unwrap_or_else(|late| Err(late.into())) {
+                Ok(connection) => pool.put_back(connection),
+                Err(cause) => {
+                    tracing::debug!(%peer, error = describe(&*cause), "failed to open a dedicated connection for uploads");
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+            drop(opening);
+        });
+        None
+    }
+
+    /// Keeps a connection whose last exchange succeeded.
+    pub(super) fn put_back(&self, connection: BulkConnection) {
+        if !connection.transport.driver.is_terminated() {
+            self.idle.lock().push((connection, Instant::now()));
+        }
+    }
+
+    /// Closes the connections that have been idle for `max_idle` or longer.
+    pub(super) fn sweep(&self, max_idle: Duration) {
+        self.idle.lock().retain(|(_, since)| since.elapsed() < max_idle);
+    }
+}
+
+impl BulkConnection {
+    async fn open(connector: &Connector, peer: SocketAddr, slots: [OwnedSemaphorePermit; 2]) -> Result<Self, Cause> {
+        let stream = connector.connect_tls(peer, Protocol::Http1).await?;
+        limit_silence(stream.get_ref().0.get_ref())?;
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        let mut transport = Transport { sender, driver: driver.boxed().fuse() };
+        let request = Request::get(path::CHALLENGE).body(Pieces::new(Vec::new()))?;
+        let response = transport.exchange(request).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("the node returned status {} instead of its challenge", response.status()).into());
+        }
+        let signer = connector.signer(Challenge::try_from(&response.body()[..])?);
+        Ok(Self { transport, signer, _slots: slots })
+    }
+}
+
+/// Makes the kernel fail a connection that is silent for [`SILENCE_TIMEOUT`], whether it is sending or waiting.
+fn limit_silence(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))
+}
+
+impl Transport {
+    /// Sends a request and reads the whole response, whose body may have up to [`MAX_TEXT_LEN`] bytes.
+    pub(super) async fn exchange(&mut self, mut request: Request<Pieces>) -> Result<Response<Bytes>, Cause> {
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static(MEMBER_NAME));
+        let Self { sender, driver } = self;
+        let mut exchange = pin!(async {
+            sender.ready().await?;
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            Ok(Response::from_parts(head, Limited::new(body, MAX_TEXT_LEN).collect().await?.to_bytes()))
+        });
+        std::future::poll_fn(|context| {
+            // A driver that ends is dropped, which fails the exchange unless its response is complete.
+            let _ = driver.poll_unpin(context);
+            exchange.as_mut().poll(context)
+        })
+        .await
+    }
+}

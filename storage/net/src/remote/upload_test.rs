@@ -1,0 +1,236 @@
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::routing::{any, get};
+use cairn_storage_api::cluster::Secret;
+use futures::future::join_all;
+use http::{StatusCode, Version};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+use super::transport_tests::{relay, until};
+use super::*;
+use crate::server::{Server, Sockets};
+
+const LONG: Duration = Duration::from_secs(50);
+static NOISE: LazyLock<Bytes> = LazyLock::new(|| noise(8 << 20));
+
+#[derive(Default)]
+struct Seen {
+    connections: AtomicUsize,
+    /// The number of requests that arrived over HTTP/1.1.
+    dedicated: AtomicUsize,
+    /// Each stalled request has a clone.
+    stalled: Arc<()>,
+    resume: Notify,
+    rejects_http1: AtomicBool,
+}
+
+#[derive(Clone)]
+struct Caller {
+    remote: Arc<Remote>,
+    address: SocketAddr,
+    disk: DiskId,
+    seen: Arc<Seen>,
+}
+
+fn noise(len: usize) -> Bytes {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    bytes.into()
+}
+
+async fn start(protocol: Protocol) -> (Server, Caller) {
+    let seen = Arc::new(Seen::default());
+    let (opened, stalling, counting) = (seen.clone(), seen.clone(), seen.clone());
+    let challenge = move |version: Version| async move {
+        opened.connections.fetch_add(1, SeqCst);
+        let is_rejected = version == Version::HTTP_11 && opened.rejects_http1.load(SeqCst);
+        (if is_rejected { StatusCode::FORBIDDEN } else { StatusCode::OK }, [0u8; 16])
+    };
+    let stall = move |_: Bytes| async move {
+        let resume = stalling.resume.notified();
+        let _held = stalling.stalled.clone();
+        resume.await;
+    };
+    let hash = async |body: axum::body::Body| {
+        blake3::hash(&axum::body::to_bytes(body, 16 << 20).await.unwrap_or_default()).as_bytes().to_vec()
+    };
+    // Over HTTP/1.1, the response exceeds the caller's limit, which fails the connection.
+    let too_long = async |version: Version, _: Bytes| noise(if version == Version::HTTP_11 { 1 << 20 } else { 1 });
+    let count = move |request: Request| {
+        counting.dedicated.fetch_add(usize::from(request.version() == Version::HTTP_11), SeqCst);
+        std::future::ready(request)
+    };
+    let router = Router::new()
+        .route("/stall", any(stall))
+        .route("/hash", any(hash))
+        .route("/too-long", any(too_long))
+        .route("/refuse", any((StatusCode::SERVICE_UNAVAILABLE, [(message::ERROR_HEADER, "busy")], "too much")))
+        .layer(axum::middleware::map_request(count))
+        .route(path::CHALLENGE, get(challenge));
+    let credentials = Credentials::new(&Secret::random(), None).unwrap();
+    let sockets = Sockets::bind("127.0.0.1:0", protocol).await.unwrap();
+    let server = Server::start(&sockets, router, credentials.clone()).unwrap();
+    let remote = Arc::new(Remote::new(credentials, "test", protocol));
+    (server, Caller { remote, address: sockets.address, disk: DiskId::random(), seen })
+}
+
+impl Caller {
+    async fn upload(&self, target: &str, len: usize) -> Result<Vec<u8>, CallError> {
+        let pieces = vec![NOISE.slice(..1), NOISE.slice(1..len)];
+        self.remote.upload((self.disk, &self.address.to_string()), target, pieces, LONG).await?.bytes(100).await
+    }
+
+    async fn upload_intact(&self, len: usize) {
+        assert_eq!(self.upload("/hash", len).await.unwrap(), blake3::hash(&NOISE[..len]).as_bytes());
+    }
+
+    fn dedicated(&self) -> usize {
+        self.seen.dedicated.load(SeqCst)
+    }
+
+    /// Returns once a dedicated connection is idle.
+    async fn warm_up(&self) {
+        let before = self.dedicated();
+        until("a dedicated connection is used", async || {
+            self.upload_intact(bulk::MIN_LEN).await;
+            self.dedicated() > before
+        })
+        .await;
+    }
+
+    /// Starts an upload that stalls, and waits until the server has it.
+    async fn stall(&self, tasks: &mut JoinSet<Result<Vec<u8>, CallError>>) {
+        let (own, before) = (self.clone(), Arc::strong_count(&self.seen.stalled));
+        tasks.spawn(async move { own.upload("/stall", bulk::MIN_LEN).await });
+        until("the request stalls", async || Arc::strong_count(&self.seen.stalled) > before).await;
+    }
+}
+
+#[tokio::test]
+async fn long_uploads_reuse_a_dedicated_connection_and_short_ones_use_http2() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    caller.warm_up().await;
+    let before = (caller.dedicated(), caller.seen.connections.load(SeqCst));
+    for len in [1, bulk::MIN_LEN - 1, bulk::MIN_LEN, 8 << 20] {
+        caller.upload_intact(len).await;
+    }
+    assert_eq!((caller.dedicated(), caller.seen.connections.load(SeqCst)), (before.0 + 2, before.1));
+}
+
+#[tokio::test]
+async fn http3_opens_no_dedicated_connection() {
+    let (_server, caller) = start(Protocol::Http3).await;
+    for _ in 0..10 {
+        caller.upload_intact(bulk::MIN_LEN).await;
+    }
+    assert_eq!(caller.seen.connections.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn uploads_beyond_the_limits_of_dedicated_connections_use_http2() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    let mut stalled = JoinSet::new();
+    for disks in 1..=bulk::MAX_PER_PROCESS / bulk::MAX_PER_DISK + 1 {
+        let caller = Caller { disk: DiskId::random(), ..caller.clone() };
+        let limit = (disks * bulk::MAX_PER_DISK).min(bulk::MAX_PER_PROCESS);
+        let stall_several = async |stalled: &mut JoinSet<_>| {
+            let before = Arc::strong_count(&caller.seen.stalled);
+            for own in std::iter::repeat_n(caller.clone(), 3) {
+                stalled.spawn(async move { own.upload("/stall", bulk::MIN_LEN).await });
+            }
+            until("they stall", async || Arc::strong_count(&caller.seen.stalled) == before + 3).await;
+        };
+        while caller.dedicated() < limit {
+            stall_several(&mut stalled).await;
+        }
+        for _ in 0..3 {
+            stall_several(&mut stalled).await;
+        }
+        assert_eq!((caller.dedicated(), caller.seen.connections.load(SeqCst)), (limit, limit + disks));
+    }
+    caller.seen.resume.notify_waiters();
+    assert!(stalled.join_all().await.iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn a_rejected_upload_reports_the_nodes_reason_and_the_node_is_not_avoided() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    for _ in 0..10 {
+        caller.warm_up().await;
+        let refused = caller.upload("/refuse", 8 << 20).await;
+        assert!(matches!(&refused, Err(CallError::Typed { code, .. }) if code == "busy"), "{refused:?}");
+        assert!(!caller.remote.is_avoided(&caller.address.to_string()));
+    }
+}
+
+#[tokio::test]
+async fn an_upload_whose_dedicated_connection_fails_is_repeated_over_http2() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    caller.warm_up().await;
+    let before = caller.dedicated();
+    assert_eq!(caller.upload("/too-long", bulk::MIN_LEN).await.unwrap(), noise(1));
+    assert_eq!(caller.dedicated(), before + 1);
+}
+
+#[tokio::test]
+async fn a_sweep_closes_idle_dedicated_connections() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    caller.warm_up().await;
+    let lease = caller.remote.pool.lease(&caller.address.to_string(), pool::Lane::Disk(caller.disk)).await.unwrap();
+    for (max_idle, used) in [(LONG, 1), (Duration::ZERO, 0)] {
+        let before = caller.dedicated();
+        lease.bulk().unwrap().sweep(max_idle);
+        caller.upload_intact(bulk::MIN_LEN).await;
+        assert_eq!(caller.dedicated(), before + used);
+    }
+}
+
+#[tokio::test]
+async fn uploads_succeed_while_no_dedicated_connection_can_be_opened() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    caller.seen.rejects_http1.store(true, SeqCst);
+    until("a connection is rejected", async || {
+        join_all((0..4).map(|_| caller.upload_intact(bulk::MIN_LEN))).await;
+        caller.seen.connections.load(SeqCst) > 1
+    })
+    .await;
+    caller.upload_intact(bulk::MIN_LEN).await;
+    assert_eq!(caller.dedicated(), 0);
+}
+
+#[tokio::test]
+async fn a_silent_node_fails_a_dedicated_upload_early_and_its_idle_connections_are_discarded() {
+    let (_server, mut caller) = start(Protocol::Http2).await;
+    let cut = Arc::new(Notify::new());
+    caller.address = relay(caller.address, cut.clone()).await;
+    let mut stalled = JoinSet::new();
+    caller.warm_up().await;
+    let before = caller.dedicated();
+    caller.stall(&mut stalled).await;
+    assert_eq!(caller.dedicated(), before + 1);
+    caller.warm_up().await;
+    cut.notify_waiters();
+    let lost = stalled.join_next().await.unwrap().unwrap();
+    assert!(matches!(&lost, Err(CallError::Unreachable(why)) if why.contains("was lost")), "{lost:?}");
+    cut.notify_waiters();
+    caller.warm_up().await;
+}
+
+#[tokio::test]
+async fn a_stopping_node_completes_a_dedicated_upload() {
+    let (server, caller) = start(Protocol::Http2).await;
+    let mut stalled = JoinSet::new();
+    caller.warm_up().await;
+    caller.stall(&mut stalled).await;
+    let stopping = tokio::spawn(server.stop(LONG));
+    let short = async || caller.upload("/hash", 1).await;
+    until("nothing is sent", async || matches!(short().await, Err(CallError::NotSent(_)))).await;
+    caller.seen.resume.notify_waiters();
+    stalled.join_next().await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(10), stopping).await.unwrap().unwrap();
+}
