@@ -8,7 +8,7 @@ CARGO := scripts/cargo
 CARGO_DEV := scripts/cargo-dev
 DISKS ?= ./data/disk1 ./data/disk2 ./data/disk3
 
-.PHONY: run build dev profiling test test-full test-rust test-clients fuzz deb dist book lint
+.PHONY: run build floor dev profiling test test-full test-rust test-clients fuzz deb dist book lint
 .PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full
 
 run: build
@@ -16,6 +16,10 @@ run: build
 
 build: deps-build
 	$(CARGO) build --release --workspace --locked
+
+# The bare TLS hop that scripts/bench compares the gateway with: $(CARGO_TARGET_DIR)/release/examples/floor.
+floor: build
+	$(CARGO) build --release --locked --example floor
 
 dev: deps-build
 	$(CARGO_DEV) build --workspace
@@ -31,10 +35,10 @@ SEED ?= 1
 RUN_TESTS = CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) scripts/test --name "$(TEST)" $(TEST_FLAGS)
 
 # Tests that start servers need the optimized binary: under load, the unoptimized one misses their deadlines.
-test: build deps-faults deps-nextest deps-test
+test: build floor deps-faults deps-nextest deps-test
 	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS)
 
-test-full: build deps-faults deps-nextest deps-full
+test-full: build floor deps-faults deps-nextest deps-full
 	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --full
 
 # Tests selected by name run against the unoptimized binary, which is quick to rebuild, unless BUILD=build is given.
@@ -49,10 +53,13 @@ test-clients: $(BUILD) deps-test
 	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
 
 # See docs/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
-.PHONY: bench bench-compare bench-limits bench-micro
+.PHONY: bench bench-report bench-compare bench-limits bench-micro
 SERVERS ?= server cluster
-bench: build
+bench: build floor
 	scripts/bench $(CAIRN) $(SERVERS) $(BENCH)
+
+bench-report: build floor
+	scripts/bench-report $(CAIRN) $(REPORT)
 
 bench-compare: build
 	scripts/bench-compare "$(BASE)" $(BENCH)

@@ -38,6 +38,9 @@ pub struct Bench {
     /// Duration of each measurement.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
     duration: Duration,
+    /// Run each workload for this long before measuring it, so that connections are open and caches are filled.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    warm_up: Option<Duration>,
     /// Number of objects to upload first for workloads that need them [default: 2500, at most 512 MiB in total]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     objects: Option<u64>,
@@ -97,7 +100,12 @@ async fn measure_all(args: &Bench, store: &Arc<Store>, (bucket, prefix): (&str, 
         let cases = async {
             for &workload in &args.workloads {
                 for &connections in &args.connections {
-                    let run = measure(args, &objects, Case { workload, size, connections }).await?;
+                    let case = Case { workload, size, connections };
+                    if let Some(warm_up) = args.warm_up {
+                        let run = measure(&objects, case, warm_up, &[]).await?;
+                        failure = failure.take().or(run.first_error);
+                    }
+                    let run = measure(&objects, case, args.duration, &args.pid).await?;
                     ensure!(!objects.is_stopped(), "interrupted");
                     print_line(&if args.endpoint.json { serde_json::to_string(&run)? } else { run.line() })?;
                     failure = failure.take().or(run.first_error);
@@ -121,12 +129,12 @@ async fn measure_all(args: &Bench, store: &Arc<Store>, (bucket, prefix): (&str, 
     failure.map_or(Ok(()), |error| Err(anyhow!("requests have failed; first error: {error}")))
 }
 
-async fn measure(args: &Bench, objects: &Arc<Objects>, case: Case) -> Result<Run> {
+async fn measure(objects: &Arc<Objects>, case: Case, duration: Duration, pids: &[u32]) -> Result<Run> {
     let live = ProgressBar::new_spinner().with_style(indicatif::ProgressStyle::with_template("{msg}")?);
     live.set_message("Uploading test objects");
     objects.prepare(case.workload).await?;
     let tally = Arc::new(Mutex::new(Tally::new()?));
-    let (before, begun, duration) = (Cost::of(&args.pid)?, Instant::now(), args.duration);
+    let (before, begun) = (Cost::of(pids)?, Instant::now());
     let mut connections = JoinSet::new();
     for _ in 0..case.connections {
         let (objects, tally) = (objects.clone(), tally.clone());
@@ -150,7 +158,7 @@ async fn measure(args: &Bench, objects: &Arc<Objects>, case: Case) -> Result<Run
     }
     let took = begun.elapsed();
     live.finish_and_clear();
-    let cost = Cost::of(&args.pid)?.zip(before).map(|(after, before)| after.since(&before));
+    let cost = Cost::of(pids)?.zip(before).map(|(after, before)| after.since(&before));
     Ok(tally.lock().run(case, took, cost))
 }
 
