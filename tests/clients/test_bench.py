@@ -43,3 +43,10 @@ def test_what_was_in_a_given_bucket_stays(service, s3, bucket):
 def test_requests_that_fail_are_told(service, bucket):
     run(BINARY, "quota", bucket, "--objects", "1", "--endpoint", service.url, env=os.environ | service.cluster.environment)
     assert "QuotaExceeded" in bench(service, "put", "--bucket", bucket, ok=False).stderr
+
+
+def test_a_warm_up_sends_requests_that_are_not_reported(service, s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    [line] = bench(service, "put", "--bucket", bucket, "--warm-up", "50ms", "--json").stdout.splitlines()
+    pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket)
+    assert sum(len(page.get("Versions", [])) for page in pages) > json.loads(line)["operations"]
