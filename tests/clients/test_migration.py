@@ -13,6 +13,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from conftest import BINARY, Keys, Service, free_port
+from minio_server import running_minio
 from pages import answers, follow, program, running, section
 from test_import_dry_run import plan_then_import
 from test_secrets import store
@@ -55,13 +56,9 @@ def mc(minio, tmp_path):
 
 @pytest.fixture
 def minio(tmp_path, webhook):
-    port = free_port()
-    variables = {"MINIO_ROOT_USER": OLD.access_key, "MINIO_ROOT_PASSWORD": OLD.secret_key, "HOME": str(tmp_path)}
-    variables |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    variables |= {"MINIO_NOTIFY_WEBHOOK_ENABLE_HOOK": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_HOOK": webhook.url}
-    with running(program("minio"), "server", tmp_path / "minio", "--address", f"127.0.0.1:{port}", env=variables):
-        eventually(lambda: answers(f"http://127.0.0.1:{port}/minio/health/cluster"), 120)
-        yield Service(f"http://127.0.0.1:{port}", port, OLD, None)
+    variables = {"MINIO_NOTIFY_WEBHOOK_ENABLE_HOOK": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_HOOK": webhook.url}
+    with running_minio(tmp_path, OLD, **variables) as service:
+        yield service
 
 
 @pytest.fixture

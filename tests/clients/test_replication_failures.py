@@ -13,8 +13,9 @@ import botocore.auth
 import botocore.credentials
 import pytest
 from botocore.awsrequest import AWSRequest
-from conftest import REGION, Keys, Service, free_port
-from pages import DOCS, answers, follow, program, running, section
+from conftest import REGION, Keys
+from minio_server import running_minio
+from pages import DOCS, follow, section
 from sites import Site, history, put_in_parts, replicate, rule, status, versioned_bucket
 from tools import eventually
 
@@ -215,12 +216,8 @@ def test_a_delayed_put_that_overtakes_its_successor_is_corrected(near, other):
 
 @pytest.fixture
 def minio(tmp_path):
-    port, keys = free_port(), Keys(os.urandom(8).hex(), os.urandom(16).hex())
-    variables = {"MINIO_ROOT_USER": keys.access_key, "MINIO_ROOT_PASSWORD": keys.secret_key, "HOME": str(tmp_path)}
-    variables |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    with running(program("minio"), "server", tmp_path / "minio", "--address", f"127.0.0.1:{port}", env=variables):
-        eventually(lambda: answers(f"http://127.0.0.1:{port}/minio/health/cluster"), 120)
-        yield Service(f"http://127.0.0.1:{port}", port, keys, None)
+    with running_minio(tmp_path, Keys(os.urandom(8).hex(), os.urandom(16).hex())) as service:
+        yield service
 
 
 @pytest.mark.full

@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, Extend
 use tempfile::TempDir;
 use tokio_rustls::TlsAcceptor;
 
-use super::transport_tests::until;
+use super::harness::until;
 use super::*;
 use crate::cluster::CertificateFiles;
 use crate::cluster::ballot::Candidate;

@@ -432,6 +432,10 @@ impl Disks for Cluster {
 }
 
 #[cfg(test)]
+#[path = "harness_test.rs"]
+mod harness;
+
+#[cfg(test)]
 #[path = "transport_test.rs"]
 mod transport_tests;
 

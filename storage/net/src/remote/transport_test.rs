@@ -1,31 +1,20 @@
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use axum::Router;
 use axum::extract::Request;
 use axum::routing::{any, get};
-use cairn_storage_api::cluster::Secret;
 use futures::future::join_all;
 use http::StatusCode;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use super::harness::{LONG, relay, serve, until};
 use super::*;
-use crate::server::{Server, Sockets};
+use crate::server::Server;
 use crate::wire::protocol::{MAX_STREAMS, STREAM_WINDOW};
 
 const ALL: [Protocol; 4] = [Protocol::Plain, Protocol::Http1, Protocol::Http2, Protocol::Http3];
 const MULTIPLEXED: [Protocol; 2] = [Protocol::Http2, Protocol::Http3];
-const LONG: Duration = Duration::from_secs(50);
-
-pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let begun = Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < Duration::from_secs(30), "never: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 #[derive(Default)]
 struct Seen {
@@ -35,14 +24,7 @@ struct Seen {
     go_on: Notify,
 }
 
-/// A caller, and what the server behind `address` has seen of it.
-#[derive(Clone)]
-struct Caller {
-    remote: Arc<Remote>,
-    address: SocketAddr,
-    disk: DiskId,
-    seen: Arc<Seen>,
-}
+type Caller = harness::Caller<Arc<Seen>>;
 
 /// A server that reads nothing of `/stall` and `/refuse`, and echoes elsewhere.
 async fn start(protocol: Protocol) -> (Server, Caller) {
@@ -63,11 +45,7 @@ async fn start(protocol: Protocol) -> (Server, Caller) {
         .route("/refuse", any((StatusCode::SERVICE_UNAVAILABLE, [(message::ERROR_HEADER, "busy")], "too much")))
         .route("/version", any(async |version: http::Version| format!("{version:?}")))
         .fallback(async |body: axum::body::Body| axum::body::to_bytes(body, 16 << 20).await.unwrap_or_default());
-    let credentials = Credentials::new(&Secret::random(), None).unwrap();
-    let sockets = Sockets::bind("127.0.0.1:0", protocol).await.unwrap();
-    let server = Server::start(&sockets, router, credentials.clone()).unwrap();
-    let remote = Arc::new(Remote::new(credentials, "test", protocol));
-    (server, Caller { remote, address: sockets.address, disk: DiskId::random(), seen })
+    serve(protocol, router, seen).await
 }
 
 fn chunk(len: u32) -> Body {
@@ -171,38 +149,6 @@ async fn a_stopping_node_completes_requests_in_flight_and_later_requests_are_not
         under_way.join_next().await.unwrap().unwrap().unwrap();
         tokio::time::timeout(Duration::from_secs(10), stopping).await.unwrap().unwrap();
     }
-}
-
-/// Starts a relay to `node`. A `cut` silences its existing TCP connections for good, and UDP until the next `cut`.
-pub(super) async fn relay(node: SocketAddr, cut: Arc<Notify>) -> SocketAddr {
-    let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = tcp.local_addr().unwrap();
-    let udp = UdpSocket::bind(address).await.unwrap();
-    let copy = async move |mut near: TcpStream, cut: Arc<Notify>| {
-        let mut far = TcpStream::connect(node).await.unwrap();
-        tokio::select! {
-            _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
-            () = cut.notified() => std::future::pending().await,
-        }
-    };
-    tokio::spawn(async move {
-        let (mut packet, mut caller) = ([0; 2048], node);
-        loop {
-            tokio::select! {
-                biased;
-                () = cut.notified() => cut.notified().await,
-                Ok((near, _)) = tcp.accept() => {
-                    let cut = cut.clone();
-                    tokio::spawn(async move { copy(near, cut).await });
-                }
-                Ok((len, from)) = udp.recv_from(&mut packet) => {
-                    caller = if from == node { caller } else { from };
-                    let _ = udp.try_send_to(&packet[..len], if from == node { caller } else { node });
-                }
-            }
-        }
-    });
-    address
 }
 
 #[tokio::test]

@@ -1,21 +1,18 @@
-use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use axum::Router;
 use axum::extract::Request;
 use axum::routing::{any, get};
-use cairn_storage_api::cluster::Secret;
 use futures::future::join_all;
 use http::{StatusCode, Version};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::transport_tests::{relay, until};
+use super::harness::{LONG, relay, serve, until};
 use super::*;
-use crate::server::{Server, Sockets};
+use crate::server::Server;
 
-const LONG: Duration = Duration::from_secs(50);
 static NOISE: LazyLock<Bytes> = LazyLock::new(|| noise(8 << 20));
 
 #[derive(Default)]
@@ -29,13 +26,7 @@ struct Seen {
     rejects_http1: AtomicBool,
 }
 
-#[derive(Clone)]
-struct Caller {
-    remote: Arc<Remote>,
-    address: SocketAddr,
-    disk: DiskId,
-    seen: Arc<Seen>,
-}
+type Caller = harness::Caller<Arc<Seen>>;
 
 fn noise(len: usize) -> Bytes {
     let mut bytes = vec![0; len];
@@ -72,11 +63,7 @@ async fn start(protocol: Protocol) -> (Server, Caller) {
         .route("/refuse", any((StatusCode::SERVICE_UNAVAILABLE, [(message::ERROR_HEADER, "busy")], "too much")))
         .layer(axum::middleware::map_request(count))
         .route(path::CHALLENGE, get(challenge));
-    let credentials = Credentials::new(&Secret::random(), None).unwrap();
-    let sockets = Sockets::bind("127.0.0.1:0", protocol).await.unwrap();
-    let server = Server::start(&sockets, router, credentials.clone()).unwrap();
-    let remote = Arc::new(Remote::new(credentials, "test", protocol));
-    (server, Caller { remote, address: sockets.address, disk: DiskId::random(), seen })
+    serve(protocol, router, seen).await
 }
 
 impl Caller {
