@@ -25,7 +25,7 @@ type PieceKey = (ChunkId, usize, usize);
 /// A chunk cache with second-chance (CLOCK) eviction. A range that is read from a disk enters it only when it is read
 /// again, so that a scan neither evicts hot data nor pays for a copy.
 pub(crate) struct RecentChunks {
-    /// Maximum size of the cache, in bytes. 0 disables the cache.
+    /// Maximum memory use of the pieces, in bytes. 0 disables the cache.
     capacity: usize,
     hasher: RandomState,
     state: Mutex<CacheState>,
@@ -49,8 +49,10 @@ struct Piece {
 }
 
 impl RecentChunks {
-    pub(super) fn new(capacity: usize) -> Self {
-        let slots = (capacity / BYTES_PER_MISS).clamp(REMEMBERED_MISSES.0, REMEMBERED_MISSES.1);
+    /// Creates a cache that uses up to `memory` bytes, plus a fixed 8 KiB for the smallest table of misses.
+    pub(super) fn new(memory: usize) -> Self {
+        let slots = (memory / BYTES_PER_MISS).clamp(REMEMBERED_MISSES.0, REMEMBERED_MISSES.1);
+        let capacity = memory - (slots - REMEMBERED_MISSES.0) * size_of::<u64>();
         let state = CacheState { misses: vec![0; slots], ..CacheState::default() };
         Self { capacity, hasher: RandomState::new(), state: Mutex::new(state) }
     }
@@ -181,6 +183,14 @@ mod tests {
             [1, 2, 3, 4].map(|number| recent.read(&id(number), 4, &(0..4)).is_some()),
             [false, true, true, false]
         );
+    }
+
+    #[test]
+    fn the_table_of_misses_counts_against_the_memory_limit() {
+        for memory in [0, 1, 16 << 20, 1 << 30, 64 << 30] {
+            let recent = RecentChunks::new(memory);
+            assert_eq!(recent.capacity + size_of_val(&recent.state.lock().misses[..]), memory + (8 << 10));
+        }
     }
 
     #[test]
