@@ -7,6 +7,12 @@ from .results import CASES, MIB, Case, Results
 
 ONE_PROCESS = {"minio": "MinIO", "garage": "Garage", "seaweedfs": "SeaweedFS"}
 THREE_NODES = {f"{kind}3": name for kind, name in ONE_PROCESS.items()}
+CAIRN_ON_THREE_NODES = {
+    "cluster": "Cairn, gateway",
+    "cluster_coded": "Gateway, 4+2",
+    "hot": "Gateway, chunk cache",
+    "nodes": "No gateway",
+}
 GATEWAYS = {"cluster": "Three copies", "cluster_coded": "4+2", "hot": "With the chunk cache"}
 FLOOR_UNITS = "CPU seconds per GiB, and in parentheses the multiple of the floor."
 
@@ -80,9 +86,8 @@ def figures(results: Results) -> str:
         f"Figures are medians of {about['rounds']} rounds of {about['duration']}. "
         f"In a typical cell the fastest round was {spread(results):.1f} times the slowest.\n"
     )
-    three_nodes = {"cluster": "Cairn, gateway", "cluster_coded": "Gateway, 4+2", "nodes": "No gateway"}
     sections = {
-        "Three nodes": comparison(results, three_nodes, THREE_NODES),
+        "Three nodes": comparison(results, CAIRN_ON_THREE_NODES, THREE_NODES),
         "One process": comparison(results, {"server": "Cairn", "coded6": "Cairn, 4+2"}, ONE_PROCESS),
         "The gateway against the floor": f"{FLOOR_UNITS}\n\n{floor(results)}",
         "Sustained load": sustained(results),

@@ -39,9 +39,11 @@ def test_the_gateways_cpu_time_is_reported_against_the_floor(tmp_path):
         assert float(row[-2]) == pytest.approx(run["cpu_seconds_per_gib"] / least["cpu_seconds_per_gib"], abs=0.01)
 
 
-def test_a_failed_request_fails_the_run(tmp_path):
-    done = finish(command(tmp_path, "server", "--rounds=1", "--case=put --bucket missing"))
+@pytest.mark.parametrize(("flags", "rounds"), [([], 2), (["--fail-fast"], 1)])
+def test_a_failed_request_fails_the_run(tmp_path, flags, rounds):
+    done = finish(command(tmp_path, "server", "--rounds=2", "--case=put --bucket missing", *flags))
     assert done.returncode == 1 and "requests have failed" in done.stderr
+    assert sum(line.startswith("round ") for line in done.stderr.splitlines()) == rounds
 
 
 def storage_nodes_of(parent):
@@ -97,7 +99,7 @@ def render(saved):
 def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
     assert render(saved).returncode == 0
     page = (saved / "docs/performance.md").read_text()
-    assert page.count("| GET 64 MiB, MiB/s | 200 (3.0) | 100 (1.0) | 100 (1.0) | 400 (1.0) |") == 1
+    assert page.count("| GET 64 MiB, MiB/s | 200 (3.0) | 100 (1.0) | 100 (1.0) | 100 (1.0) | 400 (1.0) |") == 1
     assert page.count("| **0.50** |") == len(results.CASES) and page.count("| GET 64 MiB, MiB/s |") == 2
     assert "| GET 64 MiB | 900 | 2.00 | 3.00 (1.50) |" in page and "| 10 | 50 | 50 | 1.0 | 9.0 | 300 | 70 |" in page
     bars = ElementTree.parse(saved / "docs/pictures/performance.svg").findall("{*}rect")[1:]
