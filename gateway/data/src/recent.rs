@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 const PIECE: usize = 256 << 10;
 /// Estimated per-piece overhead, in bytes.
 const OVERHEAD: usize = 256;
-/// The cache remembers one missed read for each this many bytes of its capacity, within [`REMEMBERED_MISSES`].
+/// The cache remembers one missed read for each this many bytes of its memory, within [`REMEMBERED_MISSES`].
 const BYTES_PER_MISS: usize = 16 << 10;
 const REMEMBERED_MISSES: (usize, usize) = (1 << 10, 1 << 20);
 
