@@ -245,7 +245,7 @@ pub struct SettingArgs {
 
     /// Memory for RocksDB's block cache and write buffers, at least 8MiB [default: 256MiB]
     ///
-    /// All disks of the process share it.
+    /// All disks of the process share it. Write buffers may take 128MiB even if this is smaller.
     #[arg(long, env = "CAIRN_CACHE", value_name = "SIZE", help_heading = section::STORAGE)]
     #[serde(deserialize_with = "text")]
     pub cache: Option<ByteSize>,
