@@ -3,7 +3,6 @@
 The markers are described in `pytest.ini`.
 """
 
-import collections
 import contextlib
 import shutil
 
@@ -36,16 +35,6 @@ def is_full_only(item):
     return path == "server" and not item.get_closest_marker("both_paths")
 
 
-def longest_files_first(items):
-    """Orders the files by their longest explicit timeout, then by their number of tests."""
-    counts, timeouts = collections.Counter(item.path for item in items), collections.Counter()
-    for item in items:
-        for marker in item.iter_markers("timeout"):
-            timeouts[item.path] = max(timeouts[item.path], marker.args[0])
-    return sorted(items, key=lambda item: (-timeouts[item.path], -counts[item.path]))
-
-
-@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
     for item in items:
         for program in [program for marker in item.iter_markers("needs") for program in marker.args]:
@@ -53,9 +42,6 @@ def pytest_collection_modifyitems(config, items):
     if not config.getoption("full"):
         config.hook.pytest_deselected(items=[item for item in items if is_full_only(item)])
         items[:] = [item for item in items if not is_full_only(item)]
-    # In a parallel run, a long test that starts late would leave the other workers idle.
-    if hasattr(config, "workerinput"):
-        items[:] = longest_files_first(items)
 
 
 @contextlib.contextmanager
