@@ -209,6 +209,7 @@ pub async fn replace_map(view: &View, expected: Epoch, new: ClusterMap) -> Resul
 }
 
 /// Moves the membership of a Raft group that this node leads one step toward the group's entry in the cluster map.
+/// If the node loses leadership meanwhile, the step is left to the next leader, which may already have a newer entry.
 pub(super) async fn reconcile_membership(view: &View, entry: &GroupEntry) -> Result<(), SettleError> {
     let Some(status) = view.inner.replicas.status(entry.id).filter(|status| status.leads) else { return Ok(()) };
     // If `cairn recover` lost the map versions that added these members, the group's own membership is authoritative.
@@ -221,13 +222,19 @@ pub(super) async fn reconcile_membership(view: &View, entry: &GroupEntry) -> Res
     }
     if !entry.joining.is_empty() {
         for joining in &entry.joining {
-            view.inner.replicas.add_learner(entry.id, joining.replica, joining.disk).await?;
+            tokio::select! {
+                biased;
+                // A learner that the map has withdrawn never catches up.
+                () = until_outdated(&view.inner, entry) => return Ok(()),
+                added = view.inner.replicas.add_learner_as_leader(entry.id, joining.replica, joining.disk) => added?,
+            }
         }
         // Promote the learners in the map before they vote: a promoted replica may never again start with empty state.
         return change_entry(view, entry, promote).await;
     }
     let wanted: BTreeSet<ReplicaId> = entry.replicas.iter().map(|(replica, _)| *replica).collect();
-    if !has_membership(&status, &wanted) {
+    // The status lists the voters of both halves of a joint membership, so an unfinished change can look complete.
+    if !has_membership(&status, &wanted) || view.inner.replicas.leads_joint_membership(entry.id) {
         // Without a running majority of the new voters, the change would leave the group stuck for good.
         let up = entry.replicas.iter().filter(|(replica, disk)| runs(&view.inner, entry.id, *replica, *disk)).count();
         if up <= wanted.len() / 2 {
@@ -241,13 +248,19 @@ pub(super) async fn reconcile_membership(view: &View, entry: &GroupEntry) -> Res
         let voters: BTreeMap<ReplicaId, DiskId> = entry.replicas.iter().copied().collect();
         let wanted = wanted.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         tracing::info!(group = %entry.id, %wanted, "changing the voters of a group");
-        view.inner.replicas.change_membership(entry.id, voters).await?;
+        view.inner.replicas.set_voters_as_leader(entry.id, voters).await?;
         return Ok(());
     }
-    if !entry.leaving.is_empty() {
+    if !entry.leaving.is_empty() && view.inner.replicas.leads_committed_membership(entry.id) {
         return change_entry(view, entry, |entry| entry.leaving.clear()).await;
     }
     Ok(())
+}
+
+/// Waits until this node's cluster map has a different entry for the group.
+async fn until_outdated(inner: &Inner, entry: &GroupEntry) {
+    let mut epoch = inner.epoch.subscribe();
+    while inner.map().group(entry.id) == Some(entry) && epoch.changed().await.is_ok() {}
 }
 
 fn has_membership(status: &ReplicaStatus, wanted: &BTreeSet<ReplicaId>) -> bool {

@@ -6,7 +6,8 @@ use std::time::Instant;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::VersionSelector;
 use cairn_storage_api::meta::{Answer, Command, Query, RootCommand};
-use cairn_storage_base::types::{ClusterSettings, DiskId, DiskState, Epoch, ROOT_GROUP};
+use cairn_storage_base::types::{ClusterSettings, DiskId, DiskState, Epoch, Joining, ROOT_GROUP, ReplicaId};
+use futures::FutureExt;
 
 use super::tests::*;
 use super::*;
@@ -122,6 +123,51 @@ async fn no_voter_goes_because_of_a_map_that_is_out_of_date() {
     node.view.inner.revert_map_to(old.clone());
     control::reconcile_membership(&node.view, old.group(GROUP).unwrap()).await.unwrap();
     assert_eq!(node.view.inner.replicas.status(GROUP).unwrap().voters.len(), 3);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_change_of_voters_does_not_leave_the_membership_joint() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 3).await;
+    let replicas = &node.view.inner.replicas;
+    let (leader, disk) = replicas.leader(GROUP).unwrap();
+    eventually("a joint membership", async || {
+        // One poll proposes the joint membership. Dropping the future then omits the second step.
+        let _ = replicas.set_voters_as_leader(GROUP, [(leader, disk)].into()).now_or_never();
+        let joint = async {
+            while !replicas.leads_joint_membership(GROUP) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(2), joint).await.is_ok()
+    })
+    .await;
+    eventually("the three voters of the map", async || {
+        let status = replicas.status(GROUP).unwrap();
+        let is_committed = status.leads && status.committed_index == status.last_index;
+        is_committed && status.voters.len() == 3 && !replicas.leads_joint_membership(GROUP)
+    })
+    .await;
+
+    // The joint membership had no majority without this replica.
+    replicas.stop_replica(GROUP, leader).await;
+    eventually("a commit", async || node.client().command(GROUP, Command::Nothing).await.is_ok()).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_wait_for_a_learner_ends_when_the_map_withdraws_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 1).await;
+    let mut old = (*node.map()).clone();
+    old.epoch = Epoch(old.epoch.0 - 1);
+    let unreachable = Joining { replica: ReplicaId(99), disk: DiskId([9; 16]), replaces: None };
+    old.groups.iter_mut().find(|group| group.id == GROUP).unwrap().joining.push(unreachable);
+    // The node soon fetches the current map, which lacks the learner.
+    node.view.inner.revert_map_to(old.clone());
+    control::reconcile_membership(&node.view, old.group(GROUP).unwrap()).await.unwrap();
+    eventually("one member", async || node.view.inner.replicas.status(GROUP).unwrap().members.len() == 1).await;
     node.shutdown().await;
 }
 

@@ -2,6 +2,7 @@
 
 mod export;
 mod heartbeat;
+mod membership;
 pub(crate) mod message;
 pub(crate) mod network;
 mod read;

@@ -1,14 +1,13 @@
-//! The replicas of this process: creation, startup, membership changes and shutdown. `service` handles their requests.
+//! The replicas of this process: creation, startup and shutdown. `service` handles their requests.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
-use openraft::ChangeMembers;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::{Mutex, RwLock};
 use tokio::task::AbortHandle;
@@ -25,7 +24,7 @@ use crate::disk_db::writer::Change;
 use crate::disk_db::{DiskDb, keys};
 use crate::lease::LEADER_LEASE;
 use crate::log_store::Log;
-use crate::proposer::{Proposer, RequestFailure};
+use crate::proposer::Proposer;
 use crate::settings::Settings;
 use crate::state_machine::{Raft, StateMachine};
 use crate::store::Stores;
@@ -421,86 +420,7 @@ impl Replicas {
         self.inner.release_retained();
         futures::future::join_all(disks.into_iter().map(|disk| close(disk.db, DiskDb::flush_and_close))).await;
     }
-
-    pub(crate) async fn add_learner_here(
-        replica: &Replica,
-        learner: ReplicaId,
-        disk: DiskId,
-        timeout: Duration,
-    ) -> Result<(), RequestFailure> {
-        if replica.unrepeatable.load(Ordering::Acquire)
-            > replica.metrics(|metrics| metrics.purged.map_or(0, |id| id.index()))
-        {
-            // The learner would apply commands that this replica rejected for damage. Wait until those are purged.
-            return Err(RequestFailure::Unavailable);
-        }
-        let caught_up = async {
-            membership_result(replica.raft.add_learner(learner, disk, true).await)?;
-            // openraft accepts a learner that lags slightly, even one that has never responded. Once it votes, a group
-            // of one would block on it, so wait until it has the whole current log.
-            let target = replica.metrics(|metrics| metrics.last_log_index);
-            while replica.leads().is_some() {
-                let matched = replica.metrics(|metrics| {
-                    metrics.replication.as_ref().and_then(|all| all.get(&learner).copied().flatten())
-                });
-                if matched.is_some_and(|matched| Some(matched.index()) >= target) {
-                    return Ok(());
-                }
-                tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
-            }
-            Err(RequestFailure::NotLeader(None))
-        };
-        tokio::time::timeout(timeout, caught_up).await.unwrap_or_else(|_| {
-            tracing::warn!(group = %replica.group, %learner, %disk, "a new replica has not caught up yet; still waiting");
-            Err(RequestFailure::Unavailable)
-        })
-    }
-
-    pub(crate) async fn set_voters_here(
-        replica: &Replica,
-        voters: BTreeMap<ReplicaId, DiskId>,
-        timeout: Duration,
-    ) -> Result<(), RequestFailure> {
-        let ids: BTreeSet<ReplicaId> = voters.keys().copied().collect();
-        let change =
-            ChangeMembers::Batch(vec![ChangeMembers::AddNodes(voters), ChangeMembers::ReplaceAllVoters(ids.clone())]);
-        let changed = tokio::time::timeout(timeout, replica.raft.change_membership(change, false)).await;
-        membership_result(changed.map_err(|_| RequestFailure::Unavailable)?)?;
-        // Remove learners that are no longer needed.
-        let membership = replica.membership();
-        let others: BTreeSet<ReplicaId> =
-            membership.nodes().map(|(replica, _)| *replica).filter(|replica| !ids.contains(replica)).collect();
-        if others.is_empty() || replica.leads().is_none() {
-            return Ok(());
-        }
-        let change = ChangeMembers::RemoveNodes(others);
-        let changed = tokio::time::timeout(timeout, replica.raft.change_membership(change, false)).await;
-        membership_result(changed.map_err(|_| RequestFailure::Unavailable)?)
-    }
 }
-
-type MembershipResult = Result<
-    openraft::raft::ClientWriteResponse<consensus::Consensus>,
-    RaftError<consensus::Consensus, openraft::errors::ClientWriteError<consensus::Consensus>>,
->;
-
-fn membership_result(result: MembershipResult) -> Result<(), RequestFailure> {
-    use openraft::errors::{ChangeMembershipError, ClientWriteError};
-    match result {
-        Ok(_) => Ok(()),
-        Err(RaftError::APIError(
-            ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
-        )) => Err(forward.into()),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)))) => {
-            Err(RequestFailure::Busy)
-        }
-        Err(RaftError::APIError(error)) => Err(RequestFailure::Refused(error.to_string())),
-        Err(RaftError::Fatal(_)) => Err(RequestFailure::Unavailable),
-    }
-}
-
-/// How often to check whether a learner has caught up.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for a disk's metadata database to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@ use cairn_storage_api::meta::Query;
 use cairn_storage_base::types::MAX_COMMAND_LEN;
 
 use super::*;
+use crate::group::membership::CHANGE_TIMEOUT;
 use crate::testing::*;
 use crate::{DiskDb, Settings};
 
@@ -271,6 +272,35 @@ async fn a_group_goes_from_one_voter_to_three_in_one_change() {
     assert_eq!(process.count_on(4), 11);
     let status = process.replicas.status(GROUP).unwrap();
     assert_eq!(status.voters, [ReplicaId(2), ReplicaId(3), ReplicaId(4)]);
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_wait_for_a_learner_ends_when_another_change_removes_it() {
+    let process = Process::formed(&[1], settings()).await;
+    process.put(0).await;
+    // The learner is never started, so it cannot catch up.
+    let add = process.replicas.add_learner_as_leader(GROUP, ReplicaId(2), disk(2));
+    let remove = async {
+        process.until("the learner", |process| process.status(1).members.len() == 2).await;
+        process.replicas.change_membership(GROUP, members(&[1])).await.unwrap();
+    };
+    let (added, ()) = tokio::join!(tokio::time::timeout(CHANGE_TIMEOUT / 2, add), remove);
+    assert!(matches!(added, Ok(Err(ChangeError::Unavailable))), "{added:?}");
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_membership_is_not_committed_until_its_voters_have_it() {
+    let mut process = Process::formed(&[1], settings()).await;
+    process.put(0).await;
+    let replicas = process.replicas.clone();
+    let change = tokio::spawn(async move { replicas.change_membership(GROUP, members(&[1, 2])).await });
+    process.until("the proposal", |process| process.status(1).voters.len() == 2).await;
+    assert!(process.replicas.leads_joint_membership(GROUP) && !process.replicas.leads_committed_membership(GROUP));
+    change.abort();
+    process.start(2, Origin::New).await;
+    process.until("the commit", |process| process.replicas.leads_committed_membership(GROUP)).await;
     process.replicas.shutdown().await;
 }
 

@@ -18,6 +18,7 @@ use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
 use super::export;
+use super::membership::{CHANGE_TIMEOUT, Change};
 use super::message::{Address, Body, Message, Reply};
 use super::read::{leased_object, read_index};
 use super::replica::Replica;
@@ -44,7 +45,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the local leader. If several replicas claim to lead, returns the one with the latest term.
-fn leader_of(replicas: &[Arc<Replica>]) -> Option<Arc<Replica>> {
+pub(super) fn leader_of(replicas: &[Arc<Replica>]) -> Option<Arc<Replica>> {
     let leaders = replicas.iter().filter_map(|replica| Some((replica.leads()?, replica)));
     leaders.max_by_key(|(term, _)| *term).map(|(_, replica)| replica.clone())
 }
@@ -265,7 +266,8 @@ impl Replicas {
         self.change(group, Change::AddLearner(replica, disk)).await
     }
 
-    /// Makes these replicas the voters of a group, in one change; members that are not among them leave it.
+    /// Makes these replicas the voters of a group, in one change; members that are not among them leave it. The
+    /// request follows the leader, so a caller whose plan may be outdated by then uses [`Self::set_voters_as_leader`].
     pub async fn change_membership(
         &self,
         group: GroupId,
@@ -433,32 +435,6 @@ async fn watch_users(leader: &Replica, known: u64) -> Result<Answer, RequestFail
         let waits = matches!(answer, Answer::UserTable { epoch, .. } if epoch == known) && Instant::now() < until;
         if !waits || !matches!(tokio::time::timeout_at(until, applied.changed()).await, Ok(Ok(()))) {
             return Ok(answer);
-        }
-    }
-}
-
-/// How long a membership change may take before it is retried.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[derive(Clone)]
-enum Change {
-    AddLearner(ReplicaId, DiskId),
-    SetVoters(BTreeMap<ReplicaId, DiskId>),
-}
-
-impl Change {
-    async fn execute(self, leader: &Replica, timeout: Duration) -> Result<(), RequestFailure> {
-        tokio::time::timeout(timeout, leader.wake()).await.map_err(|_| RequestFailure::Unavailable)?;
-        match self {
-            Self::AddLearner(replica, disk) => Replicas::add_learner_here(leader, replica, disk, timeout).await,
-            Self::SetVoters(voters) => Replicas::set_voters_here(leader, voters, timeout).await,
-        }
-    }
-
-    fn body(&self) -> Body {
-        match self {
-            Self::AddLearner(replica, disk) => Body::AddLearner { replica: *replica, disk: *disk },
-            Self::SetVoters(voters) => Body::SetVoters(voters.iter().map(|(id, disk)| (*id, *disk)).collect()),
         }
     }
 }

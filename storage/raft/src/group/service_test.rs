@@ -298,6 +298,20 @@ async fn no_transfer_vote_write_or_membership_overtakes_a_key_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_membership_change_as_leader_is_not_forwarded_to_another_leader() {
+    let network = Network::formed(Settings { election_min_ms: 1_500, election_max_ms: 2_000, ..settings() }).await;
+    let follower = &network.processes[network.follower().await as usize - 1].replicas;
+    let changed = follower.set_voters_as_leader(GROUP, members(&[1, 2])).await;
+    assert!(matches!(changed, Err(ChangeError::Unavailable)), "{changed:?}");
+    let added = follower.add_learner_as_leader(GROUP, ReplicaId(4), disk(4)).await;
+    assert!(matches!(added, Err(ChangeError::Unavailable)), "{added:?}");
+    for process in &network.processes {
+        assert!(process.replicas.status(GROUP).unwrap().members.iter().all(|(id, _)| *id != ReplicaId(4)));
+    }
+    network.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lead_goes_elsewhere_if_the_chosen_successor_is_gone() {
     let network = Network::formed(settings()).await;
     let (leader, _) = leased(&network).await;
