@@ -1,6 +1,7 @@
 //! Tests of direct reads on the real file system. Skipped if it lacks direct I/O or cannot report what is cached.
 
 use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::types::{ChunkId, GroupId};
@@ -9,8 +10,14 @@ use super::*;
 use crate::{ChunkStore, Options};
 
 const LEN: usize = 9 * BUFFER + 100;
-/// A fast disk may load a page before the `NOWAIT` probe returns, but not this many times in a row.
 const TRIES: usize = 20;
+
+/// Counts attempts to see a cache miss, until a deadline. A virtual disk may load the page before the `NOWAIT` probe
+/// returns, and does so in long streaks when the host is busy.
+fn until_deadline() -> impl Iterator<Item = usize> {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    (0..).take_while(move |_| Instant::now() < deadline)
+}
 
 fn bytes() -> Vec<u8> {
     (0..LEN).map(|at| (at % 251 + at / ALIGNMENT) as u8).collect()
@@ -21,22 +28,26 @@ fn evict(file: &File) {
     fadvise(file, 0, None, Advice::DontNeed).unwrap();
 }
 
-fn is_missing(file: &File, offset: usize) -> bool {
-    preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset as u64, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+/// Fails with `AGAIN` if the page is not cached, and starts to load it.
+fn probe(file: &File, offset: usize) -> Result<usize, Errno> {
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset as u64, ReadWriteFlags::NOWAIT)
 }
 
 /// Whether the file system supports cold reads, checked independently of the code under test.
 fn is_supported(path: &Path) -> bool {
     let file = File::open(path).unwrap();
-    let reads = direct::open_for_reading(path).is_ok_and(|direct| direct.read_at(Buffer::take().as_mut(), 0).is_ok());
-    let tells = (0..TRIES).any(|_| {
-        evict(&file);
-        is_missing(&file, LEN - 1)
-    });
-    if !(reads && tells) {
-        eprintln!("skipped: no reads past the cache here");
+    if let Err(error) = direct::open_for_reading(path).and_then(|direct| direct.read_at(Buffer::take().as_mut(), 0)) {
+        eprintln!("skipped: the file system does not support direct reads: {error}");
+        return false;
     }
-    reads && tells
+    let error = until_deadline().find_map(|_| {
+        evict(&file);
+        probe(&file, LEN - 1).err()
+    });
+    if error != Some(Errno::AGAIN) {
+        eprintln!("skipped: the file system does not report cache misses: {error:?}");
+    }
+    error == Some(Errno::AGAIN)
 }
 
 #[test]
@@ -71,7 +82,7 @@ fn after_one_failure_no_more_reads_go_past_the_cache() {
         evict(&file);
         reader.read(&file, 0, 2 * BUFFER).is_some()
     };
-    assert!((0..TRIES).any(read));
+    assert!(until_deadline().any(read));
     // No file system takes this offset.
     assert!(reader.read(&file, 1 << 63, 2 * BUFFER).is_none());
     assert!(!(0..TRIES).any(read));
@@ -92,24 +103,20 @@ async fn a_sealed_chunk_is_verified_and_not_cached_at_its_first_read_and_cached_
     }
     let file = File::options().read(true).write(true).open(&path).unwrap();
     let read = async || store.get(id, 5..8 * BUFFER as u32 - 5).await.map(|pieces| pieces.concat());
-    // Whether some read leaves the pages in the expected state. Each probe loads its own page into the cache.
-    let ever_leaves = async |evicts: bool, missing: bool| {
-        evict(&file);
-        let first = if evicts { 0 } else { TRIES };
-        for page in first..first + TRIES {
-            if evicts {
-                evict(&file);
-            }
-            assert!(read().await.unwrap() == bytes[5..8 * BUFFER - 5]);
-            let pages = (0..3).map(|part| (4 * part + 1) * BUFFER / 2 + 2 * page * ALIGNMENT);
-            if pages.filter(|at| is_missing(&file, *at) == missing).count() == 3 {
-                return true;
-            }
-        }
-        false
+    // Each probe loads its own page into the cache, so successive attempts probe different pages.
+    let misses_after_read = async |attempt: usize| {
+        assert!(read().await.unwrap() == bytes[5..8 * BUFFER - 5]);
+        let pages = (0..3).map(|part| (4 * part + 1) * BUFFER / 2 + 2 * attempt * ALIGNMENT);
+        pages.filter(|at| probe(&file, *at) == Err(Errno::AGAIN)).count()
     };
-    assert!(ever_leaves(true, true).await, "the first read must bypass the cache");
-    assert!(ever_leaves(false, false).await, "a later read must fill the cache");
+    let mut attempts = until_deadline();
+    evict(&file);
+    while misses_after_read(attempts.next().expect("the first read must bypass the cache") % TRIES).await < 3 {
+        evict(&file);
+    }
+    let mut attempts = TRIES..2 * TRIES;
+    evict(&file);
+    while misses_after_read(attempts.next().expect("a later read must fill the cache")).await > 0 {}
     file.write_all_at(b"rot", 6 * BUFFER as u64).unwrap();
     evict(&file);
     assert!(matches!(read().await, Err(DiskError::Corrupt)));
