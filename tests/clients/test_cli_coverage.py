@@ -87,7 +87,8 @@ def rust_units(source):
 
 def untested(tree, units):
     def runs(unit, command):
-        return any(tuple(line[at : at + len(command)]) == command for line in unit for at in range(len(line)))
+        lines = (line for line in unit if not command or command[-1] in line)
+        return any(tuple(line[at : at + len(command)]) == command for line in lines for at in range(len(line)))
 
     missing, commands_of, words_of = [], collections.defaultdict(list), {}
     for command, flags in tree:

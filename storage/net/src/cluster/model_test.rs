@@ -111,12 +111,23 @@ struct Model {
     /// The chunk's assigned disks under each map.
     homes: Vec<Set>,
     numbers: HashMap<Vec<u8>, u16>,
+    /// The result of recovering from each map, which many states share.
+    recovered: HashMap<u16, Option<u16>>,
 }
 
 impl Model {
     fn new(disks: usize, generations: bool, violation: Violation) -> Self {
         let chunk = ChunkId { group: GroupId(1), hash: [3; 32] };
-        Self { disks, generations, violation, chunk, maps: Vec::new(), homes: Vec::new(), numbers: HashMap::new() }
+        Self {
+            disks,
+            generations,
+            violation,
+            chunk,
+            maps: Vec::new(),
+            homes: Vec::new(),
+            numbers: HashMap::new(),
+            recovered: HashMap::new(),
+        }
     }
 
     fn number(&mut self, map: ClusterMap) -> u16 {
@@ -186,8 +197,22 @@ impl Model {
         steps
     }
 
+    /// The cheap preconditions of a step. They rule out most steps before a state or a map is cloned.
+    fn may_take(&self, state: &State, step: Step) -> bool {
+        match step {
+            Step::Drain(_) | Step::Touch | Step::Plan => state.changes < CHANGES,
+            Step::Learn(number) => state.known[number] != state.root,
+            Step::Copy { from, to } => state.copies.has(from) && !state.copies.has(to),
+            Step::Ask { by, .. } | Step::Release(by) => state.copies.has(by) && !self.is_assigned(state.known[by], by),
+            Step::Recover(_) => state.recoveries == 0,
+        }
+    }
+
     /// Returns the state after a step, or `None` if the step is impossible or changes nothing.
     fn after(&mut self, state: &State, step: Step) -> Option<State> {
+        if !self.may_take(state, step) {
+            return None;
+        }
         let mut next = state.clone();
         match step {
             Step::Drain(_) | Step::Touch | Step::Plan => {
@@ -209,7 +234,7 @@ impl Model {
                     let new = map.groups[0].joining.iter().filter(|joining| !before.contains(joining));
                     next.allotted.extend(new.map(|joining| joining.replica));
                 }
-                next.changes = (state.changes < CHANGES).then_some(state.changes + 1)?;
+                next.changes = state.changes + 1;
                 next.root = self.number(map);
             }
             Step::Learn(number) => {
@@ -221,15 +246,13 @@ impl Model {
                 next.promised[number] = Set::default();
             }
             Step::Copy { from, to } => {
-                let wanted = self.is_assigned(state.known[from], to) && state.copies.has(from) && !state.copies.has(to);
-                (wanted && self.is_admitted(state, from, to)).then_some(())?;
+                (self.is_assigned(state.known[from], to) && self.is_admitted(state, from, to)).then_some(())?;
                 next.copies = state.copies.with(to);
             }
             Step::Ask { by, home } => {
-                let asks = state.copies.has(by) && !self.is_assigned(state.known[by], by);
                 let (own, other) = (self.map(state.known[by]), self.map(state.known[home]));
                 let holds = own.epoch == other.epoch && state.copies.has(home) && self.is_admitted(state, by, home);
-                (asks && holds && self.is_assigned(state.known[by], home)).then_some(())?;
+                (holds && self.is_assigned(state.known[by], home)).then_some(())?;
                 next.promised[by] = state.promised[by].with(home);
             }
             Step::Release(number) => {
@@ -237,22 +260,30 @@ impl Model {
                 let all_hold =
                     (0..self.disks).all(|home| !self.is_assigned(map, home) || state.promised[number].has(home));
                 let has_homes = self.homes[usize::from(map)] != Set::default();
-                (state.copies.has(number) && !self.is_assigned(map, number) && has_homes && all_hold).then_some(())?;
+                (has_homes && all_hold).then_some(())?;
                 next.copies = state.copies.without(number);
                 next.promised[number] = Set::default();
             }
             Step::Recover(survivor) => {
-                next.recoveries = (state.recoveries == 0).then_some(1)?;
-                let old = self.map(state.known[survivor]).clone();
-                let (replica, on) = old.groups[0].replicas[0];
-                let alone = vec![SoleVoter { group: ROOT_GROUP, replica, disk: on, voters: 3 }];
-                let generation = self.generations.then_some(7);
-                let recovery = Recovery { alone, lost: Vec::new(), generation };
-                let map = old.succeeded_by(recovery.apply(&old, &old))?;
-                next.root = self.number(map);
+                next.recoveries = 1;
+                next.root = self.recover(state.known[survivor])?;
             }
         }
         (next != *state).then_some(next)
+    }
+
+    fn recover(&mut self, from: u16) -> Option<u16> {
+        if let Some(number) = self.recovered.get(&from) {
+            return *number;
+        }
+        let old = self.map(from).clone();
+        let (replica, on) = old.groups[0].replicas[0];
+        let alone = vec![SoleVoter { group: ROOT_GROUP, replica, disk: on, voters: 3 }];
+        let generation = self.generations.then_some(7);
+        let recovery = Recovery { alone, lost: Vec::new(), generation };
+        let number = old.succeeded_by(recovery.apply(&old, &old)).map(|map| self.number(map));
+        self.recovered.insert(from, number);
+        number
     }
 
     fn is_admitted(&self, state: &State, from: usize, to: usize) -> bool {
