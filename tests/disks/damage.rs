@@ -65,6 +65,18 @@ async fn wait_until_clean(server: &Server) {
     .await;
 }
 
+/// Waits for the disks' check of newly stored pieces, which would queue the repair of any known damage in them.
+async fn wait_until_new_pieces_are_checked(server: &Server) {
+    let items_read = async || server.metric("cairn_worklist_items_read_total", "").await;
+    eventually("the lists of new pieces are empty", WAIT_TIMEOUT, async || {
+        let before = items_read().await;
+        // A disk reads a nonempty list at least every three seconds.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        before > 0.0 && items_read().await == before
+    })
+    .await;
+}
+
 async fn wait_for_status(server: &Server, text: &str) -> String {
     eventually(text, WAIT_TIMEOUT, async || run(server, &["status"]).await.contains(text)).await;
     run(server, &["status"]).await
@@ -82,6 +94,7 @@ async fn a_chunk_whose_copies_are_all_corrupt_is_served_and_rebuilt_from_their_g
     for (key, bytes) in &objects {
         s3.put(BUCKET, key, bytes.clone()).await;
     }
+    wait_until_new_pieces_are_checked(&server).await;
     wait_until_healthy(&server).await;
     for (block, disk) in server.disks().iter().enumerate() {
         objects.iter().for_each(|(_, bytes)| assert!(flip_bit(disk, bytes, block * BLOCK + 100)));
