@@ -25,7 +25,8 @@ expect.set_options(timeout=60_000)
 
 @pytest.fixture(scope="module")
 def chromium():
-    executable = shutil.which("chromium") or shutil.which("chromium-browser")
+    # The headless shell has the same engine, but does not build a browser window for each test.
+    executable = shutil.which("chromium-headless-shell") or shutil.which("chromium") or shutil.which("chromium-browser")
     if not executable:
         pytest.skip("chromium is not installed")
     with sync_playwright() as playwright:
