@@ -28,20 +28,24 @@ pub(crate) const BUCKET: BucketId = BucketId(7);
 
 /// Opens a separate database in `dir`.
 pub(crate) fn open_db(dir: &std::path::Path) -> Arc<DB> {
-    let mut options = Options::default();
+    open_db_with(Options::default(), dir)
+}
+
+fn open_db_with(mut options: Options, dir: &std::path::Path) -> Arc<DB> {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     let cache = Cache::new_lru_cache(32 << 20);
     Arc::new(DB::open_cf_with_opts(&options, dir, crate::column_families(&cache)).unwrap())
 }
 
-/// A database for all tests that do not close it; each takes a group of its own.
+/// A database for all tests that do not close it; each takes a group of its own. Its files are in memory, because a
+/// static is never dropped and would leave them on the disk.
 fn shared_db() -> Arc<DB> {
-    static SHARED: OnceLock<(TempDir, Arc<DB>)> = OnceLock::new();
-    let (_, db) = SHARED.get_or_init(|| {
-        let dir = tempfile::tempdir().unwrap();
-        let db = open_db(dir.path());
-        (dir, db)
+    static SHARED: OnceLock<Arc<DB>> = OnceLock::new();
+    let db = SHARED.get_or_init(|| {
+        let mut options = Options::default();
+        options.set_env(&rocksdb::Env::mem_env().unwrap());
+        open_db_with(options, TempDir::new().unwrap().path())
     });
     db.clone()
 }
