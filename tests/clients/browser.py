@@ -23,12 +23,14 @@ AXE = """async () => (await axe.run({resultTypes: ["violations"], preload: false
 expect.set_options(timeout=60_000)
 
 
+def full_chromium():
+    return shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("chromium is not installed")
+
+
 @pytest.fixture(scope="module")
 def chromium():
     # The headless shell has the same engine, but does not build a browser window for each test.
-    executable = shutil.which("chromium-headless-shell") or shutil.which("chromium") or shutil.which("chromium-browser")
-    if not executable:
-        pytest.skip("chromium is not installed")
+    executable = shutil.which("chromium-headless-shell") or full_chromium()
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=executable)
         yield browser

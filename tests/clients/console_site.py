@@ -7,7 +7,7 @@ import urllib.parse
 
 import pytest
 
-from browser import log_in, look, window
+from browser import full_chromium, log_in, look, window
 from conftest import Cluster, Service
 
 
@@ -30,8 +30,11 @@ def site(request, chromium, tmp_path_factory):
 
 
 @pytest.fixture
-def page(chromium, site):
+def page(request, chromium, site):
     """`page.look` checks the administrator's pages, which have all that a user's have."""
+    if request.node.get_closest_marker("full_browser"):
+        chromium = chromium.browser_type.launch(executable_path=full_chromium())
+        request.addfinalizer(chromium.close)
     with window(chromium, site.url, storage_state=site.login) as page:
         page.look = lambda *arguments: site.is_root and look(page, *arguments)
         yield page

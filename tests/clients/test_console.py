@@ -263,6 +263,7 @@ def test_a_folder_as_a_zip_has_harmless_names_and_no_holes(page, s3, name):
         requests.get(download.value.url, cookies={one["name"]: one["value"] for one in page.context.cookies()})
 
 
+@pytest.mark.full_browser
 def test_previews_of_a_video_a_pdf_and_a_long_text(page, s3, name):
     for key, body in [("stones.webm", film()), ("stones.pdf", stones("PDF")), ("long.txt", b"stones\n" * 10_000 + b"the end")]:
         s3.put_object(Bucket=name, Key=key, Body=body)
