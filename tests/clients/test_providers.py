@@ -45,7 +45,7 @@ class Documents(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         issuer = self.server.url + self.path.split("/.well-known")[0]
         key = {"kty": "RSA", "e": "AQAB", "n": encoded(KEY.public_key().public_numbers().n.to_bytes(256, "big"))}
-        keys = "https://169.254.169.254" if self.path.startswith("/inward") else issuer
+        keys = "https://127.0.0.2" if self.path.startswith("/inward") else issuer
         body = json.dumps({"issuer": issuer, "jwks_uri": keys, "keys": [key]}).encode()
         if self.path == "/moved":
             body = b""
@@ -191,7 +191,7 @@ def test_keys_come_by_no_unknown_certificate_no_redirect_and_from_no_private_add
         _, role = register(iam, f"{site.url}/{path}", *pinned)
         with error("IDPCommunicationError", 400):
             web_identity(near, token(f"{site.url}/{path}"), **role)
-    assert eventually(lambda: "169.254.169.254 is neither public" in near.gateway.log.read_text())
+    assert eventually(lambda: "127.0.0.2 is neither public" in near.gateway.log.read_text())
 
 
 def test_an_authority_of_the_system_needs_no_thumbprint(site, tmp_path):
