@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_storage_api::client::Client;
 use cairn_storage_api::client::backup::{self, BackupError, Session};
+use cairn_storage_api::client::{Client, Disks};
+use cairn_storage_api::cluster::controller;
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::record::{Attributes, BucketRecord, ETag};
 use cairn_storage_api::meta::{Answer, Command, Query};
@@ -23,6 +24,18 @@ const BUCKET: BucketId = BucketId(1);
 async fn connect_gateway(node: &Node) -> Client {
     let (credentials, addresses) = (Credentials::new(node.secret(), None).unwrap(), [node.rpc_address().to_string()]);
     remote::connect(&addresses, credentials, Protocol::Http2, Duration::from_secs(20)).await.unwrap()
+}
+
+/// Waits until all nodes see each other's disks, and no voter is moving or due to move. A join moves voters for seconds.
+async fn wait_until_voters_settle(nodes: &[&Node]) {
+    let disks: Vec<_> = nodes.iter().flat_map(|node| node.view.inner.local_disks()).map(|disk| disk.id()).collect();
+    let is_settled = |node: &&Node| {
+        let (map, inner) = (node.map(), &*node.view.inner);
+        disks.iter().all(|disk| map.disk(*disk).is_some() && Disks::is_up(inner, *disk))
+            && map.groups.iter().all(|group| group.joining.is_empty() && group.leaving.is_empty())
+            && controller::plan(&map, inner).is_none()
+    };
+    eventually("the voters settle", async || nodes.iter().all(is_settled)).await;
 }
 
 async fn put(client: &Client, group: GroupId, number: u64) {
@@ -62,6 +75,8 @@ async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
     let first = start(&dir.path().join("first"), 3).await;
     let (join, secret) = (vec![first.rpc_address().to_string()], Some(first.secret().clone()));
     let second = Node::start(NodeOptions { join, secret, ..options(&dir.path().join("second"), 1) }).await.unwrap();
+    // An export ends when its replica leaves the group, which fails the backup.
+    wait_until_voters_settle(&[&first, &second]).await;
     let clients = [first.client(), second.client(), connect_gateway(&second).await];
     let groups: Vec<GroupId> = first.map().metadata_groups().collect();
     for group in &groups {
