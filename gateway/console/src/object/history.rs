@@ -1,14 +1,12 @@
 //! The versions of one object: listing, comparing, restoring and undeleting.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 use maud::{Markup, html};
-use similar::{ChangeTag, TextDiff};
 
-use super::{Shown, TEXT_LEN, copy, folder_of};
+use super::{Shown, TEXT_LEN, copy, diff, folder_of};
 use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::formatting::{size, time};
@@ -19,9 +17,6 @@ use crate::{ConsoleRequest, Page, link};
 
 /// Versions per page.
 const VERSIONS: usize = 100;
-
-/// The time limit for comparing two texts. After it, the diff settles for a result that may not be minimal.
-const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Lists one page of an object's versions, starting after the version ID `after` unless that is empty.
 pub(super) async fn of(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, after: &str) -> Result<Versions, S3Error> {
@@ -131,7 +126,7 @@ pub(crate) async fn compare(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error>
     let difference = match a.text.clone().zip(b.text.clone()) {
         Some((a, b)) if a == b => html! { p.notice { (t("The compared texts are the same.")) } },
         Some((a, b)) => {
-            tokio::task::spawn_blocking(move || difference(&a, &b)).await.map_err(|_| Code::InternalError)?
+            tokio::task::spawn_blocking(move || diff::render(&a, &b)).await.map_err(|_| Code::InternalError)?
         }
         None => {
             html! { div.pair { @for (side, shown) in [("A", &a), ("B", &b)] { div { h2 { (side) } (shown.preview()) } } } }
@@ -149,22 +144,4 @@ pub(crate) async fn compare(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error>
         }
     };
     Ok(Page { title: title.to_owned(), content })
-}
-
-fn difference(a: &str, b: &str) -> Markup {
-    let diff = TextDiff::configure().timeout(TIMEOUT).diff_lines(a, b);
-    html! {
-        figure.preview { pre.diff tabindex="0" {
-            @for hunk in diff.unified_diff().iter_hunks() {
-                span.hint { (hunk.header().to_string()) }
-                @for change in hunk.iter_changes() {
-                    @match change.tag() {
-                        ChangeTag::Equal => span { "  " (change.value()) },
-                        ChangeTag::Delete => del { "- " (change.value()) },
-                        ChangeTag::Insert => ins { "+ " (change.value()) },
-                    }
-                }
-            }
-        } }
-    }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod copy;
 mod copy_parts;
+mod diff;
 pub(crate) mod history;
 mod metadata;
 
