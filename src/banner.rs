@@ -69,6 +69,7 @@ pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secre
         ),
     };
     let access_key = access_key.unwrap_or("\"${CAIRN_ROOT_ACCESS_KEY:?}\"");
+    let program = own_command();
     println!(
         "  {note}
 
@@ -77,7 +78,7 @@ Paste into a shell:
   export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret} AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={endpoint}
   aws {aws}s3 mb s3://my-bucket
   echo 'hello, Cairn' | aws {aws}s3 cp - s3://my-bucket/hello.txt
-  cairn ls {cairn}s3://my-bucket
+  {program} ls {cairn}s3://my-bucket
 
   export RCLONE_CONFIG_CAIRN_TYPE=s3 RCLONE_CONFIG_CAIRN_PROVIDER=Other RCLONE_CONFIG_CAIRN_ENV_AUTH=true RCLONE_CONFIG_CAIRN_ENDPOINT={endpoint} RCLONE_CONFIG_CAIRN_REGION={region}
   rclone {rclone}ls cairn:my-bucket
@@ -85,6 +86,16 @@ Paste into a shell:
   curl {curl}--aws-sigv4 aws:amz:{region}:s3 --user \"$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY\" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -X PUT --data-binary 'hello, curl' {endpoint}/my-bucket/curl.txt
 "
     );
+}
+
+/// Returns the shell word that runs this program: its name if that is on the `PATH`, and otherwise its path.
+fn own_command() -> String {
+    let search_path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = std::env::split_paths(&search_path).any(|directory| directory.join("cairn").is_file());
+    match std::env::current_exe() {
+        Ok(binary) if !is_installed => path(&binary),
+        _ => "cairn".to_owned(),
+    }
 }
 
 /// Quotes `file` for a shell, as an absolute path, because the commands may be pasted into another directory.

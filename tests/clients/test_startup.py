@@ -194,16 +194,17 @@ def paste(server, directory, **variables):
     """Runs the banner's commands in a new, empty directory."""
     lines = [line for line in server.log.read_text().split("Paste into a shell:")[1].splitlines() if line[:2] == "  "]
     directory.mkdir()
-    path = f"{pathlib.Path(BINARY).parent}:{os.environ['PATH']}"
     script = "\n".join([f"cd '{directory}'", *lines])
-    shown = run("sh", "-ec", script, env=environment(variables | {"PATH": path, "HOME": directory})).stdout
+    shown = run("sh", "-ec", script, env=environment(variables | {"HOME": directory})).stdout
     assert shown.count("hello.txt") == 2, shown
     s3 = server.client(verify=server.ready["certificate"])
     assert s3.get_object(Bucket="my-bucket", Key="curl.txt")["Body"].read() == b"hello, curl"
 
 
 @pytest.mark.needs("rclone", "curl")
-@pytest.mark.parametrize("keys", ["generated", "saved", "variables", "files"])
+@pytest.mark.parametrize(
+    "keys", ["generated", "saved", *(pytest.param(keys, marks=pytest.mark.full) for keys in ["variables", "files"])]
+)
 def test_the_banners_commands_work_in_an_empty_directory(tmp_path, keys):
     arguments, variables = ["server", "it's data", *FREE_PORT], {}
     if keys == "saved":
@@ -220,6 +221,21 @@ def test_the_banners_commands_work_in_an_empty_directory(tmp_path, keys):
         assert (server.ready["secret_key"] in server.log.read_text()) == (keys == "generated")
         assert (server.ready["secret_key"] == MINIO["MINIO_ROOT_PASSWORD"]) == bool(variables)
         paste(server, tmp_path / "empty", **(MINIO if keys == "variables" else {}))
+
+
+@pytest.mark.parametrize("installed", [True, False])
+def test_the_banner_gives_the_path_of_a_binary_that_is_not_installed(tmp_path, installed):
+    binary = pathlib.Path(BINARY).resolve()
+    with started(tmp_path, "server", "data", *FREE_PORT, PATH=binary.parent if installed else tmp_path) as server:
+        assert f"""\n  {"cairn" if installed else f"'{binary}'"} ls s3://""" in server.log.read_text()
+
+
+def test_a_first_start_logs_only_that_its_disks_share_a_file_system(tmp_path):
+    with started(tmp_path, "server", "disk1", "disk2", "disk3", *FREE_PORT) as server:
+        server.client().create_bucket(Bucket="first")
+        output = server.log.read_text()
+    logged = [line for line in output.splitlines() if re.search(" (INFO|WARN|ERROR) ", line)]
+    assert "Cairn is ready." in output and all("share one file system" in line for line in logged), output
 
 
 def test_version_agrees_with_the_flag():

@@ -102,7 +102,11 @@ impl ChunkStore {
             report.torn,
             report.unreadable_segments.len()
         );
-        tracing::info!(disk = %options.label, report = summary, "the chunk store is open");
+        if report.records > 0 || report.torn > 0 || !report.unreadable_segments.is_empty() {
+            tracing::info!(disk = %options.label, report = summary, "the chunk store is open");
+        } else {
+            tracing::debug!(disk = %options.label, "the chunk store is open");
+        }
         let committed = Location { segment: next, offset: 0 };
         let readers = Arc::new(Semaphore::new(options.readers));
         let has_holes = can_punch(&home.lock);

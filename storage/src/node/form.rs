@@ -186,10 +186,12 @@ pub async fn settle_once(
     for group in map.metadata_groups() {
         view.client.command(group, Command::SetGrace { grace_ms }).await??;
     }
-    match root {
-        Some(root) => set_root_user(view, root).await,
-        None => Ok(()),
+    if let Some(root) = root
+        && set_root_user(view, root).await?
+    {
+        tracing::info!("the root user's keys were set");
     }
+    Ok(())
 }
 
 /// Waits until the current cluster map is saved in a data directory. Once the file that records the `cairn recover` run
@@ -246,20 +248,21 @@ pub async fn refresh_map(view: &View) -> Result<ClusterMap, SettleError> {
     }
 }
 
-async fn set_root_user(view: &View, root: &RootCredentials) -> Result<(), SettleError> {
+/// Stores the root user's keys. Returns whether that changed them.
+async fn set_root_user(view: &View, root: &RootCredentials) -> Result<bool, SettleError> {
     let (access_key, keyring) = (root.access_key.clone(), &view.inner.options.master_keys);
     if let Answer::User(Some(user)) = view.client.query(ROOT_GROUP, Query::UserByAccessKey { access_key }).await?
         && user.root
     {
         match keyring.open_secret_key(&user.access_key, &user.secret_key) {
-            Ok(secret_key) if secret_key == root.secret_key => return Ok(()),
+            Ok(secret_key) if secret_key == root.secret_key => return Ok(false),
             Err(SealError::OtherKey) => {
                 // The secret key may be unchanged, and encrypting it with this node's master keys would protect it less
                 // well.
                 tracing::warn!(
                     "leaving the root user's secret key unchanged: this node lacks the master key that encrypts it"
                 );
-                return Ok(());
+                return Ok(false);
             }
             _ => {}
         }
@@ -274,6 +277,5 @@ async fn set_root_user(view: &View, root: &RootCredentials) -> Result<(), Settle
         created_ms: cairn_storage_base::types::now_ms(),
     };
     view.client.command(ROOT_GROUP, Command::Root(RootCommand::SetRootUser { user })).await??;
-    tracing::info!("the root user's keys were set");
-    Ok(())
+    Ok(true)
 }

@@ -91,8 +91,12 @@ fn note_leader(replica: &Replica, leaders: &mut HashMap<GroupId, (u64, ReplicaId
     let Some((term, leader, disk)) = replica.known_leader() else { return };
     let known = leaders.entry(replica.group).or_default();
     if (term, leader) > *known {
-        *known = (term, leader);
-        tracing::info!(group = %replica.group, term, %leader, %disk, "a leader was elected");
+        // Every start finds a first leader. Only a change of leader concerns the operator.
+        if std::mem::replace(known, (term, leader)) == Default::default() {
+            tracing::debug!(group = %replica.group, term, %leader, %disk, "a leader was elected");
+        } else {
+            tracing::info!(group = %replica.group, term, %leader, %disk, "a leader was elected");
+        }
         metrics::counter!("cairn_raft_elections_total", "group" => replica.group.to_string()).increment(1);
     }
 }

@@ -63,7 +63,11 @@ impl Inner {
         if only_rows {
             tracing::debug!(epoch = %map.epoch, "adopted new placement tables");
         } else {
-            tracing::info!(epoch = %map.epoch, disks = map.disks.len(), "adopted a new cluster map");
+            if map.epoch == Epoch(1) {
+                tracing::debug!(disks = map.disks.len(), "adopted the first cluster map");
+            } else {
+                tracing::info!(epoch = %map.epoch, disks = map.disks.len(), "adopted a new cluster map");
+            }
             publish_members(&self.replicas, &map);
         }
         let announces = !only_rows || heartbeat_plan::is_full_mesh(&map, self.level());
