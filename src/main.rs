@@ -31,17 +31,17 @@ use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{endpoint, shutdown};
 use cairn_cli_tools::{bench, declare, import};
 use cairn_storage::types::Level;
+use futures::TryFutureExt;
+use futures::future::LocalBoxFuture;
+// mimalloc replaces `malloc`, for Rust and RocksDB alike. Compared with the C library's, it cuts the CPU cost of a small
+// read by a fifth to a third, with the same resident memory. A `#[global_allocator]` here would not be optimized.
+use mimalloc as _;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
 use crate::arguments::{Arguments, Command, Server};
 use crate::options::{Role, SettingArgs, Settings, fallback};
-
-/// The global allocator. Compared with the C library's, mimalloc cuts the CPU cost of a small read by a fifth to a
-/// third, with the same resident memory. RocksDB uses it too, through the `override` feature.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How long to wait at exit for blocked runtime threads.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,66 +85,67 @@ fn run(arguments: Arguments) -> Result<u8> {
 }
 
 fn command(runtime: &Runtime, command: Command) -> Result<u8> {
-    match command {
-        Command::Server(server) if server.ephemeral => ephemeral_server(runtime, server),
+    let work = match command {
+        Command::Server(server) if server.ephemeral => erase(ephemeral_server(server)),
         Command::Server(server) => {
             let directories = directories::expand(&server.directories)?;
-            runtime.block_on(serve::server(directories, start(server.settings, server.config, Role::Server)?, false))
+            erase(serve::server(directories, start(server.settings, server.config, Role::Server)?, false))
         }
         Command::Storage(node) => {
             let directories = directories::expand(&node.directories)?;
-            runtime.block_on(serve::storage(directories, start(node.settings, node.config, Role::Storage)?))
+            erase(serve::storage(directories, start(node.settings, node.config, Role::Storage)?))
         }
-        Command::Gateway(gateway) => {
-            runtime.block_on(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway)?))
-        }
+        Command::Gateway(gateway) => erase(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway)?)),
         Command::Version => {
             println!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
-            Ok(())
+            return Ok(0);
         }
-        Command::Apply(arguments) => runtime.block_on(declare::apply(*arguments)),
-        Command::Export(arguments) => runtime.block_on(declare::export(*arguments)),
-        Command::Fault(command) => runtime.block_on(fault::run(command)),
+        Command::Apply(arguments) => erase(declare::apply(*arguments)),
+        Command::Export(arguments) => erase(declare::export(*arguments)),
+        Command::Fault(command) => erase(fault::run(command)),
         // Exit immediately, because a thread may be blocked on standard input.
         Command::Client(command) => shutdown::exit(cairn_cli_client::run(runtime, *command)),
         Command::Completions { shell } => shutdown::exit(manual::completions(shell)),
         Command::Man { directory } => shutdown::exit(manual::man_pages(&directory)),
-        Command::Status { endpoint } => runtime.block_on(cluster::status(&endpoint)),
-        Command::Node(member) => runtime.block_on(cluster::member("nodes", member)),
-        Command::Disk(member) => runtime.block_on(cluster::member("disks", member)),
-        Command::Explain { what: Some(args), .. } => runtime.block_on(check::explain_access(&args)),
+        Command::Status { endpoint } => erase(async move { cluster::status(&endpoint).await }),
+        Command::Node(member) => erase(cluster::member("nodes", member)),
+        Command::Disk(member) => erase(cluster::member("disks", member)),
+        Command::Explain { what: Some(args), .. } => erase(async move { check::explain_access(&args).await }),
         Command::Explain { what: None, object, endpoint } => {
-            runtime.block_on(check::explain(&object.unwrap_or_default(), &endpoint))
+            erase(async move { check::explain(&object.unwrap_or_default(), &endpoint).await })
         }
         Command::Fsck { verify, repair, endpoint } => {
-            return Ok(runtime.block_on(check::fsck(verify, repair, &endpoint)));
+            Box::pin(async move { Ok(check::fsck(verify, repair, &endpoint).await) })
         }
-        Command::Scrub(scrub) => runtime.block_on(check::scrub(scrub)),
-        Command::Gc(command) => runtime.block_on(gc::gc(command)),
-        Command::Upgrade(command) => runtime.block_on(upgrade::run(command)),
-        Command::Config(config) => runtime.block_on(config::run(config)),
-        Command::Bench(args) => runtime.block_on(bench::run(args)),
-        Command::Quota(quota) => runtime.block_on(cluster::quota(quota)),
-        Command::Bucket(bucket) => runtime.block_on(storage_rules::run(bucket)),
-        Command::Clock(clock) => runtime.block_on(cluster::clock(clock)),
-        Command::Health { url, connection } => runtime.block_on(endpoint::health(&url, &connection)),
-        Command::User(user) => runtime.block_on(identities::user(user)),
-        Command::Group(group) => runtime.block_on(identities::group(group)),
-        Command::Policy(policy) => runtime.block_on(identities::policy(policy)),
-        Command::Key(key) => runtime.block_on(identities::key(key)),
-        Command::Grant(grant) => runtime.block_on(grants::grant(grant)),
-        Command::Revoke(revoke) => runtime.block_on(grants::revoke(revoke)),
-        Command::Grants(grants) => runtime.block_on(grants::list(grants)),
-        Command::Import(args) => runtime.block_on(import::run(*args)),
-        Command::History(command) => runtime.block_on(history::run(*command)),
-        Command::Backup(arguments) => runtime.block_on(cairn_cli_backup::run(*arguments)),
-        Command::Restore(arguments) => runtime.block_on(Box::pin(disks::restore(*arguments))),
-        Command::RebuildIndex(rebuild) => disks::rebuild_index(&rebuild.directory),
-        Command::Recover(recover) => {
-            runtime.block_on(disks::recover(directories::expand(&recover.directories)?, recover.yes))
-        }
-    }?;
-    Ok(0)
+        Command::Scrub(scrub) => erase(check::scrub(scrub)),
+        Command::Gc(command) => erase(gc::gc(command)),
+        Command::Upgrade(command) => erase(upgrade::run(command)),
+        Command::Config(config) => erase(config::run(config)),
+        Command::Bench(args) => erase(bench::run(args)),
+        Command::Quota(quota) => erase(cluster::quota(quota)),
+        Command::Bucket(bucket) => erase(storage_rules::run(bucket)),
+        Command::Clock(clock) => erase(cluster::clock(clock)),
+        Command::Health { url, connection } => erase(async move { endpoint::health(&url, &connection).await }),
+        Command::User(user) => erase(identities::user(user)),
+        Command::Group(group) => erase(identities::group(group)),
+        Command::Policy(policy) => erase(identities::policy(policy)),
+        Command::Key(key) => erase(identities::key(key)),
+        Command::Grant(grant) => erase(grants::grant(grant)),
+        Command::Revoke(revoke) => erase(grants::revoke(revoke)),
+        Command::Grants(grants) => erase(grants::list(grants)),
+        Command::Import(args) => erase(import::run(*args)),
+        Command::History(command) => erase(history::run(*command)),
+        Command::Backup(arguments) => erase(cairn_cli_backup::run(*arguments)),
+        Command::Restore(arguments) => erase(disks::restore(*arguments)),
+        Command::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
+        Command::Recover(recover) => erase(disks::recover(directories::expand(&recover.directories)?, recover.yes)),
+    };
+    runtime.block_on(work)
+}
+
+/// Gives every command's future one type, because `block_on` is compiled again for each type that it polls.
+fn erase(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFuture<'static, Result<u8>> {
+    Box::pin(work.map_ok(|()| 0))
 }
 
 /// Loads the settings of a server process and starts its log.
@@ -156,7 +157,7 @@ fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role) -> Result<Se
 }
 
 /// Runs a server in a temporary directory, and removes the directory when the server stops or fails to start.
-fn ephemeral_server(runtime: &Runtime, server: Server) -> Result<()> {
+async fn ephemeral_server(server: Server) -> Result<()> {
     let settings = start(server.settings, server.config, Role::EphemeralServer)?;
     ensure!(
         settings.join.is_empty(),
@@ -164,6 +165,6 @@ fn ephemeral_server(runtime: &Runtime, server: Server) -> Result<()> {
     );
     let directory = tempfile::Builder::new().prefix("cairn-").tempdir();
     let directory = directory.context("--ephemeral: cannot create a temporary directory; set TMPDIR")?;
-    let served = runtime.block_on(serve::server(vec![directory.path().to_owned()], settings, true));
+    let served = Box::pin(serve::server(vec![directory.path().to_owned()], settings, true)).await;
     served.and(directory.close().context("--ephemeral: failed to remove the temporary directory"))
 }

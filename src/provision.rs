@@ -89,7 +89,7 @@ impl Transport for InProcess {
         request.extensions_mut().insert(Peer { address: STARTUP_ADDRESS, secure: true });
         request.headers_mut().insert("x-forwarded-proto", HeaderValue::from_static("https"));
         Box::pin(async move {
-            let (head, body) = Box::pin(self.0.handle(request.map(Body::from))).await.response.into_parts();
+            let (head, body) = self.0.handle_boxed(request.map(Body::from)).await.response.into_parts();
             let body = axum::body::to_bytes(Body::new(body), MAX_RESPONSE_LEN).await;
             Ok(Response::from_parts(head, body.context("failed to read the gateway's response")?))
         })

@@ -29,6 +29,7 @@ use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::record::{DirectoryEntry, MAX_SETTING_LEN, Setting};
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UserId, now_ms};
+use futures::future::BoxFuture;
 use http::{Method, Response, StatusCode};
 use rand::Rng;
 use serde::Deserialize;
@@ -57,7 +58,12 @@ struct GrantRequest {
 }
 
 /// Handles a grants request for one bucket, or for all buckets if the request names none.
-pub async fn handle(gateway: &Gateway, mut request: Request) -> Reply {
+#[inline(never)]
+pub fn handle(gateway: &Gateway, request: Request) -> BoxFuture<'_, Reply> {
+    Box::pin(handle_unboxed(gateway, request))
+}
+
+async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
     if request.bucket.is_empty() {
         return match request.method {
             Method::GET => list_all(gateway, &request).await,

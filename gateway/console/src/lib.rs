@@ -35,6 +35,7 @@ use axum::body::Body;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 
 pub use self::call::{ConsoleRequest, read_form};
@@ -45,7 +46,17 @@ use self::page::{Done, HOME, Page, link, values};
 pub use self::page::{MAX_FORM_LEN, is_page};
 
 /// Handles a console request. Returns the operation name to log, and the response.
-pub async fn respond(
+#[inline(never)]
+pub fn respond<'a>(
+    visit: ConsoleRequest<'a>,
+    head: &'a request::Parts,
+    path: &'a str,
+    body: Body,
+) -> BoxFuture<'a, (&'static str, Reply)> {
+    Box::pin(respond_unboxed(visit, head, path, body))
+}
+
+async fn respond_unboxed(
     mut visit: ConsoleRequest<'_>,
     head: &request::Parts,
     path: &str,

@@ -13,6 +13,7 @@ use cairn_gateway_protocol::operation::{Operation, Version};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::table::ROWS;
 use cairn_storage_base::types::UserId;
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method, header};
 
 use crate::object::put_object;
@@ -22,7 +23,18 @@ use crate::object::put_object;
 ///
 /// # Errors
 /// Those of PutObject.
-pub async fn put(
+#[inline(never)]
+pub fn put<'a>(
+    gateway: &'a Gateway,
+    owner: UserId,
+    object: (&'a str, &'a str),
+    headers: HeaderMap,
+    body: Bytes,
+) -> BoxFuture<'a, Result<(), S3Error>> {
+    Box::pin(put_unboxed(gateway, owner, object, headers, body))
+}
+
+async fn put_unboxed(
     gateway: &Gateway,
     owner: UserId,
     (bucket, key): (&str, &str),

@@ -9,6 +9,7 @@ use cairn_cli_common::endpoint::{Endpoint, call, call_long, call_with, is_respon
 use cairn_cli_common::json::{array, text};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use clap::Subcommand;
+use futures::future::BoxFuture;
 use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
@@ -64,7 +65,12 @@ pub enum Scrub {
 ///
 /// # Errors
 /// `object` is not of the form `s3://BUCKET/KEY` or does not exist, or the request fails; see [`call`].
-pub async fn explain(object: &str, endpoint: &Endpoint) -> Result<()> {
+#[inline(never)]
+pub fn explain<'a>(object: &'a str, endpoint: &'a Endpoint) -> BoxFuture<'a, Result<()>> {
+    Box::pin(explain_unboxed(object, endpoint))
+}
+
+async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
     let named = object.strip_prefix("s3://").and_then(|rest| rest.split_once('/')).filter(|(_, key)| !key.is_empty());
     let (bucket, key) = named.with_context(|| format!("{object} is not of the form s3://BUCKET/KEY"))?;
     let place = format!("bucket={}&key={}", uri_encode(bucket), uri_encode(key));
@@ -101,7 +107,12 @@ pub async fn explain(object: &str, endpoint: &Endpoint) -> Result<()> {
 ///
 /// # Errors
 /// The user or bucket does not exist, or the request fails; see [`call`].
-pub async fn explain_access(args: &Explain) -> Result<()> {
+#[inline(never)]
+pub fn explain_access(args: &Explain) -> BoxFuture<'_, Result<()>> {
+    Box::pin(explain_access_unboxed(args))
+}
+
+async fn explain_access_unboxed(args: &Explain) -> Result<()> {
     let Explain::Access { user, action, resource, from, endpoint } = args;
     let resource = resource.strip_prefix("s3://").unwrap_or(resource);
     let [user, action, resource] = [user.as_str(), action, resource].map(uri_encode);
@@ -195,7 +206,12 @@ fn render(object: &Value) -> String {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn scrub(command: Scrub) -> Result<()> {
+#[inline(never)]
+pub fn scrub(command: Scrub) -> BoxFuture<'static, Result<()>> {
+    Box::pin(scrub_unboxed(command))
+}
+
+async fn scrub_unboxed(command: Scrub) -> Result<()> {
     let (method, path, endpoint) = match &command {
         Scrub::Start { endpoint } => (Method::POST, "scrub/start", endpoint),
         Scrub::Status { endpoint } => (Method::GET, "scrub", endpoint),
@@ -326,7 +342,12 @@ impl FsckResults {
 
 /// Checks metadata and chunks against each other. Returns the exit status: 0 if the cluster is clean, 1 if problems
 /// were found, and 2 if the check could not run.
-pub async fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
+#[inline(never)]
+pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8> {
+    Box::pin(fsck_unboxed(verify, repair, endpoint))
+}
+
+async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
     match check_all(verify, repair, endpoint).await {
         Ok(found) => {
             if endpoint.json {

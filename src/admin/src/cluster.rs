@@ -8,6 +8,7 @@ use cairn_cli_common::endpoint::{Endpoint, call, call_with};
 use cairn_cli_common::json::{array, text};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::Value;
 
@@ -98,7 +99,12 @@ pub enum Clock {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn status(endpoint: &Endpoint) -> Result<()> {
+#[inline(never)]
+pub fn status(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
+    Box::pin(status_unboxed(endpoint))
+}
+
+async fn status_unboxed(endpoint: &Endpoint) -> Result<()> {
     let status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
     if endpoint.json {
         println!("{status}");
@@ -112,7 +118,12 @@ pub async fn status(endpoint: &Endpoint) -> Result<()> {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`]. The cluster rejects changes that would lose data.
-pub async fn member(kind: &str, command: Member) -> Result<()> {
+#[inline(never)]
+pub fn member(kind: &str, command: Member) -> BoxFuture<'_, Result<()>> {
+    Box::pin(member_unboxed(kind, command))
+}
+
+async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
     let (id, action, force, endpoint) = match &command {
         Member::List { endpoint } => {
             let status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
@@ -147,7 +158,12 @@ pub async fn member(kind: &str, command: Member) -> Result<()> {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn show_config(endpoint: &Endpoint) -> Result<()> {
+#[inline(never)]
+pub fn show_config(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
+    Box::pin(show_config_unboxed(endpoint))
+}
+
+async fn show_config_unboxed(endpoint: &Endpoint) -> Result<()> {
     let config = call(endpoint, Method::GET, &format!("{API}/config"), Vec::new()).await?;
     print_config(&config, endpoint.json);
     Ok(())
@@ -165,7 +181,22 @@ pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<
 ///
 /// # Errors
 /// The name or the value is invalid, or the admin API request fails; see [`call`].
-pub async fn set_config_with(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<()> {
+#[inline(never)]
+pub fn set_config_with<'a>(
+    endpoint: &'a Endpoint,
+    name: &'a str,
+    value: &'a str,
+    confirmation: Confirmation,
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(set_config_with_unboxed(endpoint, name, value, confirmation))
+}
+
+async fn set_config_with_unboxed(
+    endpoint: &Endpoint,
+    name: &str,
+    value: &str,
+    confirmation: Confirmation,
+) -> Result<()> {
     if redundancy::SETTINGS.contains(&name) {
         let config = redundancy::set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
@@ -224,7 +255,12 @@ fn print_config(config: &Value, json: bool) {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn quota(command: Quota) -> Result<()> {
+#[inline(never)]
+pub fn quota(command: Quota) -> BoxFuture<'static, Result<()>> {
+    Box::pin(quota_unboxed(command))
+}
+
+async fn quota_unboxed(command: Quota) -> Result<()> {
     let Quota { name, user, bytes, objects, remove, endpoint } = &command;
     ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid bucket or user name");
     let path = format!("{API}/{}/{}", if *user { "user-quota" } else { "quota" }, uri_encode(name));
@@ -258,7 +294,12 @@ pub async fn quota(command: Quota) -> Result<()> {
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn clock(command: Clock) -> Result<()> {
+#[inline(never)]
+pub fn clock(command: Clock) -> BoxFuture<'static, Result<()>> {
+    Box::pin(clock_unboxed(command))
+}
+
+async fn clock_unboxed(command: Clock) -> Result<()> {
     let (endpoint, method, path) = match &command {
         Clock::Show { endpoint } => (endpoint, Method::GET, format!("{API}/clock")),
         Clock::Reset { endpoint } => (endpoint, Method::POST, format!("{API}/clock/reset")),

@@ -7,6 +7,7 @@ use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call};
 use cairn_cli_common::json::{array, show};
 use clap::{ArgGroup, Args, Subcommand};
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -103,7 +104,12 @@ impl Add {
 ///
 /// # Errors
 /// The endpoint does not respond or does not allow faults, the caller is not root, or the rule is invalid.
-pub async fn run(command: Fault) -> Result<()> {
+#[inline(never)]
+pub fn run(command: Fault) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(command))
+}
+
+async fn run_unboxed(command: Fault) -> Result<()> {
     match command {
         Fault::Add(add) => {
             let rule = call_faults(&add.endpoint, Method::POST, "", add.rule()?.to_string().into_bytes()).await?;

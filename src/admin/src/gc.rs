@@ -7,6 +7,7 @@ use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call_long};
 use cairn_cli_common::json::{array, text};
 use clap::Subcommand;
+use futures::future::BoxFuture;
 use http::Method;
 use indicatif::ProgressBar;
 use serde_json::Value;
@@ -25,7 +26,12 @@ pub enum Gc {
 ///
 /// # Errors
 /// The admin API request fails, or a group or disk does not finish its part of a run.
-pub async fn gc(command: Gc) -> Result<()> {
+#[inline(never)]
+pub fn gc(command: Gc) -> BoxFuture<'static, Result<()>> {
+    Box::pin(gc_unboxed(command))
+}
+
+async fn gc_unboxed(command: Gc) -> Result<()> {
     let (status, endpoint) = match &command {
         Gc::Run(endpoint) => (run(endpoint).await?, endpoint),
         Gc::Status(endpoint) => (call_gc(endpoint, Method::GET, "").await?, endpoint),

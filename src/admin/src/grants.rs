@@ -5,6 +5,7 @@ use cairn_cli_common::endpoint::{Endpoint, call, call_with};
 use cairn_cli_common::json::{array, show, text};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use clap::Args;
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -61,7 +62,12 @@ fn date(text: &str) -> Result<humantime::Timestamp, humantime::TimestampError> {
 ///
 /// # Errors
 /// The user or bucket does not exist, the caller may not change the bucket's policy, or the request fails.
-pub async fn grant(args: Grant) -> Result<()> {
+#[inline(never)]
+pub fn grant(args: Grant) -> BoxFuture<'static, Result<()>> {
+    Box::pin(grant_unboxed(args))
+}
+
+async fn grant_unboxed(args: Grant) -> Result<()> {
     let Grant { user, right, object, until, endpoint } = args;
     let (bucket, key) = parse_object_url(&object)?;
     let until = until.map(|at| humantime::format_rfc3339_seconds(at.into()).to_string());
@@ -78,7 +84,12 @@ pub async fn grant(args: Grant) -> Result<()> {
 ///
 /// # Errors
 /// The grant does not exist. Otherwise as for [`grant`].
-pub async fn revoke(args: Revoke) -> Result<()> {
+#[inline(never)]
+pub fn revoke(args: Revoke) -> BoxFuture<'static, Result<()>> {
+    Box::pin(revoke_unboxed(args))
+}
+
+async fn revoke_unboxed(args: Revoke) -> Result<()> {
     let Revoke { user, object, endpoint } = args;
     let (bucket, key) = parse_object_url(&object)?;
     let query = format!("key={}&user={}", uri_encode(key), uri_encode(&user));
@@ -91,7 +102,12 @@ pub async fn revoke(args: Revoke) -> Result<()> {
 ///
 /// # Errors
 /// The user or bucket does not exist, the caller may not read the bucket's policy, or the request fails.
-pub async fn list(args: Grants) -> Result<()> {
+#[inline(never)]
+pub fn list(args: Grants) -> BoxFuture<'static, Result<()>> {
+    Box::pin(list_unboxed(args))
+}
+
+async fn list_unboxed(args: Grants) -> Result<()> {
     let Grants { object, user, endpoint } = args;
     let named = object.as_deref().map(|object| {
         let named = object.strip_prefix("s3://").filter(|named| !named.is_empty() && !named.starts_with('/'));

@@ -7,6 +7,7 @@ use cairn_cli_common::json::show;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, StorageRule};
 use clap::{ArgGroup, Args, Subcommand};
+use futures::future::BoxFuture;
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -80,7 +81,12 @@ struct Overview {
 ///
 /// # Errors
 /// The rules would not be valid, the rule to remove does not exist, or the admin API request fails; see [`call`].
-pub async fn run(command: Bucket) -> Result<()> {
+#[inline(never)]
+pub fn run(command: Bucket) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(command))
+}
+
+async fn run_unboxed(command: Bucket) -> Result<()> {
     let (Bucket::Show { target } | Bucket::Set { target, .. } | Bucket::Unset { target, .. }) = &command;
     let name = target.bucket.strip_prefix("s3://").unwrap_or(&target.bucket).trim_end_matches('/');
     ensure!(

@@ -4,6 +4,7 @@ use anyhow::Result;
 use cairn_cli_common::endpoint::{Endpoint, call};
 use cairn_cli_common::json::{array, text};
 use clap::Subcommand;
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::Value;
 
@@ -19,7 +20,12 @@ pub enum Upgrade {
 ///
 /// # Errors
 /// The endpoint does not respond, or something blocks `finish`.
-pub async fn run(command: Upgrade) -> Result<()> {
+#[inline(never)]
+pub fn run(command: Upgrade) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(command))
+}
+
+async fn run_unboxed(command: Upgrade) -> Result<()> {
     let (endpoint, method, path) = match &command {
         Upgrade::Status(endpoint) => (endpoint, Method::GET, "/_cairn/admin/v1/upgrade"),
         Upgrade::Finish(endpoint) => (endpoint, Method::POST, "/_cairn/admin/v1/upgrade/finish"),

@@ -11,6 +11,7 @@ mod rules;
 use anyhow::{Context, Result};
 use cairn_cli_backup::repository::{Purpose, Repository};
 use cairn_cli_common::shutdown::Shutdown;
+use futures::future::LocalBoxFuture;
 
 pub use self::arguments::Restore;
 pub use self::cluster::NewNode;
@@ -19,7 +20,12 @@ pub use self::cluster::NewNode;
 ///
 /// # Errors
 /// The backup is incomplete or damaged, its secrets cannot be decrypted, or a directory is not empty or fails.
-pub async fn new_cluster(arguments: &Restore, node: NewNode) -> Result<()> {
+#[inline(never)]
+pub fn new_cluster(arguments: &Restore, node: NewNode) -> LocalBoxFuture<'_, Result<()>> {
+    Box::pin(new_cluster_unboxed(arguments, node))
+}
+
+async fn new_cluster_unboxed(arguments: &Restore, node: NewNode) -> Result<()> {
     with_repository(arguments, async |repository| Box::pin(cluster::restore(repository, arguments, node)).await).await
 }
 
@@ -27,7 +33,12 @@ pub async fn new_cluster(arguments: &Restore, node: NewNode) -> Result<()> {
 ///
 /// # Errors
 /// The cluster refuses, or the repository lacks some of the data.
-pub async fn into_running_cluster(arguments: &Restore) -> Result<()> {
+#[inline(never)]
+pub fn into_running_cluster(arguments: &Restore) -> LocalBoxFuture<'_, Result<()>> {
+    Box::pin(into_running_cluster_unboxed(arguments))
+}
+
+async fn into_running_cluster_unboxed(arguments: &Restore) -> Result<()> {
     match &arguments.bucket {
         Some(name) if arguments.abandon => bucket::abandon(arguments, name).await,
         Some(name) => {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId, UnixMillis};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use openraft::RaftLogReader;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -112,7 +113,16 @@ pub async fn remote_log_position(
 ///
 /// # Errors
 /// The disk cannot be read or written.
-pub async fn make_only_voter(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), AloneError> {
+#[inline(never)]
+pub fn make_only_voter(
+    db: Arc<DiskDb>,
+    group: GroupId,
+    replica: ReplicaId,
+) -> BoxFuture<'static, Result<(), AloneError>> {
+    Box::pin(make_only_voter_unboxed(db, group, replica))
+}
+
+async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), AloneError> {
     let failed = |why: String| AloneError { group, replica, why };
     let io = |error: std::io::Error| failed(error.to_string());
     let mut log = Log::open(db.clone(), group, replica, &Settings::default()).map_err(io)?;

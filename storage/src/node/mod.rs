@@ -44,7 +44,7 @@ use cairn_storage_raft::Replicas;
 use cairn_storage_repair as repair;
 use cairn_storage_repair::World;
 use disk::{LocalDisk, Memory, Unusable};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use inner::{Inner, Parts, View};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -95,7 +95,12 @@ impl Node {
     ///
     /// # Errors
     /// See [`StartError`]. Directories that are rejected are left untouched.
-    pub async fn start(mut options: NodeOptions) -> Result<Self, StartError> {
+    #[inline(never)]
+    pub fn start(options: NodeOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_unboxed(options))
+    }
+
+    async fn start_unboxed(mut options: NodeOptions) -> Result<Self, StartError> {
         options.validate()?;
         let checked = options.clone();
         blocking(move || restoring::refuse_unfinished(&checked).and_then(|()| form::check_redundancy(&checked)))
@@ -224,6 +229,11 @@ impl Node {
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.spawn_boxed(Box::pin(work))
+    }
+
+    /// Tokio's task code is compiled again for each type of future.
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> JoinHandle<()> {
         let stop = self.stop.clone();
         self.loops.spawn(async move {
             stop.run_until_cancelled(work).await;
@@ -250,7 +260,12 @@ impl Node {
     }
 
     /// Returns the cluster's problems, as far as this node can tell without querying a Raft group.
-    pub async fn problems(&self) -> Vec<Problem> {
+    #[inline(never)]
+    pub fn problems(&self) -> BoxFuture<'_, Vec<Problem>> {
+        Box::pin(self.problems_unboxed())
+    }
+
+    async fn problems_unboxed(&self) -> Vec<Problem> {
         let reports = self.view.client.reports().await;
         let Ok(overview) = self.view.client.overview().await else { return Vec::new() };
         let unavailable: Vec<_> =
@@ -289,7 +304,12 @@ impl Node {
     }
 
     /// Stops accepting requests from other processes, stops the background tasks and replicas, and closes the disks.
-    pub async fn shutdown(self) {
+    #[inline(never)]
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.shutdown_unboxed())
+    }
+
+    async fn shutdown_unboxed(self) {
         self.server.stop(SERVER_GRACE).await;
         self.stop.cancel();
         self.loops.close();

@@ -47,6 +47,7 @@ use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_base::types::{NodeId, UnixMillis};
+use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -60,7 +61,12 @@ use cluster::{Change, Target};
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY_LEN: usize = 48 << 10;
 
-pub async fn handle(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
+#[inline(never)]
+pub fn handle(gateway: &Gateway, pass: Pass, request: Request) -> BoxFuture<'_, Reply> {
+    Box::pin(handle_unboxed(gateway, pass, request))
+}
+
+async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Reply {
     let path = request.key.clone();
     let Some(path) = path.strip_prefix("admin/v1/") else {
         return Err(Code::MethodNotAllowed.into());

@@ -29,6 +29,7 @@ use cairn_gateway_core::gate::history::check_available;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::Code;
+use futures::future::BoxFuture;
 use http::Method;
 
 use crate::api::json_response;
@@ -86,7 +87,12 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
 }
 
 /// Authorizes and handles a request. `request.bucket` is the bucket, and `request.key` the rest of the path.
-pub async fn handle(gateway: &Gateway, mut request: Request) -> Reply {
+#[inline(never)]
+pub fn handle(gateway: &Gateway, request: Request) -> BoxFuture<'_, Reply> {
+    Box::pin(handle_unboxed(gateway, request))
+}
+
+async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
     let path = std::mem::take(&mut request.key);
     request.trail.place(&request.bucket, "");
     check_available(gateway, &request.caller)?;

@@ -36,6 +36,7 @@ use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::{Command, Outcome, RootCommand};
+use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -186,7 +187,17 @@ pub fn find(api: &'static Api, form: &str) -> Result<Call, S3Error> {
 }
 
 /// Authorizes and executes a call. `signer` is `None` for actions that need no signature.
-pub async fn respond(gateway: &Gateway, call: &Call, request: &Request, signer: Option<&Signer>) -> Reply {
+#[inline(never)]
+pub fn respond<'a>(
+    gateway: &'a Gateway,
+    call: &'a Call,
+    request: &'a Request,
+    signer: Option<&'a Signer>,
+) -> BoxFuture<'a, Reply> {
+    Box::pin(respond_unboxed(gateway, call, request, signer))
+}
+
+async fn respond_unboxed(gateway: &Gateway, call: &Call, request: &Request, signer: Option<&Signer>) -> Reply {
     let row = call.row;
     request.trail.iam_parameters(&call.params);
     if row.about == ActionTarget::User && call.params.get("UserName").is_none() {

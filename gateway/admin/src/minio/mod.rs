@@ -30,6 +30,7 @@ use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::meta::RootCommand;
+use futures::future::BoxFuture;
 use http::Method;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -130,7 +131,19 @@ pub fn find(method: &Method, path: &str, params: &Params) -> Result<Call, S3Erro
 ///
 /// # Errors
 /// The errors of the call.
-pub async fn respond(
+#[inline(never)]
+pub fn respond<'a>(
+    gateway: &'a Gateway,
+    call: Call,
+    access: (Pass, Reach),
+    request: &'a Request,
+    access_key: &'a str,
+    body: &'a [u8],
+) -> BoxFuture<'a, Result<CallResponse, S3Error>> {
+    Box::pin(respond_unboxed(gateway, call, access, request, access_key, body))
+}
+
+async fn respond_unboxed(
     gateway: &Gateway,
     call: Call,
     (pass, reach): (Pass, Reach),

@@ -12,6 +12,7 @@ use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::now_ms;
+use futures::future::BoxFuture;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -47,7 +48,16 @@ impl Attempt {
     ///
     /// # Errors
     /// `IDPCommunicationError`; `InvalidRequest` if no provider is configured.
-    pub async fn begin(gateway: &Gateway, redirect_uri: String, next: &str) -> Result<(String, String), S3Error> {
+    #[inline(never)]
+    pub fn begin<'a>(
+        gateway: &'a Gateway,
+        redirect_uri: String,
+        next: &'a str,
+    ) -> BoxFuture<'a, Result<(String, String), S3Error>> {
+        Box::pin(Self::begin_unboxed(gateway, redirect_uri, next))
+    }
+
+    async fn begin_unboxed(gateway: &Gateway, redirect_uri: String, next: &str) -> Result<(String, String), S3Error> {
         let (provider, client_id) = client(gateway)?;
         let (endpoint, _) = provider.endpoints().await.map_err(unreachable)?;
         let [state, nonce, verifier] = rand::rng().random::<[[u8; 32]; 3]>().map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
@@ -82,7 +92,12 @@ impl Attempt {
     /// # Errors
     /// `IDPCommunicationError`, `InvalidIdentityToken`, `ExpiredTokenException`; `AccessDenied` if the token names no
     /// existing policy.
-    pub async fn finish(&self, gateway: &Gateway, code: &str) -> Result<Login, S3Error> {
+    #[inline(never)]
+    pub fn finish<'a>(&'a self, gateway: &'a Gateway, code: &'a str) -> BoxFuture<'a, Result<Login, S3Error>> {
+        Box::pin(self.finish_unboxed(gateway, code))
+    }
+
+    async fn finish_unboxed(&self, gateway: &Gateway, code: &str) -> Result<Login, S3Error> {
         let (provider, client_id) = client(gateway)?;
         let (_, endpoint) = provider.endpoints().await.map_err(unreachable)?;
         let options = &gateway.settings().console_options;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::now_ms;
+use futures::future::BoxFuture;
 use jsonwebtoken::jwk::Jwk;
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -100,7 +101,12 @@ impl Provider {
     ///
     /// # Errors
     /// `InvalidIdentityToken`, `ExpiredTokenException`, `IDPCommunicationError`.
-    pub async fn verify(&self, token: &str) -> Result<Claims, S3Error> {
+    #[inline(never)]
+    pub fn verify<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Claims, S3Error>> {
+        Box::pin(self.verify_unboxed(token))
+    }
+
+    async fn verify_unboxed(&self, token: &str) -> Result<Claims, S3Error> {
         let header = Header::of(token)?;
         // A reinstalled provider may have a new key with the same ID or no ID, so retry with fresh keys.
         let mut said = Err(Code::InvalidIdentityToken.into());
@@ -157,7 +163,12 @@ impl Provider {
 
     /// Returns the authorization and token endpoints. The error is meant for the log. Anyone can start a login, so both
     /// success and failure are cached for [`MIN_FETCH_INTERVAL`].
-    pub async fn endpoints(&self) -> Result<(String, String), String> {
+    #[inline(never)]
+    pub fn endpoints(&self) -> BoxFuture<'_, Result<(String, String), String>> {
+        Box::pin(self.endpoints_unboxed())
+    }
+
+    async fn endpoints_unboxed(&self) -> Result<(String, String), String> {
         let mut discovered = self.discovered.clone().lock_owned().await;
         if let Some(known) = discovered.as_ref().filter(|known| known.at.elapsed() < MIN_FETCH_INTERVAL) {
             return known.endpoints.clone();

@@ -10,6 +10,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{BucketRecord, Setting};
 use cairn_storage_base::types::{UnixMillis, now_ms};
+use futures::future::BoxFuture;
 
 use super::Inventory;
 use super::report::Report;
@@ -20,7 +21,12 @@ const LEASE_MS: u64 = 60 * 60 * 1000;
 const THURSDAY: u64 = 4;
 
 /// Generates the inventory reports that are due, one at a time, forever. A `day` shorter than 24 hours is for testing.
-pub async fn run(gateway: Gateway, day: Duration) {
+#[inline(never)]
+pub fn run(gateway: Gateway, day: Duration) -> BoxFuture<'static, ()> {
+    Box::pin(run_unboxed(gateway, day))
+}
+
+async fn run_unboxed(gateway: Gateway, day: Duration) {
     let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX).max(1);
     let mut rest = Duration::from_secs(1);
     loop {

@@ -46,6 +46,7 @@ use cairn_gateway_protocol::table::Row;
 use cairn_gateway_protocol::{host, router, xml};
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use http_body::Body as _;
 use rand::Rng;
@@ -157,6 +158,12 @@ impl Service {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         self.handle_with(request, async |head, body, progress| self.work(head, body, progress).await).await
+    }
+
+    /// Like [`Self::handle`], without compiling the request path again in the caller's crate.
+    #[inline(never)]
+    pub fn handle_boxed(&self, request: http::Request<Body>) -> BoxFuture<'_, Handled> {
+        Box::pin(self.handle(request))
     }
 
     /// Handles a request that arrived beyond the connection limit. Health checks work, and everything else gets

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::origin::Peer;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -53,6 +54,16 @@ impl From<TcpListener> for Ports {
 
 /// Serves until `shutdown`, then finishes in-flight requests for at most [`Limits::shutdown`].
 pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shutdown: impl Future<Output = ()> + Send) {
+    serve_boxed(ports.into(), gateway, hooks, Box::pin(shutdown)).await;
+}
+
+/// Not generic, so that the request path is compiled and optimized in this crate instead of the caller's.
+#[inline(never)]
+fn serve_boxed(ports: Ports, gateway: Gateway, hooks: Hooks, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+    Box::pin(accept_connections(ports, gateway, hooks, shutdown))
+}
+
+async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut shutdown: BoxFuture<'_, ()>) {
     describe_metrics();
     // Set this before the first request, because the cluster level decides which master key encrypts secrets.
     let data = gateway.data().clone();
@@ -63,7 +74,7 @@ pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shut
     let listeners = gateway.listeners().closing.clone();
     let _sampling =
         gateway.settings().console.then(|| AbortOnDropHandle::new(tokio::spawn(cairn_gateway_core::traffic::sample())));
-    let Ports { s3: listener, console } = ports.into();
+    let Ports { s3: listener, console } = ports;
     let of_console = Port::Console(listener.local_addr().map_or(0, |address| address.port()));
     let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
     let port = console.as_ref().map_or(Port::Both, |(listener, _)| Port::S3(listener.local_addr().ok()));
@@ -72,7 +83,6 @@ pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shut
     let mut lane = OverflowTasks::default();
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
-    let mut shutdown = std::pin::pin!(shutdown);
     loop {
         let at_console = async {
             let (listener, service) = console.as_ref()?;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_base::types::now_ms;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::Instant;
@@ -129,7 +130,16 @@ impl Tls {
     ///
     /// # Errors
     /// The state directory cannot be created, a file is invalid, or the http-01 port is in use.
-    pub async fn by_acme(
+    #[inline(never)]
+    pub fn by_acme(
+        settings: AcmeSettings,
+        client: reqwest::Client,
+        options: &TlsOptions,
+    ) -> BoxFuture<'_, Result<Arc<Self>, TlsError>> {
+        Box::pin(Self::by_acme_unboxed(settings, client, options))
+    }
+
+    async fn by_acme_unboxed(
         settings: AcmeSettings,
         client: reqwest::Client,
         options: &TlsOptions,

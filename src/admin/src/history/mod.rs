@@ -14,6 +14,7 @@ mod target;
 mod window;
 
 use anyhow::Result;
+use futures::future::BoxFuture;
 
 pub use self::arguments::Command;
 use self::arguments::{History, Snapshot};
@@ -24,7 +25,12 @@ pub use self::window::{DEFAULT_WINDOW, set_default_window};
 ///
 /// # Errors
 /// A request fails, the user does not confirm, or a restore or fork could not copy every key.
-pub async fn run(command: Command) -> Result<()> {
+#[inline(never)]
+pub fn run(command: Command) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(command))
+}
+
+async fn run_unboxed(command: Command) -> Result<()> {
     match command {
         Command::Snapshot(Snapshot::Create { bucket, name, at, endpoint }) => {
             snapshots::create(&endpoint, &bucket, name, at.as_ref()).await

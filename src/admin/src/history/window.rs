@@ -4,6 +4,7 @@ use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call};
 use cairn_cli_common::json::{array, text};
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -42,7 +43,16 @@ pub async fn set(endpoint: &Endpoint, bucket: &str, Window(window_ms): Window, c
 ///
 /// # Errors
 /// The value is neither a duration nor `off`, the user does not confirm, or the admin API request fails.
-pub async fn set_default_window(endpoint: &Endpoint, value: &str, confirmation: Confirmation) -> Result<()> {
+#[inline(never)]
+pub fn set_default_window<'a>(
+    endpoint: &'a Endpoint,
+    value: &'a str,
+    confirmation: Confirmation,
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(set_default_window_unboxed(endpoint, value, confirmation))
+}
+
+async fn set_default_window_unboxed(endpoint: &Endpoint, value: &str, confirmation: Confirmation) -> Result<()> {
     let window_ms = Window::parse(value).ok().and_then(|Window(window_ms)| window_ms);
     let window_ms =
         window_ms.ok_or_else(|| anyhow!("{value:?} is neither a duration of 1s or more, such as 7d, nor off"))?;

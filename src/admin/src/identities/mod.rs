@@ -10,6 +10,7 @@ use cairn_cli_common::endpoint::{Endpoint, call, call_with};
 use cairn_cli_common::json::{array, show, text};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_storage_base::text_file;
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -27,7 +28,12 @@ const MAX_IDLE_BATCHES: u32 = 5;
 ///
 /// # Errors
 /// The group or user does not exist, or the request fails; see [`call`].
-pub async fn group(command: Group) -> Result<()> {
+#[inline(never)]
+pub fn group(command: Group) -> BoxFuture<'static, Result<()>> {
+    Box::pin(group_unboxed(command))
+}
+
+async fn group_unboxed(command: Group) -> Result<()> {
     let path = |name: &str| format!("{API}/groups/{}", uri_encode(name));
     match command {
         Group::Add { name, endpoint } => done(&endpoint, Method::PUT, &path(&name), Vec::new(), "Created").await,
@@ -75,7 +81,12 @@ pub async fn group(command: Group) -> Result<()> {
 ///
 /// # Errors
 /// The policy document is invalid, the policy, user or group does not exist, or the request fails; see [`call`].
-pub async fn policy(command: Policy) -> Result<()> {
+#[inline(never)]
+pub fn policy(command: Policy) -> BoxFuture<'static, Result<()>> {
+    Box::pin(policy_unboxed(command))
+}
+
+async fn policy_unboxed(command: Policy) -> Result<()> {
     let path = |name: &str| format!("{API}/policies/{}", uri_encode(name));
     match command {
         Policy::Set { name, file, endpoint } => {
@@ -111,7 +122,12 @@ pub async fn policy(command: Policy) -> Result<()> {
 ///
 /// # Errors
 /// The user or key does not exist, or the request fails; see [`call`].
-pub async fn key(command: Key) -> Result<()> {
+#[inline(never)]
+pub fn key(command: Key) -> BoxFuture<'static, Result<()>> {
+    Box::pin(key_unboxed(command))
+}
+
+async fn key_unboxed(command: Key) -> Result<()> {
     let path = |access_key: &str| format!("{API}/keys/{}", uri_encode(access_key));
     match command {
         Key::Add { user, description, expires, policy, endpoint } => {

@@ -4,6 +4,7 @@ use anyhow::Result;
 use cairn_cli_common::endpoint::call;
 use cairn_cli_common::json::text;
 use cairn_gateway_protocol::auth::sign::uri_encode;
+use futures::future::BoxFuture;
 use http::Method;
 use serde_json::json;
 
@@ -17,7 +18,12 @@ const USERS: &str = "/_cairn/admin/v1/users";
 ///
 /// # Errors
 /// The admin API request fails; see [`call`].
-pub async fn user(command: User) -> Result<()> {
+#[inline(never)]
+pub fn user(command: User) -> BoxFuture<'static, Result<()>> {
+    Box::pin(user_unboxed(command))
+}
+
+async fn user_unboxed(command: User) -> Result<()> {
     match command {
         User::Add { name, endpoint } => {
             let body = serde_json::to_vec(&json!({ "name": name }))?;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::parse;
 use cairn_cli_common::shutdown::Shutdown;
+use futures::future::LocalBoxFuture;
 use serde_json::{Value, json};
 
 use crate::arguments::{Action, Backup, Create};
@@ -20,7 +21,12 @@ use crate::repository::{Index, Lock, Purpose, Repository};
 ///
 /// # Errors
 /// The command failed, or found a backup that is not complete.
-pub async fn run(arguments: Backup) -> Result<()> {
+#[inline(never)]
+pub fn run(arguments: Backup) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(arguments))
+}
+
+async fn run_unboxed(arguments: Backup) -> Result<()> {
     match arguments.action {
         None => Box::pin(create(&arguments.create)).await,
         Some(Action::List(destination)) => list::run(&destination).await,

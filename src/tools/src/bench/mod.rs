@@ -14,6 +14,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, uses_aws_keys};
 use clap::Args;
+use futures::future::BoxFuture;
 use http::Method;
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
@@ -61,7 +62,12 @@ pub struct Bench {
 ///
 /// # Errors
 /// The endpoint is unreachable or rejects the setup, or any measured request failed.
-pub async fn run(args: Bench) -> Result<()> {
+#[inline(never)]
+pub fn run(args: Bench) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(args))
+}
+
+async fn run_unboxed(args: Bench) -> Result<()> {
     if let [before, after] = &args.compare[..] {
         return print_line(&report::comparison(&report::read(before)?, &report::read(after)?)?);
     }

@@ -25,6 +25,7 @@ use anyhow::{Context, Result, anyhow};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_storage_base::types::now_ms;
 use clap::Args;
+use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::json;
 
@@ -72,7 +73,12 @@ pub struct Converged {
 ///
 /// # Errors
 /// The file is invalid or conflicts with the cluster's state, in which case nothing is changed; or a request fails.
-pub async fn apply(arguments: Apply) -> Result<()> {
+#[inline(never)]
+pub fn apply(arguments: Apply) -> BoxFuture<'static, Result<()>> {
+    Box::pin(apply_unboxed(arguments))
+}
+
+async fn apply_unboxed(arguments: Apply) -> Result<()> {
     let Apply { file, dry_run, endpoint } = arguments;
     let declared = Declared::load(&file)?;
     let client = remote::connect(&endpoint)?;
@@ -111,7 +117,12 @@ pub async fn apply(arguments: Apply) -> Result<()> {
 ///
 /// # Errors
 /// A request fails. Nothing is printed then.
-pub async fn export(arguments: Export) -> Result<()> {
+#[inline(never)]
+pub fn export(arguments: Export) -> BoxFuture<'static, Result<()>> {
+    Box::pin(export_unboxed(arguments))
+}
+
+async fn export_unboxed(arguments: Export) -> Result<()> {
     let client = remote::connect(&arguments.endpoint)?;
     let current = current::read_all(&client).await?;
     for (name, bucket) in current.buckets.iter().filter(|(_, bucket)| !bucket.denied.is_empty()) {

@@ -28,6 +28,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::json::show;
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
@@ -133,7 +134,12 @@ impl Counts {
 ///
 /// # Errors
 /// A store is unreachable or rejects the credentials, or anything could not be imported.
-pub async fn run(args: Import) -> Result<()> {
+#[inline(never)]
+pub fn run(args: Import) -> BoxFuture<'static, Result<()>> {
+    Box::pin(run_unboxed(args))
+}
+
+async fn run_unboxed(args: Import) -> Result<()> {
     let (options, is_minio) = match args.kind {
         Some(Kind::Minio(options)) => (options, true),
         Some(Kind::S3(options)) => (options, false),

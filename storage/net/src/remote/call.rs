@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, ServiceError};
 use cairn_storage_api::cluster::report;
 use cairn_storage_base::types::{DiskId, now_ms};
+use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde::Serialize;
@@ -155,13 +156,36 @@ impl Remote {
         })
     }
 
-    pub(super) async fn lease(&self, address: &str, lane: Lane, deadline: Instant) -> Result<Lease, CallError> {
+    #[inline(never)]
+    pub(super) fn lease<'a>(
+        &'a self,
+        address: &'a str,
+        lane: Lane,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Lease, CallError>> {
+        Box::pin(self.lease_unboxed(address, lane, deadline))
+    }
+
+    async fn lease_unboxed(&self, address: &str, lane: Lane, deadline: Instant) -> Result<Lease, CallError> {
         let lease = timeout_at(deadline, self.pool.lease(address, lane)).await;
         lease.map_err(|_| CallError::NotSent(format!("{address}: no connection was free in time")))?
     }
 
     /// Sends the request, retrying once if the connection was already closed. Never resends one that may have arrived.
-    pub(super) async fn send(
+    #[inline(never)]
+    pub(super) fn send<'a>(
+        &'a self,
+        between: DiskRoute,
+        address: &'a str,
+        method: Method,
+        target: &'a str,
+        body: Body,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Answer, CallError>> {
+        Box::pin(self.send_unboxed(between, address, method, target, body, deadline))
+    }
+
+    async fn send_unboxed(
         &self,
         (from, to): DiskRoute,
         address: &str,

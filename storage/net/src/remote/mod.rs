@@ -74,7 +74,17 @@ pub enum ConnectError {
 ///
 /// # Errors
 /// See [`ConnectError`]. A wrong cluster secret fails immediately.
-pub async fn connect(
+#[inline(never)]
+pub fn connect(
+    addresses: &[String],
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    patience: Duration,
+) -> BoxFuture<'_, Result<Client, ConnectError>> {
+    Box::pin(connect_unboxed(addresses, credentials, protocol, patience))
+}
+
+async fn connect_unboxed(
     addresses: &[String],
     credentials: Arc<Credentials>,
     protocol: Protocol,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
+use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::{Mutex, RwLock};
 use tokio::task::AbortHandle;
@@ -173,7 +174,18 @@ impl Replicas {
     }
 
     /// Starts a replica on a disk of this process. It stops automatically if the disk fails.
-    pub async fn start_replica(
+    #[inline(never)]
+    pub fn start_replica(
+        &self,
+        db: Arc<DiskDb>,
+        group: GroupId,
+        replica: ReplicaId,
+        origin: Origin,
+    ) -> BoxFuture<'_, Result<(), StartError>> {
+        Box::pin(self.start_replica_unboxed(db, group, replica, origin))
+    }
+
+    async fn start_replica_unboxed(
         &self,
         db: Arc<DiskDb>,
         group: GroupId,

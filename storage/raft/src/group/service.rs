@@ -364,7 +364,19 @@ impl Inner {
         self.send_request_within(group, replica, disk, body, REMOTE_TIMEOUT).await
     }
 
-    pub(crate) async fn send_request_within(
+    #[inline(never)]
+    pub(crate) fn send_request_within(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        disk: DiskId,
+        body: Body,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Reply, RequestFailure>> {
+        Box::pin(self.send_request_within_unboxed(group, replica, disk, body, timeout))
+    }
+
+    async fn send_request_within_unboxed(
         &self,
         group: GroupId,
         replica: ReplicaId,

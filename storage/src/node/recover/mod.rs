@@ -21,6 +21,7 @@ use cairn_storage_net::cluster::recovery::Recovery;
 pub use cairn_storage_net::cluster::recovery::SoleVoter;
 use cairn_storage_net::cluster::{Claim, Founding, Identity, Sibling, claim};
 use cairn_storage_raft::{LEADER_LEASE, ReplicaView, knowledge, make_only_voter};
+use futures::future::BoxFuture;
 use peers::{Peers, RemoteVoter};
 
 use super::disk::{LocalDisk, Memory, Unusable};
@@ -95,7 +96,15 @@ impl Recovering {
     ///
     /// # Errors
     /// See [`Self::plan`].
-    pub async fn plan_with_secret(directories: Vec<PathBuf>, secret: Option<Secret>) -> Result<Self, StartError> {
+    #[inline(never)]
+    pub fn plan_with_secret(
+        directories: Vec<PathBuf>,
+        secret: Option<Secret>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::plan_with_secret_unboxed(directories, secret))
+    }
+
+    async fn plan_with_secret_unboxed(directories: Vec<PathBuf>, secret: Option<Secret>) -> Result<Self, StartError> {
         for path in &directories {
             if !matches!(inspect(path)?, Found::Disk(identity) if identity.formed) {
                 return Err(refusal(format!(
@@ -155,7 +164,12 @@ impl Recovering {
     ///
     /// # Errors
     /// A disk cannot be read or written.
-    pub async fn go(self) -> Result<(), StartError> {
+    #[inline(never)]
+    pub fn go(self) -> BoxFuture<'static, Result<(), StartError>> {
+        Box::pin(self.go_unboxed())
+    }
+
+    async fn go_unboxed(self) -> Result<(), StartError> {
         // A leader that is merely partitioned may still hold a lease granted by a local voter.
         tokio::time::sleep(LEADER_LEASE).await;
         let result = self.write().await;
@@ -164,7 +178,12 @@ impl Recovering {
     }
 
     /// Closes the disks without changing anything.
-    pub async fn close(self) {
+    #[inline(never)]
+    pub fn close(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.close_unboxed())
+    }
+
+    async fn close_unboxed(self) {
         for disk in self.disks {
             disk.close().await;
             let db = disk.db.clone();

@@ -18,6 +18,7 @@ use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_api::status::{DiskNews, Overview};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId, ROOT_GROUP};
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{events, repairs, replication};
@@ -51,7 +52,12 @@ pub enum Target {
 /// Returns the cluster status. `health` is `unavailable` if a Raft group has no leader, `degraded` if anything is down,
 /// out, moving, missing or not yet checked, and otherwise `healthy`. A chunk's third copy that is still being written
 /// does not count as missing. Sizes are in bytes.
-pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
+#[inline(never)]
+pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Value, S3Error>> {
+    Box::pin(status_unboxed(gateway, pass))
+}
+
+async fn status_unboxed(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     let overview = gateway.client(pass).overview().await?;
     let groups: Vec<GroupId> = overview.map.groups.iter().map(|group| group.id).collect();
     let queries = groups.iter().map(|group| async {
@@ -278,7 +284,17 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
 }
 
 /// Returns the cluster map that [`change`] would produce, or its error, without changing anything.
-pub async fn preview(gateway: &Gateway, pass: Pass, target: Target, change: Change) -> Result<ClusterMap, S3Error> {
+#[inline(never)]
+pub fn preview(
+    gateway: &Gateway,
+    pass: Pass,
+    target: Target,
+    change: Change,
+) -> BoxFuture<'_, Result<ClusterMap, S3Error>> {
+    Box::pin(preview_unboxed(gateway, pass, target, change))
+}
+
+async fn preview_unboxed(gateway: &Gateway, pass: Pass, target: Target, change: Change) -> Result<ClusterMap, S3Error> {
     let overview = gateway.client(pass).overview().await?;
     let new = changed(&overview.map, &overview, target, change)?;
     check_copies(&overview.map, &new, change)?;

@@ -5,6 +5,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ChunkId, GroupId};
+use futures::future::BoxFuture;
 use http::StatusCode;
 
 use super::super::copies::{self, Copy};
@@ -23,7 +24,12 @@ pub fn status_of(error: &(dyn std::error::Error + 'static)) -> Option<StatusCode
 ///
 /// # Errors
 /// A metadata group does not respond.
-pub async fn reseal_secrets(client: &Client, keyring: &Keyring) -> Result<Vec<String>, S3Error> {
+#[inline(never)]
+pub fn reseal_secrets<'a>(client: &'a Client, keyring: &'a Keyring) -> BoxFuture<'a, Result<Vec<String>, S3Error>> {
+    Box::pin(reseal_secrets_unboxed(client, keyring))
+}
+
+async fn reseal_secrets_unboxed(client: &Client, keyring: &Keyring) -> Result<Vec<String>, S3Error> {
     loop {
         let rotated = rotate::reseal_batch(client, keyring, false).await?;
         if !rotated.more {
@@ -48,7 +54,16 @@ pub struct ChunkPage {
 ///
 /// # Errors
 /// The group does not respond.
-pub async fn check_chunks(client: &Client, group: GroupId, after: Option<[u8; 32]>) -> Result<ChunkPage, S3Error> {
+#[inline(never)]
+pub fn check_chunks(
+    client: &Client,
+    group: GroupId,
+    after: Option<[u8; 32]>,
+) -> BoxFuture<'_, Result<ChunkPage, S3Error>> {
+    Box::pin(check_chunks_unboxed(client, group, after))
+}
+
+async fn check_chunks_unboxed(client: &Client, group: GroupId, after: Option<[u8; 32]>) -> Result<ChunkPage, S3Error> {
     let Answer::References(hashes) = client.query(group, Query::References { after, limit: PAGE }).await? else {
         return Err(unexpected("References"));
     };
