@@ -7,19 +7,29 @@ CAIRN := $(CARGO_TARGET_DIR)/release/cairn
 CARGO := scripts/cargo
 CARGO_DEV := scripts/cargo-dev
 DISKS ?= ./data/disk1 ./data/disk2 ./data/disk3
+# Where `make install` puts bin/cairn. rustup has put the default on the PATH, and it needs no root.
+PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
+INSTALL ?= install
 
-.PHONY: run build floor dev profiling test test-full test-rust test-clients fuzz deb dist book lint
-.PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full
+.PHONY: run build install floor dev profiling test test-full test-rust test-clients fuzz deb dist book lint
+.PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full old-release
 
 run: build
 	$(CAIRN) server $(DISKS)
 
 build: deps-build
-	$(CARGO) build --release --workspace --locked
+	$(CARGO) build --release --locked
+
+install: build
+	$(INSTALL) -D -m 0755 "$(CAIRN)" "$(DESTDIR)$(PREFIX)/bin/cairn"
+	@case ":$$PATH:" in *":$(PREFIX)/bin:"*) ;; *) echo "Add $(PREFIX)/bin to your PATH." ;; esac
+
+# The benchmarks belong to the package of the command line, which is otherwise not optimized.
+OPTIMIZED := --config profile.release.package.cairn.opt-level=3
 
 # The bare TLS hop that scripts/bench compares the gateway with: $(CARGO_TARGET_DIR)/release/examples/floor.
 floor: build
-	$(CARGO) build --release --locked --example floor
+	$(CARGO) build --release --locked $(OPTIMIZED) --example floor
 
 dev: deps-build
 	$(CARGO_DEV) build --workspace
@@ -27,7 +37,7 @@ dev: deps-build
 
 # With line tables, for perf and debuggers: $(CARGO_TARGET_DIR)/profiling/cairn.
 profiling: deps-build
-	$(CARGO) build --profile profiling --workspace --locked
+	$(CARGO) build --profile profiling --locked
 
 # Generated inputs are the same in every run, so that a failure is due to the change. `make fuzz` tries new ones.
 SEED ?= 1
@@ -35,11 +45,14 @@ SEED ?= 1
 RUN_TESTS = CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) scripts/test --name "$(TEST)" $(TEST_FLAGS)
 
 # Tests that start servers need the optimized binary: under load, the unoptimized one misses their deadlines.
-test: build floor deps-faults deps-nextest deps-test
+test: build deps-faults deps-nextest deps-test
 	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS)
 
-test-full: build floor deps-faults deps-nextest deps-full
-	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --full
+# AREA selects one part of the full suite; `scripts/test --list-areas` names them.
+IN_AREA = $(if $(AREA),--area "$(AREA)")
+test-full:
+	needs=$$(scripts/test --list-needs $(IN_AREA)) && $(MAKE) build deps-faults deps-nextest $$needs
+	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --full $(IN_AREA)
 
 # Tests selected by name run against the unoptimized binary, which is quick to rebuild, unless BUILD=build is given.
 BUILD ?= $(if $(TEST),dev,build)
@@ -68,7 +81,7 @@ bench-limits: build
 	scripts/bench-limits $(CAIRN) $(LIMITS)
 
 bench-micro: deps-build
-	$(CARGO) bench --workspace --locked --bench micro -- --warm-up-time 0.5 --measurement-time 2 --sample-size 20
+	$(CARGO) bench --workspace --locked $(OPTIMIZED) --bench micro -- --warm-up-time 0.5 --measurement-time 2 --sample-size 20
 
 # The unit tests with new random inputs, and many more of them for the fuzz targets. CAIRN_FUZZ_SEED repeats a run.
 INPUTS ?= 1000000
@@ -111,4 +124,6 @@ deps-test:
 
 deps-full: deps-build deps-test deps-lint
 	@scripts/install-full-test-dependencies
+
+old-release: deps-build
 	@scripts/build-old-release f172897 >/dev/null

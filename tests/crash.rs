@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cairn_storage_testing::scaled;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -28,7 +29,7 @@ const KEYS_PER_WRITER: u64 = 40;
 
 /// Returns the number of rounds, which `CAIRN_CRASH_ROUNDS` overrides.
 fn rounds() -> u64 {
-    std::env::var("CAIRN_CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(50)
+    std::env::var("CAIRN_CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(scaled(5, 50))
 }
 
 #[tokio::test(flavor = "multi_thread")]

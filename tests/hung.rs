@@ -126,7 +126,7 @@ async fn a_disk_whose_writes_hang_is_bypassed_within_seconds_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_whose_reads_hang_is_bypassed_within_seconds_and_recovers() {
+async fn in_full_a_disk_whose_reads_hang_is_bypassed_within_seconds_and_recovers() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let at = directory.path().join("hung");
     let Some(mounted) = Mounted::mount(Volume::default(), &at) else {

@@ -13,6 +13,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from PIL import Image
 from playwright.sync_api import expect, sync_playwright
+from tools import scaled
 
 PICTURES = pathlib.Path(__file__).parents[2] / "docs/pictures/console"
 DESK = {"width": 1100, "height": 720}
@@ -81,6 +82,7 @@ def log_in(page, keys):
 def look(page, name, docs="desk"):
     """Checks a page on a dark phone and on a light desk: axe finds nothing, it fits the width, and nothing went wrong.
 
+    Only `make test-full` repeats axe on the desk.
     `docs` says which view becomes the picture NAME.png of the docs: "desk", "phone" or None.
     """
     page.wait_for_load_state()
@@ -95,8 +97,9 @@ def look(page, name, docs="desk"):
             PICTURES.mkdir(exist_ok=True)
             picture = Image.open(io.BytesIO(page.screenshot(full_page=True, caret="initial"))).convert("RGB")
             picture.quantize(128, Image.Quantize.MAXCOVERAGE, kmeans=1).save(PICTURES / f"{name}.png", optimize=True)
-        violations = page.evaluate(AXE)
-        assert not violations, f"{name}, {view}: " + "\n".join(violations)
+        if view in scaled(["phone"], ["phone", "desk"]):
+            violations = page.evaluate(AXE)
+            assert not violations, f"{name}, {view}: " + "\n".join(violations)
         width = page.evaluate("document.documentElement.scrollWidth")
         assert width <= size["width"], f"{name} is {width} pixels wide on a {view}"
     page.set_viewport_size(before)

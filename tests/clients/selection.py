@@ -3,7 +3,9 @@
 The markers are described in `pytest.ini`.
 """
 
+import collections
 import contextlib
+import gc
 import shutil
 
 import pytest
@@ -30,9 +32,24 @@ def pytest_addoption(parser):
 def is_full_only(item):
     if item.get_closest_marker("full"):
         return True
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    # The administrator's pages have all that a user's have.
+    if parameters.get("site") == "user" and not item.get_closest_marker("both_roles"):
+        return True
     # The gateway is the default path, because only there is every command and query encoded for the network.
-    path = item.callspec.params.get("service") if hasattr(item, "callspec") else None
-    return path == "server" and not item.get_closest_marker("both_paths")
+    return parameters.get("service") == "server" and not item.get_closest_marker("both_paths")
+
+
+def default_tier(items):
+    combinations = collections.defaultdict(list)
+    for item in items:
+        if not is_full_only(item):
+            combinations[item.nodeid.partition("[")[0]].append(item)
+    kept = set()
+    for group in combinations.values():
+        sample = group[0].get_closest_marker("sample")
+        kept.update(group[:: sample.args[0] if sample else 1])
+    return kept
 
 
 def pytest_collection_modifyitems(config, items):
@@ -40,8 +57,15 @@ def pytest_collection_modifyitems(config, items):
         for program in [program for marker in item.iter_markers("needs") for program in marker.args]:
             item.add_marker(pytest.mark.skipif(not shutil.which(program), reason=f"{program} is not installed"))
     if not config.getoption("full"):
-        config.hook.pytest_deselected(items=[item for item in items if is_full_only(item)])
-        items[:] = [item for item in items if not is_full_only(item)]
+        kept = default_tier(items)
+        config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+        items[:] = [item for item in items if item in kept]
+
+
+def pytest_collection_finish():
+    # Otherwise the collector keeps scanning the imported modules and botocore's service models.
+    gc.freeze()
+    gc.set_threshold(50_000)
 
 
 @contextlib.contextmanager

@@ -6,6 +6,8 @@ from tools import LARGE, make_file, run, sha256, tree
 
 import pytest
 
+SIZES = [1, 16 << 10, (16 << 10) + 1, 1 << 20]
+
 
 @pytest.fixture
 def aws(service):
@@ -13,7 +15,7 @@ def aws(service):
     return lambda *arguments, **options: run("aws", *arguments, env=environment, **options)
 
 
-@pytest.mark.parametrize("size", [0, 1, 16 << 10, (16 << 10) + 1, 1 << 20, LARGE])
+@pytest.mark.parametrize("size", [0, LARGE, *(pytest.param(size, marks=pytest.mark.full) for size in SIZES)])
 def test_cp_up_and_down_gives_the_same_bytes(aws, bucket, tmp_path, size):
     digest = make_file(tmp_path / "up", size)
     aws("s3", "cp", "--no-progress", tmp_path / "up", f"s3://{bucket}/some/key")
@@ -69,6 +71,7 @@ def test_sync_ls_and_rm_recursive(aws, bucket, tmp_path):
     assert aws("s3", "ls", "--recursive", f"s3://{bucket}/", ok=None).stdout == ""
 
 
+@pytest.mark.full
 def test_mv_moves(aws, bucket, tmp_path):
     digest = make_file(tmp_path / "file", 100_000)
     aws("s3", "cp", tmp_path / "file", f"s3://{bucket}/from")
@@ -78,6 +81,7 @@ def test_mv_moves(aws, bucket, tmp_path):
     assert "404" in aws("s3", "cp", f"s3://{bucket}/from", tmp_path / "gone", ok=False).stderr
 
 
+@pytest.mark.full
 def test_a_large_object_is_copied_in_parts(aws, bucket, tmp_path):
     digest = make_file(tmp_path / "file", 20 << 20)
     aws("s3", "cp", "--no-progress", tmp_path / "file", f"s3://{bucket}/from")

@@ -164,6 +164,7 @@ def test_an_sse_c_upload_is_completed_with_what_its_parts_returned(service, buck
     "encryption", [{}, {"ServerSideEncryption": "AES256"}, SSE_C], ids=["plain", "sse-s3", "sse-c"]
 )
 @pytest.mark.parametrize("tail, tail_algorithm", [(b"tail", "CRC32"), (b"", "CRC32"), (b"tail", "CRC64NVME")])
+@pytest.mark.sample(5)
 def test_crc32_parts_are_completed_with_a_crc64nvme(service, bucket, encryption, tail, tail_algorithm):
     s3 = quiet(service)
     key = SSE_C if encryption is SSE_C else {}

@@ -26,6 +26,7 @@ def finish(arguments):
     return subprocess.run(arguments, capture_output=True, text=True, timeout=240, check=False)
 
 
+@pytest.mark.full
 def test_the_gateways_cpu_time_is_reported_against_the_floor(tmp_path):
     if not (Path(BINARY).parent / "examples/floor").exists():
         pytest.skip("the floor is not built; `make floor` builds it")

@@ -7,6 +7,7 @@ it cannot tell whether a test asserts the effect. A flag that several commands s
 import ast
 import collections
 import dataclasses
+import functools
 import pathlib
 import re
 
@@ -61,23 +62,27 @@ def python_lines(node):
         yield from python_lines(child)
 
 
+parse = functools.cache(ast.parse)
+lines_of = functools.cache(lambda node: list(python_lines(node)))
+
+
 def python_units(source, imported=None):
     """The command lines of each top-level definition, with those of the definitions that it uses.
 
     `imported` has the sources of other modules by name.
     """
     definitions = {}
-    for node in ast.parse(source).body:
+    for node in parse(source).body:
         if isinstance(node, ast.ImportFrom) and node.module in (imported or {}):
-            theirs = {getattr(each, "name", None): each for each in ast.parse(imported[node.module]).body}
+            theirs = {getattr(each, "name", None): each for each in parse(imported[node.module]).body}
             definitions |= {alias.name: theirs[alias.name] for alias in node.names if alias.name in theirs}
-    for node in ast.parse(source).body:
+    for node in parse(source).body:
         target = node.targets[0] if isinstance(node, ast.Assign) else node
         definitions[getattr(target, "name", None) or getattr(target, "id", None)] = node
     for node in definitions.values():
         used = {getattr(inner, "id", None) or getattr(inner, "arg", None) for inner in ast.walk(node)} - {None}
         parts = [node, *(definitions[name] for name in used if name in definitions)]
-        yield [line for part in parts for line in python_lines(part)]
+        yield [line for part in parts for line in lines_of(part)]
 
 
 def rust_units(source):
@@ -90,9 +95,11 @@ def untested(tree, units):
         lines = (line for line in unit if not command or command[-1] in line)
         return any(tuple(line[at : at + len(command)]) == command for line in lines for at in range(len(line)))
 
+    vocabularies = [(unit, {word for line in unit for word in line}) for unit in units]
     missing, commands_of, words_of = [], collections.defaultdict(list), {}
     for command, flags in tree:
-        words_of[command] = {word for unit in units if runs(unit, command) for line in unit for word in line}
+        candidates = (pair for pair in vocabularies if pair[1].issuperset(command))
+        words_of[command] = set().union(*(words for unit, words in candidates if runs(unit, command)))
         if not words_of[command]:
             missing.append(" ".join(command))
         for flag in flags:

@@ -95,6 +95,7 @@ def test_the_first_page_is_below_100_kib_and_asks_no_other_host(site, page, name
     page.look("buckets-plain", None)
 
 
+@pytest.mark.both_roles
 def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, site, s3, name):
     s3.put_object(Bucket=name, Key="Steine.png", Body=stones("PNG"))
     with window(chromium, site.url, locale="de-DE", storage_state=site.login) as page:
@@ -193,7 +194,11 @@ WATCH_PARTS = """{
 }"""
 
 
-@pytest.mark.parametrize("then", ["resume", "reload", "changed", "changed with its old date", "aborted", "cancel"])
+@pytest.mark.parametrize(
+    "then",
+    ["reload", "changed with its old date", "cancel"]
+    + [pytest.param(then, marks=pytest.mark.full) for then in ["resume", "changed", "aborted"]],
+)
 def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, name, tmp_path, then):
     file = tmp_path / "film.bin"
     make_file(file, PART + (3 << 20))
@@ -244,6 +249,7 @@ def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, n
     file.unlink()
 
 
+@pytest.mark.both_roles
 def test_a_folder_as_a_zip_has_harmless_names_and_no_holes(page, s3, name):
     names = {"../../up": "_/_/up", "/root": "_/root", "C:\\x": "C__x", "C__x": "C__x~4", "sub/grüß.txt": "sub/grüß.txt"}
     files = {key: os.urandom(300_000) for key in names}
@@ -444,6 +450,7 @@ def test_undeleting_over_a_null_marker_is_a_conditional_write(page, s3, name):
     assert read(s3, name, "a") == b"Enabled"
 
 
+@pytest.mark.both_roles
 def test_a_zip_ends_with_its_login(site, page, s3, name):
     # The first is more than the sockets buffer, so the second is opened after the logout.
     for key, size in [("a", 3 * PART), ("b", 1)]:

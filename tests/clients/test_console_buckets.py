@@ -32,6 +32,7 @@ def user_arn(page, user):
     return re.search(r"arn:aws:iam::\w+:user/", page.content())[0] + user
 
 
+@pytest.mark.both_roles
 def test_a_bucket_with_a_lock_and_a_quota_and_its_usage(site, page, s3, name):
     go(page, "buckets")
     page.locator("summary", has_text="New bucket").click()
@@ -170,6 +171,7 @@ def test_a_lifecycle_is_told_in_words_and_counted_before_it_is_saved(page, s3, n
     assert s3.get_bucket_lifecycle_configuration(Bucket=name)["Rules"][0]["Expiration"] == {"Days": 10}
 
 
+@pytest.mark.both_roles
 def test_a_policy_is_checked_and_rehearsed_without_telling_who_exists(site, page, s3, name):
     ben = site.client(site.cluster.add_user("ben"))
     site.cluster.add_user("carla")
@@ -199,6 +201,7 @@ def test_a_policy_is_checked_and_rehearsed_without_telling_who_exists(site, page
     put_many(ben, name, ["from-ben"])
 
 
+@pytest.mark.both_roles
 def test_who_may_not_is_told_so(chromium, site, s3, name):
     put_many(s3, name, ["a", "secret"])
     with window(chromium, site.url) as page:

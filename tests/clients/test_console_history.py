@@ -121,6 +121,7 @@ def test_a_schedule_is_added_and_removed(page, name):
     expect(page.get_by_text("every 7 days")).to_have_count(0)
 
 
+@pytest.mark.both_roles
 def test_only_an_administrator_sees_backup_and_replication(page, site):
     assert go(page, "protection").status == (200 if site.is_root else 403)
     expect(page.get_by_text("No backup of this cluster has completed.")).to_have_count(int(site.is_root))

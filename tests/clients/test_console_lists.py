@@ -372,7 +372,9 @@ def test_previews_run_no_scripts_and_names_stay_text(page, s3, bucket):
 
 
 @pytest.mark.parametrize(
-    ("viewport", "view"), [(DESK, ""), (PHONE, ""), (PHONE, "grid")], ids=["desk", "phone", "phone-grid"]
+    ("viewport", "view"),
+    [(DESK, ""), pytest.param(PHONE, "", marks=pytest.mark.full), (PHONE, "grid")],
+    ids=["desk", "phone", "phone-grid"],
 )
 def test_row_actions_and_the_download_of_a_selection(page, s3, bucket, viewport, view):
     put_many(s3, bucket, ["top/a ü+?", "top/a ü+?.bak", "top/b", "top/c/1", "top/c/2", "top/d/1"])

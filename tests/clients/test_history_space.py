@@ -5,6 +5,7 @@ import random
 import shutil
 
 import pytest
+from conftest import BINARY
 from history import CHUNKED, KIB, MIB, Bucket, Site, write_tree
 from test_encryption import customer
 from tools import run, tree
@@ -106,8 +107,13 @@ def test_a_snapshot_survives_garbage_collection_and_its_space_returns(site, tmp_
     assert objects == len(original) and disks("freed_bytes") > size, "the second generation is freed"
 
     view = b.at("before")
-    line = ["aws", "s3", "sync", "--only-show-errors", "--exclude", PRIVATE, f"s3://{view}", local]
-    run(*line, env=cairn.env, timeout=site.timeout)
+    # The aws CLI is too slow for many objects.
+    line = (
+        [BINARY, "sync", "--quiet", "--parallel", "32"]
+        if count == MANY
+        else ["aws", "s3", "sync", "--only-show-errors"]
+    )
+    run(*line, "--exclude", PRIVATE, f"s3://{view}", local, env=cairn.env, timeout=site.timeout)
     assert add_private(site, view, local) == original
 
     [summary] = cairn.lines("snapshot", "restore", b, "before", "--quiet", "--no-undo")

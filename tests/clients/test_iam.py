@@ -252,6 +252,7 @@ def test_what_is_not_there_is_refused_and_never_ignored(service, iam, someone):
     assert answer.status_code == 403 and "<Code>MissingAuthenticationToken</Code>" in answer.text
 
 
+@pytest.mark.full
 def test_the_aws_cli_works_as_people_type_it(aws):
     name, policy = unique("user"), unique("policy")
     said = json.loads(aws("sts", "get-caller-identity").stdout)

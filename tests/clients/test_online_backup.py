@@ -1,6 +1,7 @@
 """`cairn backup` and its subcommands, against a running cluster. test_restore.py restores backups."""
 
 import contextlib
+import copy
 import http.client
 import http.server
 import json
@@ -26,13 +27,16 @@ class Site:
     """A server with one bucket, a key file, and a directory for its backups."""
 
     def __init__(self, directory, disks=1, flags=()):
-        self.directory, self.flags = directory, flags
+        self.flags = flags
         self.store = Store(directory)
         self.store.disks = self.store.disks[:disks]
         self.start()
         self.s3.create_bucket(Bucket=BUCKET)
+        self.back_up_to(directory)
+
+    def back_up_to(self, directory):
+        self.directory, self.dest = directory, directory / "backups"
         self.key = save(directory / "key", secrets.token_hex(32) + "\n")
-        self.dest = directory / "backups"
 
     def start(self):
         self.service = self.store.start(*self.flags)
@@ -70,6 +74,22 @@ def site(tmp_path, request):
     yield site
     for process in site.store.processes:
         process.kill()
+
+
+@pytest.fixture(scope="module")
+def shared_server(tmp_path_factory):
+    site = Site(tmp_path_factory.mktemp("shared"))
+    yield site
+    for process in site.store.processes:
+        process.kill()
+
+
+@pytest.fixture
+def shared(shared_server, tmp_path):
+    """A site with a key and a destination of its own, for tests that do not depend on what the server stores."""
+    site = copy.copy(shared_server)
+    site.back_up_to(tmp_path)
+    return site
 
 
 @pytest.fixture
@@ -342,7 +362,8 @@ def test_a_prune_deletes_only_what_the_kept_backups_do_not_need(site):
     assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
 
 
-def test_the_key_file_is_required_private_and_read_however_it_was_saved(site):
+def test_the_key_file_is_required_private_and_read_however_it_was_saved(shared):
+    site = shared
     assert "--key-file" in run(BINARY, "backup", site.dest, env=os.environ | site.environment, ok=False).stderr
     name, key = site.json("backup", site.dest)["name"], site.key.read_text()
     for way in WAYS:
@@ -360,7 +381,8 @@ def test_the_key_file_is_required_private_and_read_however_it_was_saved(site):
     assert tree(site.dest) == before
 
 
-def test_an_unusable_destination_is_refused_with_its_cause(site):
+def test_an_unusable_destination_is_refused_with_its_cause(shared):
+    site = shared
     assert "holds no backups" in site.refusal("backup", "list", site.dest)
     assert not site.dest.exists()
     assert "needs an empty destination" in site.refusal("backup", site.directory)
@@ -373,7 +395,8 @@ def test_an_unusable_destination_is_refused_with_its_cause(site):
     assert "CAIRN_BACKUP_ACCESS_KEY" in site.refusal(*listing)
 
 
-def test_only_root_can_back_up(site):
+def test_only_root_can_back_up(shared):
+    site = shared
     site.put("a")
     user = site.store.cairn(site.service, "user", "add", "anna")
     keys = {"CAIRN_ROOT_ACCESS_KEY": user["access_key"], "CAIRN_ROOT_SECRET_KEY": user["secret_key"]}

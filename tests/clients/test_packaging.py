@@ -12,7 +12,7 @@ import pytest
 from conftest import BINARY, Keys, Service, free_port
 from pages import TOP, answers, running
 from state_example import check_example, example
-from tools import eventually
+from tools import eventually, run
 
 # x86-64-v2 with AES-NI and without PCLMUL or AVX: the default CPU model of Proxmox VE.
 OLD_CPU = "qemu64,+aes,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3"
@@ -95,3 +95,16 @@ def test_objects_with_checksums_are_served_on_a_cpu_without_pclmul(tmp_path):
         # Shutting down flushes RocksDB, which computes the checksums of its files.
         child.terminate()
         assert child.wait(120) == 0
+
+
+def test_make_install_puts_a_working_binary_below_the_prefix(tmp_path):
+    binary = shutil.which(BINARY)
+    done = run("make", "-C", TOP, "--assume-old=build", "install", f"CAIRN={binary}", f"PREFIX={tmp_path}/a b")
+    assert f"Add {tmp_path}/a b/bin to your PATH." in done.stdout
+    assert run(tmp_path / "a b/bin/cairn", "--version").stdout == run(binary, "--version").stdout
+
+
+def test_the_binary_replaces_malloc_with_mimalloc():
+    symbols = [line.split() for line in run("nm", "--defined-only", shutil.which(BINARY)).stdout.splitlines()]
+    addresses = {symbol[2]: symbol[0] for symbol in symbols if symbol[2] in ("malloc", "mi_malloc")}
+    assert addresses["malloc"] == addresses["mi_malloc"]

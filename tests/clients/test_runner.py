@@ -1,11 +1,13 @@
 """scripts/test reports every failure and skip of the runners that it calls."""
 
+import re
 import runpy
 
 import pytest
 from pages import TOP
 
-Results = runpy.run_path(str(TOP / "scripts/test"))["Results"]
+RUNNER = runpy.run_path(str(TOP / "scripts/test"))
+Results = RUNNER["Results"]
 
 PASSED = '<testcase classname="suite" name="passes"/>'
 FAILED = '<testcase classname="suite" name="fails"><failure/></testcase>'
@@ -41,3 +43,27 @@ def test_a_skip_is_listed_and_fails_a_strict_run_unless_expected(tmp_path, capsy
 )
 def test_a_run_that_went_wrong_fails(tmp_path, cases, status):
     assert not results_of(tmp_path, cases, status).summarize([], strict=False)
+
+
+def test_a_run_lists_its_twenty_slowest_tests_and_counts_those_over_the_budget(capsys):
+    Results(seconds={f"test{seconds}": seconds for seconds in range(1, 26)}).print_slowest(99, full=False)
+    lines = capsys.readouterr().out.splitlines()
+    assert [line.split()[1] for line in lines[2:22]] == [f"test{seconds}" for seconds in range(25, 5, -1)]
+    assert lines[22].startswith("15 tests took over 10 s") and lines[23:] == ["The tests took 99 s in all."]
+
+
+@pytest.mark.parametrize("failed", [[], ["suite::fails"]])
+def test_temporary_files_are_kept_only_after_a_failure(tmp_path, capsys, failed):
+    (tmp_path / "run/leak").mkdir(parents=True)
+    Results(failed=failed).clean_up(tmp_path / "run")
+    assert (str(tmp_path / "run") if failed else "tests left: leak") in capsys.readouterr().out
+    assert (tmp_path / "run").exists() == bool(failed)
+
+
+def test_every_client_test_is_in_one_area_and_every_area_is_documented():
+    areas = RUNNER["read_areas"]()
+    assigned = sorted(file for area in areas.values() for file in area.clients)
+    assert assigned == sorted((TOP / "tests/clients").glob("test_*.py"))
+    assert [name for name, area in areas.items() if not (area.rust or area.clients)] == []
+    rows = re.findall(r"^\| `(\w+)` \|", (TOP / "CONTRIBUTING.md").read_text(), re.MULTILINE)
+    assert rows == list(areas)

@@ -13,7 +13,7 @@ import restore_site
 from history import KIB, MIB, Bucket, Site, b, site  # noqa: F401
 from pages import DOCS, follow
 from test_encryption import customer
-from tools import eventually, run
+from tools import eventually, run, scaled
 
 BOTH = ("--dedup", "content", "--average-chunk", "256KiB", "--compression", "zstd")
 
@@ -80,14 +80,16 @@ def test_a_file_with_one_more_byte_adds_little_and_outlives_the_other(fresh, tmp
 
 
 def test_a_log_takes_less_than_a_tenth_and_the_status_says_so(fresh, tmp_path):
-    b, body = Bucket.create(fresh.s3), log(100 * MIB)
+    size = scaled(20, 100)
+    b, body = Bucket.create(fresh.s3), log(size * MIB)
     fresh.root("bucket", "set", b, "--compression", "zstd")
     fresh.root("quota", b, "--bytes", "1GiB")
     upload(fresh, b, "app.log", body, tmp_path)
     space = fresh.root.json("status")["space"]
     assert space["logical_bytes"] == space["unreduced_bytes"] == len(body)
-    assert space["physical_bytes"] == sum(chunk["stored_length"] for chunk in chunks(fresh, b, "app.log")) < 10 * MIB
-    assert "Objects: 100.0 MiB. Chunks on the disks: " in fresh.root("status")
+    assert space["physical_bytes"] == sum(chunk["stored_length"] for chunk in chunks(fresh, b, "app.log"))
+    assert space["physical_bytes"] < len(body) / 10
+    assert f"Objects: {size}.0 MiB. Chunks on the disks: " in fresh.root("status")
     assert " bytes, compressed to " in fresh.root("explain", f"s3://{b}/app.log")
     assert fresh.root.json("quota", b)["used_bytes"] == b.head("app.log")["ContentLength"] == len(body)
     assert b["app.log"] == body

@@ -17,7 +17,7 @@ import pytest
 import requests
 
 from conftest import BINARY, REGION, Keys, Process, free_port
-from tools import make_file, run, sha256
+from tools import make_file, run, scaled, sha256
 
 CONFIGURATION = """
 [req]
@@ -143,7 +143,7 @@ def test_aws_with_a_ca_bundle_copies_small_and_large(nodes, bucket, tmp_path):
         "AWS_SHARED_CREDENTIALS_FILE": "/dev/null",
     }
     aws = ["aws", "--ca-bundle", nodes.server.ca, "s3"]
-    for size in [1, 40 << 20]:
+    for size in scaled([9 << 20], [1, 40 << 20]):
         digest = make_file(tmp_path / "up", size)
         run(*aws, "cp", "--no-progress", tmp_path / "up", f"s3://{bucket}/key", env=environment)
         run(*aws, "cp", "--no-progress", f"s3://{bucket}/key", tmp_path / "down", env=environment)

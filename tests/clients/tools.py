@@ -18,6 +18,11 @@ def run(*command, env=None, ok=True, timeout=300):
     return done
 
 
+def scaled(default, full):
+    """How much a test repeats: `full` under `make test-full`, and otherwise `default`."""
+    return full if os.environ.get("CAIRN_FULL_TESTS") else default
+
+
 def eventually(look, seconds=60):
     """The first true result of `look`."""
     deadline = time.monotonic() + seconds

@@ -154,7 +154,7 @@ async fn start_default_gateway(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copies_convert_to_shards_and_back_while_nodes_are_killed() {
+async fn in_full_copies_convert_to_shards_and_back_while_nodes_are_killed() {
     // At this rate a conversion takes four seconds or more, so the kill lands during it.
     let cluster = Cluster::start(4, &[ARGUMENTS, &["--repair-rate", "1MiB"]].concat()).await;
     let mut drill = Drill::write(cluster, 20, 1 << 20).await;

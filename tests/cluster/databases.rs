@@ -60,7 +60,7 @@ pub async fn damage(cluster: &mut Cluster, node: usize, deletes: bool, random: &
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_are_all_damaged_repair_each_other_under_load() {
+async fn in_full_nodes_that_are_all_damaged_repair_each_other_under_load() {
     let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
     fill(&cluster.s3()).await;
     let workload = Workload::start(cluster.s3(), 9).await;

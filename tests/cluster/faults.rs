@@ -108,7 +108,7 @@ fn assert_even(chunks: &[u64]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_drained_and_removed_under_load_fails_no_request() {
+async fn in_full_a_node_that_is_drained_and_removed_under_load_fails_no_request() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("full").await;
@@ -167,7 +167,7 @@ async fn a_rolling_restart_under_load_fails_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_tolerates_one_full_disk_of_three_until_it_has_space_again() {
+async fn in_full_a_cluster_tolerates_one_full_disk_of_three_until_it_has_space_again() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(small) = SmallDisk::mount(directory.path().join("small"), 256) else {
         eprintln!("skipped: a tmpfs cannot be mounted here");

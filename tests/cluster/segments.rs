@@ -78,7 +78,7 @@ pub fn delete_one(cluster: &mut Cluster, node: usize, random: &mut StdRng) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flipped_bits_and_a_deleted_segment_are_repaired_across_nodes() {
+async fn in_full_flipped_bits_and_a_deleted_segment_are_repaired_across_nodes() {
     let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
     let (s3, time_limit, mut random) = (cluster.s3(), Duration::from_secs(60), StdRng::seed_from_u64(1));
     s3.create_bucket("segments").await;

@@ -17,7 +17,7 @@ use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, eventually};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_is_cut_off_paused_or_killed() {
+async fn in_full_reads_at_nodes_that_serve_s3_are_linearizable_while_the_leader_is_cut_off_paused_or_killed() {
     let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
     cluster.name_nodes();
     cluster.s3().create_bucket("hot").await;

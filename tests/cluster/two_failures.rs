@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
+use cairn_storage_testing::scaled;
 use serde_json::Value;
 
 use super::Cluster;
@@ -11,12 +12,10 @@ use super::workload::{BUCKET, Workload};
 use crate::harness::{Server, body, eventually};
 use crate::recovery::{WAIT_TIMEOUT, run, status_with, text};
 
-/// Returns every pair of `count` items if `CAIRN_ALL_PAIRS` is set, and otherwise only `sample`.
+/// Returns every pair of `count` items in the full suite, and otherwise only `sample`.
 fn pairs(count: usize, sample: [usize; 2]) -> Vec<[usize; 2]> {
-    if std::env::var_os("CAIRN_ALL_PAIRS").is_none() {
-        return vec![sample];
-    }
-    (0..count).flat_map(|first| (first + 1..count).map(move |second| [first, second])).collect()
+    let all = (0..count).flat_map(|first| (first + 1..count).map(move |second| [first, second]));
+    scaled(vec![sample], all.collect())
 }
 
 fn groups(status: &Value) -> impl Iterator<Item = &Value> {
@@ -68,7 +67,7 @@ async fn five_nodes_stay_linearizable_while_any_two_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_grows_to_five_nodes_spreads_its_voters_and_can_be_set_to_two_failures() {
+async fn in_full_a_cluster_that_grows_to_five_nodes_spreads_its_voters_and_can_be_set_to_two_failures() {
     let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
     cluster.s3().create_bucket("kept").await;
     let workload = Workload::start(cluster.s3(), 2).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use cairn_storage_testing::scaled;
 use http::StatusCode;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -178,7 +179,7 @@ async fn run(shared: Arc<Shared>, mut random: StdRng) {
             Some(why) => shared.failures.lock().push(Failure { at: shared.history.now(), why }),
             None => drop(shared.done.fetch_add(1, Ordering::Relaxed)),
         }
-        tokio::time::sleep(Duration::from_millis(random.random_range(0..20))).await;
+        tokio::time::sleep(Duration::from_millis(random.random_range(0..scaled(100, 20)))).await;
     }
 }
 

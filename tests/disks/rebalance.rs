@@ -84,7 +84,7 @@ async fn add_and_lose_a_disk(chunks: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn adding_or_losing_one_of_twelve_disks_moves_little_and_a_restart_scans_nothing() {
+async fn in_full_adding_or_losing_one_of_twelve_disks_moves_little_and_a_restart_scans_nothing() {
     add_and_lose_a_disk(4_000).await;
 }
 

@@ -69,7 +69,7 @@ async fn assert_whole(s3: &S3, bucket: &str, keys: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_objects_are_rejected_before_the_disks_are_full_and_space_is_reclaimed() {
+async fn in_full_small_objects_are_rejected_before_the_disks_are_full_and_space_is_reclaimed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(disks) = mount(directory.path(), 3, 256) else { return };
     let paths = disks.iter().map(|disk| disk.0.clone()).collect();

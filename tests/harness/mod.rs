@@ -201,6 +201,12 @@ impl Drop for Server {
         if std::thread::panicking() {
             eprintln!("end of the server log:\n{}", self.log_tail());
         }
+        // A test's file systems outlive its server, and would keep the directory from being removed.
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+        let mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+        for mount_point in mount_points.filter(|path| path.starts_with(self.path())) {
+            let _ = Command::new("umount").arg("--lazy").arg(mount_point).status();
+        }
     }
 }
 

@@ -478,7 +478,7 @@ fn a_record_unreadable_at_one_start_is_recovered_at_a_later_one() {
 fn config() -> ProptestConfig {
     let mut config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
     if std::env::var_os("PROPTEST_CASES").is_none() {
-        config.cases = 32;
+        config.cases = cairn_storage_testing::scaled(4, 32);
     }
     if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
         config.rng_seed = proptest::test_runner::RngSeed::Fixed(0x0ca1_2a00);

@@ -231,7 +231,7 @@ fn a_deleted_upload_marker_skips_no_other_upload() {
 }
 
 #[test]
-fn a_hundred_thousand_keys_are_listed_in_about_a_second() {
+fn in_full_a_hundred_thousand_keys_are_listed_in_about_a_second() {
     let mut rig = Rig::with_bucket();
     for batch in 0..100 {
         let envelopes = (0..1000)

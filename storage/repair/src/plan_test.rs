@@ -234,7 +234,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(cairn_storage_testing::scaled(64, 256)))]
 
     #[test]
     fn whatever_the_grace_time_is_set_to_no_live_chunk_is_dropped(steps in prop::collection::vec(step(), 1..60)) {

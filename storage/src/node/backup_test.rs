@@ -3,9 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_storage_api::client::Client;
 use cairn_storage_api::client::backup::{self, BackupError, Session};
-use cairn_storage_api::client::{Client, Disks};
-use cairn_storage_api::cluster::controller;
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::record::{Attributes, BucketRecord, ETag};
 use cairn_storage_api::meta::{Answer, Command, Query};
@@ -17,6 +16,7 @@ use cairn_storage_net::wire::Protocol;
 use tempfile::TempDir;
 
 use crate::node::tests::{eventually, options, start};
+use crate::node::voters_tests::wait_until_voters_settle;
 use crate::node::{Node, NodeOptions};
 
 const BUCKET: BucketId = BucketId(1);
@@ -24,18 +24,6 @@ const BUCKET: BucketId = BucketId(1);
 async fn connect_gateway(node: &Node) -> Client {
     let (credentials, addresses) = (Credentials::new(node.secret(), None).unwrap(), [node.rpc_address().to_string()]);
     remote::connect(&addresses, credentials, Protocol::Http2, Duration::from_secs(20)).await.unwrap()
-}
-
-/// Waits until all nodes see each other's disks, and no voter is moving or due to move. A join moves voters for seconds.
-async fn wait_until_voters_settle(nodes: &[&Node]) {
-    let disks: Vec<_> = nodes.iter().flat_map(|node| node.view.inner.local_disks()).map(|disk| disk.id()).collect();
-    let is_settled = |node: &&Node| {
-        let (map, inner) = (node.map(), &*node.view.inner);
-        disks.iter().all(|disk| map.disk(*disk).is_some() && Disks::is_up(inner, *disk))
-            && map.groups.iter().all(|group| group.joining.is_empty() && group.leaving.is_empty())
-            && controller::plan(&map, inner).is_none()
-    };
-    eventually("the voters settle", async || nodes.iter().all(is_settled)).await;
 }
 
 async fn put(client: &Client, group: GroupId, number: u64) {
@@ -96,7 +84,7 @@ async fn a_write_is_never_exported_without_an_earlier_one_in_another_group() {
     let back_up = async {
         let archive = Archive::open(dir.path().join("archive")).unwrap();
         let mut total = 0;
-        for round in 0..12 {
+        for round in 0..cairn_storage_testing::scaled(3, 12) {
             while written.load(Ordering::Relaxed) <= total {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use cairn_storage_api::meta::Answer;
 use cairn_storage_api::meta::query::{ObjectQuery, Wanted};
 use cairn_storage_api::meta::record::VersionSelector;
-use cairn_storage_base::types::{BucketId, GroupEntry};
+use cairn_storage_base::types::BucketId;
 use futures::future::join_all;
 
 use super::tests::*;
@@ -33,11 +33,8 @@ async fn nodes_with_and_without_a_replica_batch_their_lookups_to_the_leader_and_
         let (join, secret) = (vec![nodes[0].rpc_address().to_string()], Some(nodes[0].secret().clone()));
         nodes.push(Node::start(NodeOptions { join, secret, ..options(&dir.path().join(name), 1) }).await.unwrap());
     }
-    let has_grown = |node: &Node| {
-        let is_settled = |group: &&GroupEntry| group.replicas.len() == 3 && group.all().count() == 3;
-        node.map().groups.iter().filter(is_settled).count() == 5
-    };
-    eventually("three voters of each group", async || nodes.iter().all(has_grown)).await;
+    super::voters_tests::wait_until_voters_settle(&nodes.iter().collect::<Vec<_>>()).await;
+    assert!(nodes[0].map().groups.iter().all(|group| group.replicas.len() == 3));
     let bucket = create_test_bucket(&nodes[0].client(), "things").await;
     let before = lookups(&nodes[0], bucket).await;
     put(&nodes[0].client(), bucket, "7", b"an object").await;

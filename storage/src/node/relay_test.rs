@@ -57,7 +57,7 @@ async fn a_refreshed_map_includes_the_last_commit_on_nodes_and_gateways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_of_18_nodes_notice_that_one_has_stopped() {
+async fn in_full_all_of_18_nodes_notice_that_one_has_stopped() {
     let dir = TempDir::new().unwrap();
     let mut nodes = vec![start(&dir.path().join("0"), 1).await];
     for number in 1..18 {

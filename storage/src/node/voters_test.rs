@@ -12,6 +12,18 @@ use futures::FutureExt;
 use super::tests::*;
 use super::*;
 
+/// Waits until all nodes see each other's disks, and no voter is moving or due to move. A join moves voters for seconds.
+pub(super) async fn wait_until_voters_settle(nodes: &[&Node]) {
+    let disks: Vec<_> = nodes.iter().flat_map(|node| node.view.inner.local_disks()).map(|disk| disk.id()).collect();
+    let is_settled = |node: &&Node| {
+        let (map, inner) = (node.map(), &*node.view.inner);
+        disks.iter().all(|disk| map.disk(*disk).is_some() && Disks::is_up(inner, *disk))
+            && map.groups.iter().all(|group| group.joining.is_empty() && group.leaving.is_empty())
+            && cairn_storage_api::cluster::controller::plan(&map, inner).is_none()
+    };
+    eventually("the voters settle", async || nodes.iter().all(is_settled)).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_grace_time_is_the_clusters_and_no_flag_changes_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -8,7 +8,7 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// How many inputs a target gets, unless `CAIRN_FUZZ_INPUTS` says otherwise.
+/// How many inputs a target gets in the full suite. The default suite uses a tenth, and `CAIRN_FUZZ_INPUTS` overrides both.
 const INPUTS: u64 = 20_000;
 
 /// Maximum length of a generated input, in bytes.
@@ -36,7 +36,7 @@ pub struct Target {
 /// or if one of the numeric environment variables is not a number.
 pub fn run(target: &Target) {
     let variable = |name| std::env::var_os(name).map(|text| number(name, &text));
-    let inputs = variable("CAIRN_FUZZ_INPUTS").unwrap_or(INPUTS);
+    let inputs = variable("CAIRN_FUZZ_INPUTS").unwrap_or(crate::scaled(INPUTS / 10, INPUTS));
     if let Some(corpus) = std::env::var_os("CAIRN_FUZZ_CORPUS") {
         let written = write_seeds(target, &Path::new(&corpus).join(target.name));
         written.unwrap_or_else(|error| panic!("{}: {error}", corpus.display()));

@@ -28,6 +28,11 @@ macro_rules! fuzz_tests {
     };
 }
 
+/// Chooses how much a test repeats: `full` under `make test-full`, which sets `CAIRN_FULL_TESTS`, and otherwise `default`.
+pub fn scaled<T>(default: T, full: T) -> T {
+    if std::env::var_os("CAIRN_FULL_TESTS").is_some() { full } else { default }
+}
+
 /// Returns whether `bytes` decode. If so, checks that the value survives a round trip, that its encoding is not much
 /// larger than the input, and that truncated or extended input is rejected.
 pub fn holds<T: Debug>(bytes: &[u8], decode: impl Fn(&[u8]) -> Option<T>, encode: impl Fn(&T) -> Vec<u8>) -> bool {

@@ -19,6 +19,7 @@ use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{self, Attributes, ETag, VersionRecord};
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection, RootCommand};
 use cairn_storage_base::types::{BucketId, GroupId, ManifestId, UserId, VersionId, now_ms};
+use cairn_storage_testing::scaled;
 use futures::future::BoxFuture;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, Method};
@@ -30,6 +31,10 @@ use self::shapes::{Shape, built, shape};
 use super::*;
 use crate::options::Limits;
 use crate::server::serve;
+
+/// The whole cross products take over 200,000 connections, so the default suite takes one combination in this many. It is
+/// coprime to the length of each loop, so that every value of each loop still occurs.
+const STRIDE: usize = 31;
 
 /// A bucket and a key. The key is empty for the bucket itself.
 type Resource = (String, String);
@@ -340,6 +345,7 @@ fn allowed(operation: Operation, bucket: &str, key: &str) -> BTreeSet<Resource> 
 #[tokio::test]
 async fn every_operation_touches_only_its_resource_in_every_url_encoding() {
     let world = world().await;
+    let (stride, mut number) = (scaled(STRIDE, 1), 0);
     for operation in built().filter(|operation| *operation != Operation::ListBuckets) {
         let shape = shape(operation);
         let key = if shape.of_bucket { "" } else { "b/secret" };
@@ -347,6 +353,10 @@ async fn every_operation_touches_only_its_resource_in_every_url_encoding() {
             for way in SIGNING_METHODS {
                 let Signed { path_and_query, lines } = sign(way, &shape, &host, &path);
                 for authority in ["".to_owned(), format!("http://{host}"), format!("HTTP://{}", host.to_lowercase())] {
+                    number += 1;
+                    if number % stride != 0 {
+                        continue;
+                    }
                     // These unsigned forwarding headers must be ignored.
                     let noise = "x-forwarded-host: bbb.localhost\r\nforwarded: host=bbb.localhost\r\n\
                                  x-original-url: /bbb/k\r\nx-rewrite-url: /bbb/k\r\nx-host: bbb.localhost\r\n";
@@ -368,6 +378,7 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
     let world = world().await;
     let mut others: Vec<String> = PATH_STYLE.iter().map(|host| (*host).to_owned()).collect();
     others.extend(["aaa", "bbb"].into_iter().flat_map(virtual_hosts));
+    let (stride, mut number) = (scaled(STRIDE, 1), 0);
     for operation in built() {
         let shape = shape(operation);
         // Each key names another resource, or the admin API, if the bucket moves between host and path.
@@ -395,6 +406,10 @@ async fn no_second_host_moves_a_signature_to_another_resource() {
                             line(&absolute).replace("HTTP/1.1", "HTTP/1.0"),
                             format!("{}host: {signed_host}\r\n", line(&absolute).replace("HTTP/1.1", "HTTP/1.0")),
                         ] {
+                            number += 1;
+                            if number % stride != 0 {
+                                continue;
+                            }
                             let seen = world.send(&format!("{head}{lines}"), shape.body).await;
                             let what = format!("{operation:?} {way:?} {head}: {} {:?}", seen.status, seen.touched);
                             assert!(!seen.administered, "{what}");

@@ -136,7 +136,7 @@ fn with_many_disks_all_three_copies_follow_the_weights_within_3_percent() {
 }
 
 #[test]
-fn a_thousand_disks_are_balanced_and_lose_only_what_was_theirs() {
+fn in_full_a_thousand_disks_are_balanced_and_lose_only_what_was_theirs() {
     let disks: Vec<_> = (0..1000u64).map(|number| ((number % 10) as u8, number / 4 * 10 + number % 10, 4000)).collect();
     let full = map(&disks);
     let mut smaller = full.clone();

@@ -224,7 +224,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(cairn_storage_testing::scaled(24, 96)))]
 
     #[test]
     fn every_point_in_history_equals_its_clone_and_deleted_history_leaves_nothing(

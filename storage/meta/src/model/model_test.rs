@@ -507,7 +507,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(cairn_storage_testing::scaled(24, 96)))]
 
     #[test]
     fn any_log_matches_the_model_however_it_is_batched(

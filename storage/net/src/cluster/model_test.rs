@@ -338,7 +338,7 @@ fn no_chunk_is_lost_and_no_replica_allotted_twice_in_any_order() {
     for (disks, violation, depth) in
         [(3, Violation::Chunk, 10), (4, Violation::Chunk, 7), (3, Violation::Replica, 10), (5, Violation::Replica, 7)]
     {
-        let found = Model::new(disks, true, violation).search(depth);
+        let found = Model::new(disks, true, violation).search(cairn_storage_testing::scaled(depth - 2, depth));
         let states = found.unwrap_or_else(|trace| panic!("{violation:?} of {disks} disks: {trace:#?}"));
         println!("{violation:?} of {disks} disks: {states} states");
         assert!(states > 500, "{states}");

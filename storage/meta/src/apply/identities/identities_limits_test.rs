@@ -166,7 +166,7 @@ fn no_user_is_added_beyond_the_size_that_gateways_can_read() {
 /// Fills the table to its limits with the smallest records that gateways create, to maximize their number. Then
 /// disables every user, which no limit prevents.
 #[test]
-fn the_largest_possible_user_table_can_be_queried() {
+fn in_full_the_largest_possible_user_table_can_be_queried() {
     let mut root = Root::new();
     let small = |number: u32| {
         let name = format!("{number:x}");

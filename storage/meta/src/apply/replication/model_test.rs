@@ -261,7 +261,7 @@ impl World {
 
 #[test]
 fn every_covered_version_reaches_its_destinations_in_order() {
-    for seed in 0..40 {
+    for seed in 0..cairn_storage_testing::scaled(10, 40) {
         eprintln!("seed {seed}");
         let (source, rules) = (Source::new(&[]), Vec::new());
         let mut world = World { source, random: seed, rules, versions: BTreeMap::new(), remotes: BTreeMap::new() };
