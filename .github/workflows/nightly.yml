@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - id: list
         run: |
-          names=$(scripts/test --list-areas | jq --raw-input --null-input --compact-output '[inputs]')
+          names=$(python3 scripts/test --list-areas | jq --raw-input --null-input --compact-output '[inputs]')
           echo "names=$names" >>"$GITHUB_OUTPUT"
 
   test:
