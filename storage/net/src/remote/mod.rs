@@ -69,7 +69,7 @@ pub enum ConnectError {
     Unreachable(String),
 }
 
-/// Connects to the cluster through any of `addresses` (`host:port`), retrying for up to `patience`. The returned client
+/// Connects to the cluster through any of `addresses` (`host:port`), retrying for up to `timeout`. The returned client
 /// refreshes its cluster map in the background until it is dropped.
 ///
 /// # Errors
@@ -79,9 +79,9 @@ pub fn connect(
     addresses: &[String],
     credentials: Arc<Credentials>,
     protocol: Protocol,
-    patience: Duration,
+    timeout: Duration,
 ) -> BoxFuture<'_, Result<Client, ConnectError>> {
-    Box::pin(connect_unboxed(addresses, credentials, protocol, patience))
+    Box::pin(connect_unboxed(addresses, credentials, protocol, timeout))
 }
 
 async fn connect_unboxed(
