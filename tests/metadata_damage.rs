@@ -123,7 +123,7 @@ async fn damage_on_every_disk_is_found_by_fsck_and_repaired_from_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_bodies_records_and_logs_on_every_disk_fail_no_object() {
+async fn in_full_damaged_bodies_records_and_logs_on_every_disk_fail_no_object() {
     let mut server = filled(3).await;
     for (disk, number) in server.disks().iter().zip([10, 220, 430]) {
         flip_body(disk, number + 1);

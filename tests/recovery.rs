@@ -83,7 +83,7 @@ async fn assert_whole(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_volumes_of_three_that_are_mounted_late_are_taken_back() {
+async fn in_full_two_volumes_of_three_that_are_mounted_late_are_taken_back() {
     let mut server = stopped_server().await;
     let disks = server.disks().to_vec();
     disks[1..].iter().for_each(|disk| unmount(disk));
@@ -97,7 +97,7 @@ async fn two_volumes_of_three_that_are_mounted_late_are_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_without_a_majority_is_explained_and_ends_when_the_volumes_appear() {
+async fn in_full_a_start_without_a_majority_is_explained_and_ends_when_the_volumes_appear() {
     let mut server = stopped_server().await;
     let disks = server.disks().to_vec();
     disks[1..].iter().for_each(|disk| unmount(disk));
@@ -119,7 +119,7 @@ async fn a_start_without_a_majority_is_explained_and_ends_when_the_volumes_appea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_volume_that_is_mounted_late_does_not_stop_the_next_start() {
+async fn in_full_one_volume_that_is_mounted_late_does_not_stop_the_next_start() {
     let mut server = stopped_server().await;
     let disk = server.disks()[1].clone();
     unmount(&disk);
@@ -137,7 +137,7 @@ async fn one_volume_that_is_mounted_late_does_not_stop_the_next_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_removed_on_two_disks_of_three_is_recovered_by_the_command_that_status_gives() {
+async fn in_full_metadata_removed_on_two_disks_of_three_is_recovered_by_the_command_that_status_gives() {
     let mut server = stopped_server().await;
     let disks = server.disks().to_vec();
     disks[..2].iter().for_each(|disk| fs::remove_dir_all(disk.join("meta")).expect("it is removed"));
@@ -167,7 +167,7 @@ async fn recover_does_not_count_a_disk_whose_metadata_cannot_be_opened() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_all_metadata_lost_recover_and_status_point_to_the_backup() {
+async fn in_full_with_all_metadata_lost_recover_and_status_point_to_the_backup() {
     let mut server = stopped_server().await;
     let disks = server.disks().to_vec();
     disks.iter().for_each(|disk| fs::remove_dir_all(disk.join("meta")).expect("it is removed"));

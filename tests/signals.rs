@@ -94,7 +94,7 @@ async fn a_process_waiting_for_peers_exits_on_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_leaders_exits_on_a_signal() {
+async fn in_full_a_server_without_leaders_exits_on_a_signal() {
     let mut server = Server::start(2, &[]).await;
     server.kill();
     fs::remove_dir_all(&server.disks()[1]).expect("the disk is lost");

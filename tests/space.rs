@@ -112,7 +112,7 @@ async fn space_is_reclaimed_within_a_day_and_a_manual_run_frees_nothing_early() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn under_pressure_space_is_back_within_an_hour_and_a_download_in_flight_ends_well() {
+async fn in_full_under_pressure_space_is_back_within_an_hour_and_a_download_in_flight_ends_well() {
     let Some(mut rig) = Rig::start().await else { return };
     // More than is read ahead and buffered.
     rig.s3.put("space", "deleted", body(1, 40 * MIB)).await;

@@ -143,6 +143,7 @@ def test_failures_are_logged_with_their_cause_and_tried_again_ever_later(site):
     assert "connection refused" in failures()[1] and site.serial() is None
 
 
+@pytest.mark.full
 def test_a_restart_waits_out_the_pause_and_goes_on_with_a_longer_one(site):
     def pauses():
         return re.findall(r"an ACME order failed.*retry_seconds=(\d+)\n", site.log("gateway"))

@@ -6,7 +6,7 @@ from tools import LARGE, make_file, run, sha256, tree
 
 import pytest
 
-SIZES = [1, 16 << 10, (16 << 10) + 1, 1 << 20]
+SIZES = [0, 1, 16 << 10, (16 << 10) + 1, 1 << 20]
 
 
 @pytest.fixture
@@ -15,7 +15,7 @@ def aws(service):
     return lambda *arguments, **options: run("aws", *arguments, env=environment, **options)
 
 
-@pytest.mark.parametrize("size", [0, LARGE, *(pytest.param(size, marks=pytest.mark.full) for size in SIZES)])
+@pytest.mark.parametrize("size", [LARGE, *(pytest.param(size, marks=pytest.mark.full) for size in SIZES)])
 def test_cp_up_and_down_gives_the_same_bytes(aws, bucket, tmp_path, size):
     digest = make_file(tmp_path / "up", size)
     aws("s3", "cp", "--no-progress", tmp_path / "up", f"s3://{bucket}/some/key")
@@ -23,6 +23,7 @@ def test_cp_up_and_down_gives_the_same_bytes(aws, bucket, tmp_path, size):
     assert sha256(tmp_path / "down") == digest
 
 
+@pytest.mark.full
 def test_cp_streams_from_standard_input_and_to_standard_output(service, bucket):
     import subprocess
 
@@ -32,6 +33,7 @@ def test_cp_streams_from_standard_input_and_to_standard_output(service, bucket):
     assert got.stdout == b"piped bytes"
 
 
+@pytest.mark.full
 def test_mb_ls_and_rb(aws, service):
     name = f"made-by-mb-{service.port}"
     aws("s3", "mb", f"s3://{name}")
@@ -40,6 +42,7 @@ def test_mb_ls_and_rb(aws, service):
     assert name not in aws("s3", "ls").stdout
 
 
+@pytest.mark.full
 def test_rb_of_a_bucket_with_objects_is_refused_and_force_empties_it(aws, bucket, tmp_path):
     make_file(tmp_path / "file", 10)
     aws("s3", "cp", tmp_path / "file", f"s3://{bucket}/file")
@@ -47,6 +50,7 @@ def test_rb_of_a_bucket_with_objects_is_refused_and_force_empties_it(aws, bucket
     aws("s3", "rb", "--force", f"s3://{bucket}")
 
 
+@pytest.mark.full
 def test_sync_ls_and_rm_recursive(aws, bucket, tmp_path):
     local = tmp_path / "local"
     for number in range(30):
@@ -90,6 +94,7 @@ def test_a_large_object_is_copied_in_parts(aws, bucket, tmp_path):
     assert sha256(tmp_path / "down") == digest
 
 
+@pytest.mark.full
 def test_presign_gives_a_url_that_anybody_can_read(aws, service, bucket, tmp_path):
     digest = make_file(tmp_path / "file", 5000)
     aws("s3", "cp", tmp_path / "file", f"s3://{bucket}/a key+with ünï")
@@ -105,6 +110,7 @@ def test_presign_gives_a_url_that_anybody_can_read(aws, service, bucket, tmp_pat
     assert sha256(tmp_path / "down") == digest
 
 
+@pytest.mark.full
 def test_a_wrong_secret_a_wrong_key_and_a_wrong_bucket_are_told_apart(service, bucket):
     def ls(**changes):
         environment = service.environment() | changes

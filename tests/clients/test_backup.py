@@ -140,6 +140,7 @@ def test_the_buckets_of_users_are_backed_up_and_restored(sites):
 
 
 @pytest.mark.parametrize("action", ["s3:*", "s3:ListBucketVersions", "s3:GetObject*"])
+@pytest.mark.sample(3)
 def test_a_bucket_that_denies_root_fails_the_backup(sites, action):
     primary, backup = sites
     anna = add_user(primary, "anna")

@@ -40,7 +40,7 @@ def test_the_gateways_cpu_time_is_reported_against_the_floor(tmp_path):
         assert float(row[-2]) == pytest.approx(run["cpu_seconds_per_gib"] / least["cpu_seconds_per_gib"], abs=0.01)
 
 
-@pytest.mark.parametrize(("flags", "rounds"), [([], 2), (["--fail-fast"], 1)])
+@pytest.mark.parametrize(("flags", "rounds"), [pytest.param([], 2, marks=pytest.mark.full), (["--fail-fast"], 1)])
 def test_a_failed_request_fails_the_run(tmp_path, flags, rounds):
     done = finish(command(tmp_path, "server", "--rounds=2", "--case=put --bucket missing", *flags))
     assert done.returncode == 1 and "requests have failed" in done.stderr
@@ -55,6 +55,7 @@ def storage_nodes_of(parent):
                 yield int(process.name)
 
 
+@pytest.mark.full
 def test_a_dead_node_fails_the_run_although_the_others_keep_serving(tmp_path):
     arguments = command(tmp_path, "cluster", "--rounds=3", "--together", "--case=get --objects 1 --connections 1")
     with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as bench:

@@ -1,6 +1,5 @@
 """The commands of Cairn's own client, cross-checked with boto3."""
 
-import concurrent.futures
 import os
 import pty
 import select
@@ -11,7 +10,7 @@ import requests
 
 from conftest import Process, free_port
 from own_client import BIG, MIB, PARTS, Bucket, b, cairn, proxy, service  # noqa: F401
-from tools import make_file, run, tree
+from tools import make_file, put_keys, run, tree
 
 NO_AWS = dict.fromkeys(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION", "AWS_ENDPOINT_URL"])
 
@@ -89,11 +88,10 @@ def test_ls_du_find_and_tree(cairn, b):
     assert cairn("tree", b, "-d", 2).decode() == f"{b}/\n├── a\n├── d/\n│   ├── e/\n│   └── g\n└── h/\n    └── i.txt\n"
 
 
-def test_listings_and_removals_go_past_the_first_page(cairn, b, s3):
+def test_listings_and_removals_go_past_the_first_page(service, cairn, b, s3):
     s3.put_bucket_versioning(Bucket=b.name, VersioningConfiguration={"Status": "Enabled"})
     keys = [f"k +{number:04}" for number in range(1005)]
-    with concurrent.futures.ThreadPoolExecutor(8) as pool:
-        list(pool.map(b.fill, keys))
+    put_keys(service, b.name, keys)
     assert names(cairn.json("ls", b)) == keys
     assert "--force" in cairn.fails("rm", "-r", b)
     cairn("rm", "-rf", b)

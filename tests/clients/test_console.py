@@ -95,7 +95,6 @@ def test_the_first_page_is_below_100_kib_and_asks_no_other_host(site, page, name
     page.look("buckets-plain", None)
 
 
-@pytest.mark.both_roles
 def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, site, s3, name):
     s3.put_object(Bucket=name, Key="Steine.png", Body=stones("PNG"))
     with window(chromium, site.url, locale="de-DE", storage_state=site.login) as page:
@@ -196,8 +195,8 @@ WATCH_PARTS = """{
 
 @pytest.mark.parametrize(
     "then",
-    ["reload", "changed with its old date", "cancel"]
-    + [pytest.param(then, marks=pytest.mark.full) for then in ["resume", "changed", "aborted"]],
+    ["changed with its old date"]
+    + [pytest.param(then, marks=pytest.mark.full) for then in ["reload", "cancel", "resume", "changed", "aborted"]],
 )
 def test_a_paused_upload_sends_only_what_is_missing_of_the_same_file(page, s3, name, tmp_path, then):
     file = tmp_path / "film.bin"
@@ -270,6 +269,7 @@ def test_a_folder_as_a_zip_has_harmless_names_and_no_holes(page, s3, name):
 
 
 @pytest.mark.full_browser
+@pytest.mark.full
 def test_previews_of_a_video_a_pdf_and_a_long_text(page, s3, name):
     for key, body in [("stones.webm", film()), ("stones.pdf", stones("PDF")), ("long.txt", b"stones\n" * 10_000 + b"the end")]:
         s3.put_object(Bucket=name, Key=key, Body=body)
@@ -323,6 +323,7 @@ def test_tags_and_metadata_change_and_the_rest_stays(page, s3, name):
 
 
 @pytest.mark.parametrize("versioned", [False, True])
+@pytest.mark.sample(2)
 def test_copying_and_renaming_overwrite_nothing(page, s3, name, versioned):
     if versioned:
         s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
@@ -491,6 +492,7 @@ def test_a_move_can_skip_taken_names_and_keeps_their_sources(page, s3, name):
 
 
 @pytest.mark.parametrize("obstacle", [None, "OperationAborted", "PreconditionFailed", "NotImplemented"])
+@pytest.mark.sample(2)
 def test_a_large_object_is_moved_in_parts(page, s3, name, obstacle):
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
     source, target = ({"Bucket": name, "Key": key} for key in ("from/a", "to/a"))

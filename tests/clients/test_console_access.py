@@ -109,6 +109,7 @@ def test_a_user_from_its_making_to_its_deletion(page, store):
     expect(page.get_by_text("no users besides root")).to_be_visible()
 
 
+@pytest.mark.full
 def test_a_policy_reaches_a_user_by_way_of_a_group(page, store):
     anna = add_user(store, "anna")
     follow(page, "Policies")
@@ -230,12 +231,14 @@ def test_the_audit_log_is_filtered_and_paged(page, store):
 
 
 @pytest.mark.parametrize("store", [["--audit-syslog", "udp://127.0.0.1:9"]], indirect=True)
+@pytest.mark.full
 def test_without_a_file_the_last_lines_are_shown(page):
     search(page, "operation=PutObject", 1)
     expect(page.get_by_text("writes no audit file")).to_be_visible()
 
 
 @pytest.mark.parametrize("store", [[]], indirect=True)
+@pytest.mark.full
 def test_one_disk_and_no_audit_log_in_german(page):
     page.get_by_role("link", name="Deutsch").click()
     follow(page, "Audit-Log")

@@ -32,7 +32,6 @@ def user_arn(page, user):
     return re.search(r"arn:aws:iam::\w+:user/", page.content())[0] + user
 
 
-@pytest.mark.both_roles
 def test_a_bucket_with_a_lock_and_a_quota_and_its_usage(site, page, s3, name):
     go(page, "buckets")
     page.locator("summary", has_text="New bucket").click()
@@ -61,6 +60,7 @@ def test_a_bucket_with_a_lock_and_a_quota_and_its_usage(site, page, s3, name):
     put_many(s3, "records", ["c"])
 
 
+@pytest.mark.full
 def test_each_form_sets_what_it_says_and_saving_it_again_changes_nothing(page, s3, name):
     s3.create_bucket(Bucket="reports")
     report = {"Name": "all", "Bucket ARN": "arn:aws:s3:::reports"}

@@ -81,6 +81,7 @@ def is_spread(status):
     return spread and status["health"] == "healthy"
 
 
+@pytest.mark.full
 def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
     first, second, third = nodes
     status = wait_for(first, is_spread)

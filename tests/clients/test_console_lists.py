@@ -147,6 +147,7 @@ def test_buckets_have_sizes_owners_and_badges_and_can_be_searched_and_sorted(pag
     expect(page.locator(".empty")).to_have_text(f"No bucket name contains “{EVIL}”.")
 
 
+@pytest.mark.full
 def test_a_page_has_fifty_buckets_and_a_count_spans_several_listings(page, s3):
     names = [f"many-test-{number:02}" for number in range(52)]
     for name in names:
@@ -179,6 +180,7 @@ def test_the_public_badge_follows_the_policy_the_acl_and_block_public_access(pag
     assert badges(page, bucket) == ["public policy blocked"]
 
 
+@pytest.mark.full
 def test_missing_permissions_show_as_unknown(chromium, store, s3):
     keys = store.cluster.add_user("ben")
     store.client(keys).create_bucket(Bucket="bens-test")
@@ -376,6 +378,7 @@ def test_previews_run_no_scripts_and_names_stay_text(page, s3, bucket):
     [(DESK, ""), pytest.param(PHONE, "", marks=pytest.mark.full), (PHONE, "grid")],
     ids=["desk", "phone", "phone-grid"],
 )
+@pytest.mark.sample(2)
 def test_row_actions_and_the_download_of_a_selection(page, s3, bucket, viewport, view):
     put_many(s3, bucket, ["top/a ü+?", "top/a ü+?.bak", "top/b", "top/c/1", "top/c/2", "top/d/1"])
     page.set_viewport_size(viewport)
@@ -442,6 +445,7 @@ def test_uploads_show_their_total_progress_and_speed(page, bucket):
     expect(page.locator(".grid a.object")).to_have_text(["notes.txt", "song.mp3"])
 
 
+@pytest.mark.full
 def test_the_time_left_excludes_a_paused_upload(page, bucket):
     held = []
     page.route(re.compile("upload.*key=(film|song)"), lambda route: held.append(route))
@@ -494,6 +498,7 @@ def paste_commands(page, keys, directory):
 
 
 @pytest.mark.needs("aws")
+@pytest.mark.full
 def test_an_empty_store_shows_commands_that_work(request, chromium, tmp_path):
     store = start(request, tmp_path)
     with window(chromium, store.url) as page:

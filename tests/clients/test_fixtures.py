@@ -161,6 +161,7 @@ def test_the_shards_of_level_3_decode_without_any_one_disk(tmp_path, lost):
 
 
 @pytest.mark.parametrize("unpacked", [1, 3], indirect=True)
+@pytest.mark.sample(2)
 def test_older_data_gets_snapshots_and_backups_only_after_the_upgrade(unpacked, tmp_path_factory):
     level, store, ids = unpacked
     backup = store.directory / "backup"

@@ -66,6 +66,7 @@ def wait_until(condition):
 
 
 @pytest.mark.parametrize("disks", [1, 3])
+@pytest.mark.sample(2)
 def test_a_server_restarts_cleanly_on_another_port_while_another_cluster_has_its_old_one(start, disks):
     fixed = free_port()
     other = None

@@ -204,6 +204,7 @@ def by_tags(*keys):
     return {"And": {"Prefix": "", "Tags": tags}} if len(tags) > 1 else {"Tag": tags[0]}
 
 
+@pytest.mark.full
 def test_objects_end_by_their_tags(quick, short):
     quick.put_bucket_versioning(Bucket=short, VersioningConfiguration={"Status": "Enabled"})
     for key, tags in (("a", "a=1"), ("ab", "a=1&b=1&c=1"), ("other", "a=2&b=1"), ("none", "")):

@@ -3,6 +3,7 @@
 import pytest
 
 from expect import error
+from tools import put_keys
 
 KEYS = sorted(
     ["a", "a/", "a/b", "a//b", "a/b/c", "a0", "b/1", "b/2", "b/3/x", "b/3/y", "c+d", "c d", "é", "e\u0301", "z/\U0001f600", "Z"],
@@ -80,12 +81,9 @@ def test_max_keys_zero_is_an_empty_page_and_more_than_a_thousand_is_a_thousand(s
         s3.list_objects_v2(Bucket=full, ContinuationToken="not a token")
 
 
-def test_more_than_a_page_of_keys(s3, bucket):
-    from concurrent.futures import ThreadPoolExecutor
-
+def test_more_than_a_page_of_keys(service, s3, bucket):
     keys = [f"{number:05}" for number in range(1500)]
-    with ThreadPoolExecutor(16) as pool:
-        list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=b""), keys))
+    put_keys(service, bucket, keys)
     assert pages(s3.list_objects_v2, Bucket=bucket) == (keys, [], 2)
     first = s3.list_objects_v2(Bucket=bucket)
     assert (first["KeyCount"], first["IsTruncated"]) == (1000, True)

@@ -49,6 +49,7 @@ def log(store):
 
 
 @each_file
+@pytest.mark.sample(3)
 def test_a_new_cluster_encrypts_under_the_key_alone(store, tmp_path, text, misread):
     file = save(tmp_path / "keys", text)
     encrypt(store.start("--master-key-file", file), "of-server")
@@ -74,6 +75,7 @@ def old_store(store):
 
 
 @each_file
+@pytest.mark.sample(3)
 def test_an_upgraded_cluster_changes_to_the_key_without_a_restart(old_store, tmp_path, text, misread):
     store, file = old_store, save(tmp_path / "keys", text)
     server = store.start("--master-key-file", file)

@@ -13,6 +13,7 @@ import pytest
 
 from conftest import BINARY, Service
 from expect import error
+from tools import scaled
 
 ACCOUNT = "000000000000"
 
@@ -184,7 +185,7 @@ def test_what_is_set_by_one_gateway_holds_at_the_other_at_once(cluster, s3, buck
     ways = [Service(process.url, process.port, cluster.root, cluster) for process in (cluster.server, cluster.gateway)]
     s3.put_object(Bucket=bucket, Key="a", Body=b"a")
     public = statement(bucket, "Allow", "*", "s3:GetObject", "/*")
-    for _ in range(20):
+    for _ in range(scaled(4, 20)):
         for here, there in (ways, ways[::-1]):
             put(here.client(), bucket, public)
             assert stranger(there).get_object(Bucket=bucket, Key="a")["Body"].read() == b"a"
@@ -268,6 +269,7 @@ def test_a_key_of_the_signature_is_told_from_a_header(service, s3, bucket):
     assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == b"a"
 
 
+@pytest.mark.full
 def test_a_bucket_that_is_open_to_all_is_read_without_keys_by_the_usual_clients(service, s3, bucket, tmp_path):
     s3.put_object(Bucket=bucket, Key="folder/a", Body=b"bytes")
     put(s3, bucket, statement(bucket, "Allow", "*", ["s3:GetObject", "s3:ListBucket"], "", "/*"))

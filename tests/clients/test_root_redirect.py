@@ -81,6 +81,7 @@ def test_a_console_on_loopback_is_offered_only_there_and_keeps_tls(tmp_path):
 
 
 @pytest.mark.needs("chromium")
+@pytest.mark.full
 def test_chromium_reaches_the_login_page_from_every_root(service, start):
     port = free_port()
     console, split = f"http://127.0.0.1:{port}", start("--console-address", f"127.0.0.1:{port}")

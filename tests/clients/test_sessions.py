@@ -248,6 +248,7 @@ def test_a_web_identity_has_the_policies_that_its_token_names(with_provider, pro
             web_identity(with_provider, wrong)
 
 
+@pytest.mark.full
 def test_the_aws_cli_signs_in_by_a_web_identity_with_a_role(with_provider, provider, tmp_path):
     keys = with_provider.root
     iam = boto3.client(

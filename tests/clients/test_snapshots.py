@@ -55,6 +55,7 @@ def test_a_snapshot_keeps_its_contents_and_a_restore_can_be_undone(site, cairn, 
 
 
 @pytest.mark.needs("rclone")
+@pytest.mark.full
 def test_the_aws_cli_rclone_and_cairn_read_a_snapshot(cairn, b, rclone, tmp_path):
     before = fill(b)
     cairn("snapshot", "create", f"s3://{b}", "one")

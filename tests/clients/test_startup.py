@@ -205,6 +205,7 @@ def paste(server, directory, **variables):
 @pytest.mark.parametrize(
     "keys", ["generated", "saved", *(pytest.param(keys, marks=pytest.mark.full) for keys in ["variables", "files"])]
 )
+@pytest.mark.sample(2)
 def test_the_banners_commands_work_in_an_empty_directory(tmp_path, keys):
     arguments, variables = ["server", "it's data", *FREE_PORT], {}
     if keys == "saved":

@@ -192,6 +192,7 @@ def test_copies_appends_snapshots_and_forks_work_across_rules(site, b):
         assert [bucket[key] == body for key in keys] == [True] * 5
 
 
+@pytest.mark.full
 def test_coded_chunks_survive_a_lost_disk_and_return_from_a_backup(tmp_path):
     old, new = (restore_site.Site(tmp_path / name, disks) for name, disks in [("old", 4), ("new", 1)])
     body = letters(5 * MIB) + bytes(MIB) + random.Random(3).randbytes(MIB)

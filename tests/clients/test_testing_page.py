@@ -40,6 +40,7 @@ def client(variables):
     )
 
 
+@pytest.mark.full
 def test_boto3_retries_through_each_fault_under_the_fixture(tmp_path):
     (_, fixtures), (_, tests) = blocks(section(PAGE, "pytest"))
     (tmp_path / "conftest.py").write_text(fixtures)

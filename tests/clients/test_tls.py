@@ -133,6 +133,7 @@ def test_curl_with_the_certificate_and_not_without(nodes, bucket, tmp_path):
     assert run(*curl, url, ok=False).returncode == 60
 
 
+@pytest.mark.full
 def test_aws_with_a_ca_bundle_copies_small_and_large(nodes, bucket, tmp_path):
     environment = os.environ | {
         "AWS_ACCESS_KEY_ID": nodes.root.access_key,

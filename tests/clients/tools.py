@@ -5,9 +5,12 @@ import os
 import pathlib
 import random
 import subprocess
+import tempfile
 import time
 
 import pytest
+
+from conftest import BINARY
 
 
 def run(*command, env=None, ok=True, timeout=300):
@@ -45,6 +48,16 @@ def before_expiry(attempt):
             if time.time() < ends - 1:
                 raise
     return attempt(int(time.time()) + 60)
+
+
+def put_keys(service, bucket, keys):
+    """Stores many objects with `cairn cp`, which is ten times as fast as boto3. Each holds its key."""
+    with tempfile.TemporaryDirectory() as directory:
+        for key in keys:
+            path = pathlib.Path(directory, key)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(key)
+        run(BINARY, "cp", "-r", "--quiet", f"{directory}/", f"s3://{bucket}/", env=service.environment())
 
 
 def make_file(path: pathlib.Path, size: int, seed: int = 0) -> str:

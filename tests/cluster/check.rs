@@ -7,7 +7,7 @@ use super::Cluster;
 use crate::harness::{body, eventually, flip_byte, free_port, http};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupt_and_unreachable_copies_are_explained_found_and_repaired() {
+async fn in_full_corrupt_and_unreachable_copies_are_explained_found_and_repaired() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("checked").await;
@@ -103,7 +103,7 @@ async fn fsck_names_the_objects_of_lost_chunks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leaders_are_spread_over_the_nodes() {
+async fn in_full_leaders_are_spread_over_the_nodes() {
     let mut cluster = Cluster::first(&["--metadata-groups", "5"]).await;
     let metrics = format!("127.0.0.1:{}", free_port());
     cluster.add_node_with(&["--metrics", &metrics]).await;

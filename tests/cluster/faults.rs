@@ -44,7 +44,7 @@ async fn with_one_node_of_three_down_requests_succeed_and_with_two_they_fail_fas
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_disk_is_filled_again_as_a_new_one() {
+async fn in_full_a_wiped_disk_is_filled_again_as_a_new_one() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("wiped").await;
@@ -151,7 +151,7 @@ async fn in_full_a_node_that_is_drained_and_removed_under_load_fails_no_request(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_under_load_fails_no_request() {
+async fn in_full_a_rolling_restart_under_load_fails_no_request() {
     let mut cluster = Cluster::start(3, &[]).await;
     let workload = Workload::start(cluster.s3(), 5).await;
     for node in 0..3 {

@@ -100,7 +100,7 @@ async fn restore(running: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_restored_from_an_earlier_incarnation_neither_votes_nor_takes_data() {
+async fn in_full_a_disk_restored_from_an_earlier_incarnation_neither_votes_nor_takes_data() {
     restore(false).await;
 }
 

@@ -410,7 +410,7 @@ async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shards_survive_faults_under_load() {
+async fn in_full_shards_survive_faults_under_load() {
     run(Shape::Coded, scaled(&[Fault::FlippedBits], &SHORT_CODED[..]), 11, None).await;
 }
 

@@ -17,7 +17,7 @@ async fn put(cluster: &Cluster, number: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_http3_the_cluster_survives_a_killed_node_which_then_catches_up() {
+async fn in_full_over_http3_the_cluster_survives_a_killed_node_which_then_catches_up() {
     let mut cluster = Cluster::start(3, &["--rpc-http=3"]).await;
     assert!(cluster.addresses().iter().all(|address| UdpSocket::bind(address).is_err()), "nobody listens for QUIC");
     cluster.s3().create_bucket("things").await;

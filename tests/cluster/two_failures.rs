@@ -51,7 +51,7 @@ async fn lose_pair(cluster: &mut Cluster, workload: &Workload, pair: [usize; 2])
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_nodes_stay_linearizable_while_any_two_are_killed() {
+async fn in_full_five_nodes_stay_linearizable_while_any_two_are_killed() {
     let mut cluster = Cluster::start(5, &["--failures", "2", "--metadata-groups", "1"]).await;
     wait_for_voters(&cluster, 5, 2).await;
     status_with(&cluster.url(), &["survives the loss of any 2 nodes"]).await;

@@ -134,7 +134,7 @@ async fn the_only_copy_keeps_its_good_blocks_and_an_upload_of_the_same_bytes_rep
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_or_truncated_segment_is_shown_in_status_and_repaired() {
+async fn in_full_a_deleted_or_truncated_segment_is_shown_in_status_and_repaired() {
     // At full speed, a repair can begin and end between two polls of the status.
     let mut server = Server::start(3, &["--metadata-groups", "1", "--repair-rate", "256KiB"]).await;
     let s3 = server.s3();
@@ -219,7 +219,7 @@ async fn fsck_names_multipart_appended_and_noncurrent_objects_and_open_uploads()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_reports_lost_chunks_until_their_objects_are_deleted() {
+async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
     let (server, s3) = start(1).await;
     let (plain, parts) = (body(6, 100_000), body(7, 100_000));
     s3.put(BUCKET, "plain", plain.clone()).await;

@@ -98,7 +98,7 @@ async fn lose_pairs(pairs: &[[usize; 2]]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_outlast_the_chunks_of_two_directories_which_are_then_refilled() {
+async fn in_full_objects_outlast_the_chunks_of_two_directories_which_are_then_refilled() {
     lose_pairs(&[[1, 4]]).await;
 }
 

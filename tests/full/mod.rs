@@ -136,7 +136,7 @@ async fn in_full_small_objects_are_rejected_before_the_disks_are_full_and_space_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches_up() {
+async fn in_full_one_disk_that_is_full_to_the_last_byte_does_not_die_and_catches_up() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(mut disks) = mount(directory.path(), 1, 256) else { return };
     let small = disks.remove(0);

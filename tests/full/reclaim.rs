@@ -93,6 +93,6 @@ async fn a_disk_full_of_small_objects_is_empty_after_all_are_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn space_returns_although_every_file_keeps_some_small_objects() {
+async fn in_full_space_returns_although_every_file_keeps_some_small_objects() {
     fill_and_delete(|number| number.is_multiple_of(5)).await;
 }

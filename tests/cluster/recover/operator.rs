@@ -50,7 +50,7 @@ async fn draining_one_node_of_three_is_refused_and_finishes_when_forced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_both_sides() {
+async fn in_full_a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_both_sides() {
     let mut cluster = cluster().await;
     cluster.kill(0);
     let disk = disk(&cluster, 0);
@@ -73,7 +73,7 @@ async fn a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_is_not_ready_and_its_status_says_where_to_recover_even_after_a_restart() {
+async fn in_full_the_last_node_is_not_ready_and_its_status_says_where_to_recover_even_after_a_restart() {
     let mut cluster = cluster().await;
     let last = leader(&cluster).await;
     let others = [1, 2].map(|by| (last + by) % 3);
@@ -95,7 +95,7 @@ async fn the_last_node_is_not_ready_and_its_status_says_where_to_recover_even_af
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_running_nodes_that_lost_their_metadata_stay_members_through_a_recovery() {
+async fn in_full_two_running_nodes_that_lost_their_metadata_stay_members_through_a_recovery() {
     let mut cluster = cluster().await;
     let disks = cluster.status().await.expect("a status")["disks"].clone();
     for node in [1, 2] {

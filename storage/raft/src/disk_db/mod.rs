@@ -134,8 +134,12 @@ impl DiskDb {
         ];
         families.extend(column_families);
         let names: Vec<_> = families.iter().map(|(name, _)| *name).collect();
+        // Existing data is not compacted until there is known to be space. A new database has none, and enabling its
+        // compactions later would rewrite RocksDB's options file once for each family, which is half the cost of a start.
+        let is_new = !path.join("db").try_exists().map_err(io)?;
         let families = families.into_iter().map(|(name, mut options)| {
             bound_compactions(&mut options, reserve);
+            options.set_disable_auto_compactions(!is_new);
             ColumnFamilyDescriptor::new(name, options)
         });
         let db = DB::open_cf_descriptors(&database_options(write_buffers, reserve), path.join("db"), families)
@@ -153,7 +157,7 @@ impl DiskDb {
         let damage = Damage::load(path, &names);
         let (path, noted) = (path.to_owned(), AtomicU64::new(promised));
         let (noting, readers) = (Mutex::default(), Arc::new(Semaphore::new(READERS)));
-        let compacting = AtomicBool::new(false);
+        let compacting = AtomicBool::new(is_new);
         Ok(Arc::new(Self {
             disk,
             path,
@@ -221,7 +225,7 @@ impl DiskDb {
         self.writer.fail(why);
     }
 
-    /// Whether automatic compactions are enabled. They are off until [`DiskDb::set_compacting`] enables them.
+    /// Whether automatic compactions are enabled. Only a new database starts with them on.
     pub fn is_compacting(&self) -> bool {
         self.compacting.load(Ordering::Relaxed)
     }
@@ -429,13 +433,12 @@ fn log_options(cache: &Cache, reserve: u64) -> Options {
 }
 
 /// Limits a compaction's temporary output to half of the reserve, so that it cannot take the last free space from
-/// writers. Compactions stay off until [`DiskDb::set_compacting`] confirms that there is space.
+/// writers.
 fn bound_compactions(options: &mut Options, reserve: u64) {
     options.set_target_file_size_base(part_of(reserve, 32, 2 << 20..=64 << 20));
     options.set_blob_file_size(part_of(reserve, 8, 2 << 20..=64 << 20));
     options.set_max_bytes_for_level_base(base_level_bytes(reserve));
     options.set_max_compaction_bytes(max_compaction_bytes(reserve));
-    options.set_disable_auto_compactions(true);
 }
 
 fn base_level_bytes(reserve: u64) -> u64 {
