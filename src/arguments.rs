@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use cairn_cli_admin::check::{Explain, Scrub};
 use cairn_cli_admin::cluster::{Clock, Member, Quota};
+use cairn_cli_admin::declare::{Apply, Export};
 use cairn_cli_admin::fault::Fault;
 use cairn_cli_admin::gc::Gc;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
@@ -13,7 +14,6 @@ use cairn_cli_admin::storage_rules::Bucket;
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
 use cairn_cli_tools::bench::Bench;
-use cairn_cli_tools::declare::{Apply, Export};
 use cairn_cli_tools::import::Import;
 use clap::{Args, Parser, Subcommand};
 

@@ -26,10 +26,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_admin::{check, cluster, fault, gc, grants, history, identities, storage_rules, upgrade};
+use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{endpoint, shutdown};
-use cairn_cli_tools::{bench, declare, import};
+use cairn_cli_tools::{bench, import};
 use cairn_storage::types::Level;
 use futures::TryFutureExt;
 use futures::future::LocalBoxFuture;

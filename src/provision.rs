@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::body::{Body, Bytes};
-use cairn_cli_tools::declare::{Client, Converged, Declared, MAX_RESPONSE_LEN, STARTUP_ADDRESS, Transport, converge};
+use cairn_cli_admin::declare::{Client, Converged, Declared, MAX_RESPONSE_LEN, STARTUP_ADDRESS, Transport, converge};
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::middleware::Service;
 use cairn_gateway::origin::Peer;

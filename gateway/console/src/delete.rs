@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
+use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::listing::list;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{Document, can_carry};
 use http::Method;
 use maud::html;
 
-use super::call::Call;
 use super::language::{t, tf};
-use super::listing::list;
 use super::selection::{BATCH_DURATION, MAX_SELECTED, Selection};
 use super::{ConsoleRequest, Done, Page, form, link};
 

@@ -1,5 +1,6 @@
 //! Whether a bucket is public, as far as the logged-in user may know, and the badge that shows it.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::acl::Grantee;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::xml::Element;
@@ -7,7 +8,6 @@ use http::StatusCode;
 use maud::{Markup, html};
 
 use crate::ConsoleRequest;
-use crate::call::Call;
 use crate::language::t;
 
 /// Whether the bucket's policy or ACL allows anything to the public.

@@ -6,9 +6,7 @@
 //! on failure it gets the page again with the error.
 
 mod administration;
-mod archive;
 mod buckets;
-mod call;
 mod delete;
 mod editor;
 mod exposure;
@@ -17,7 +15,6 @@ mod formatting;
 mod frame;
 mod icons;
 pub mod language;
-mod listing;
 mod menu;
 mod object;
 mod objects;
@@ -32,13 +29,13 @@ mod usage;
 pub use self::frame::InMemory;
 
 use axum::body::Body;
+pub use cairn_gateway_console_calls::call::{ConsoleRequest, read_form};
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 
-pub use self::call::{ConsoleRequest, read_form};
 pub use self::form::CSRF_TOKEN;
 pub use self::frame::{asset, login, problem, redirect_page};
 use self::object::{copy, history};
@@ -65,7 +62,7 @@ async fn respond_unboxed(
     let reply = match (&head.method, path) {
         (&Method::GET | &Method::HEAD, "download") => transfer::download(&visit, &head.headers).await,
         (&Method::GET | &Method::HEAD, "preview") => transfer::preview(&visit, &head.headers).await,
-        (&Method::GET, "zip") => Box::pin(archive::download(&visit)).await,
+        (&Method::GET, "zip") => transfer::zip_folder(&visit).await,
         (&Method::POST, "zip") => zip_selection(&mut visit, head, body).boxed().await,
         (_, "upload") => transfer::upload(&visit, head, body).await,
         (&Method::GET | &Method::HEAD, _) => Ok(show(&visit, path).await),
@@ -113,7 +110,7 @@ async fn load_form(visit: &mut ConsoleRequest<'_>, head: &request::Parts, body: 
 
 async fn zip_selection(visit: &mut ConsoleRequest<'_>, head: &request::Parts, body: Body) -> Reply {
     load_form(visit, head, body).await?;
-    archive::download_selection(visit).await
+    transfer::zip_selection(visit).await
 }
 
 async fn post(visit: &mut ConsoleRequest<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {

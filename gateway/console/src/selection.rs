@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cairn_gateway_console_calls::listing::{decoded, list};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
@@ -9,7 +10,6 @@ use maud::{Markup, html};
 use super::form::{self, hidden};
 use super::formatting::size;
 use super::language::{t, tf, tn};
-use super::listing::{decoded, list};
 use super::{ConsoleRequest, Done, Page, link, values};
 use crate::language::grouped;
 

@@ -1,7 +1,9 @@
-//! Downloads, previews and uploads. User content is never served as a page of this host: it is either an attachment, or
-//! an image, video, audio file or PDF with a content type from a fixed list.
+//! Downloads, archives, previews and uploads. User content is never served as a page of this host: it is either an
+//! attachment, or an image, video, audio file or PDF with a content type from a fixed list.
 
 use axum::body::Body;
+use cairn_gateway_console_calls::archive::{self, Contents};
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::Code;
@@ -15,7 +17,8 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Response, request};
 
 use super::ConsoleRequest;
-use super::call::Call;
+use super::language::t;
+use super::selection::Selection;
 
 /// The kind of preview for an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +173,23 @@ pub(crate) async fn upload(visit: &ConsoleRequest<'_>, head: &request::Parts, bo
         }
     }
     visit.call(call).await
+}
+
+/// Streams the requested folder as a zip archive.
+pub(crate) async fn zip_folder(visit: &ConsoleRequest<'_>) -> Reply {
+    let folder = visit.param("folder");
+    zip(visit, Contents { bucket: visit.bucket()?, folder, prefixes: &[folder.to_owned()], keys: &[] }).await
+}
+
+/// Streams the posted selection as a zip archive.
+pub(crate) async fn zip_selection(visit: &ConsoleRequest<'_>) -> Reply {
+    let Selection { bucket, folder, keys, prefixes, .. } = &Selection::posted(visit)?;
+    zip(visit, Contents { bucket, folder, prefixes, keys }).await
+}
+
+async fn zip(visit: &ConsoleRequest<'_>, contents: Contents<'_>) -> Reply {
+    let too_many = t("There are too many objects for one archive. Download the subfolders one by one.");
+    archive::respond(visit, contents, too_many).await
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! Bucket usage page. It counts by listing, in batches; the form carries the running totals.
 
+use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::listing::{decoded, versions};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 
-use super::call::Call;
 use super::form::{self, hidden};
 use super::formatting::size;
 use super::language::{t, tf};
-use super::listing::{decoded, versions};
 use super::objects::tabs;
 use super::settings::quota;
 use super::{ConsoleRequest, Page, link, values};

@@ -3,6 +3,7 @@
 
 pub mod check;
 pub mod cluster;
+pub mod declare;
 pub mod fault;
 pub mod gc;
 pub mod grants;

@@ -1,17 +1,17 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use cairn_cli_client_arguments::{Patterns, limits};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::alias::{Alias, Aliases};
-use super::arguments::Patterns;
 use super::checksum::{Algorithm, Checksum, Crc64, Verifier};
 use super::entry::{Entry, Kind};
 use super::filter::Filter;
 use super::listing::{Entries, Pair, pair};
 use super::names::Names;
 use super::place::{Parsed, parse};
-use super::{download, limits, local, output, pipe, upload};
+use super::{download, local, output, pipe, upload};
 
 #[test]
 fn a_path_is_remote_by_its_scheme_or_its_alias() {

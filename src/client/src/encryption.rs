@@ -12,10 +12,10 @@ use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
+use cairn_cli_client_arguments::Secrets;
 use cairn_storage_base::text_file::{self, TextFile};
 use parking_lot::Mutex;
 
-use crate::arguments::Secrets;
 use crate::pipe::{self, Body};
 
 /// The user metadata that marks an object as encrypted; its value is `age`.

@@ -3,9 +3,9 @@
 use std::time::SystemTime;
 
 use anyhow::Result;
+use cairn_cli_client_arguments::{Bounds, Patterns};
 use globset::{GlobBuilder, GlobMatcher};
 
-use crate::arguments::{Bounds, Patterns};
 use crate::entry::{Entry, Kind};
 
 /// A compiled glob pattern, in which `*` stops at a slash and `**` does not.
@@ -80,14 +80,13 @@ impl Filter {
     }
 }
 
-impl Bounds {
-    pub fn hold(&self, entry: &Entry, now: SystemTime) -> bool {
-        let age = now.duration_since(entry.modified).unwrap_or_default();
-        self.older_than.is_none_or(|bound| age > *bound)
-            && self.newer_than.is_none_or(|bound| age < *bound)
+/// Returns whether the age and size of `entry` are within `bounds`.
+pub fn is_within(bounds: &Bounds, entry: &Entry, now: SystemTime) -> bool {
+    let age = now.duration_since(entry.modified).unwrap_or_default();
+    bounds.older_than.is_none_or(|bound| age > *bound)
+            && bounds.newer_than.is_none_or(|bound| age < *bound)
             // Delete markers and uploads have no size, so a size bound excludes them.
-            && (entry.kind == Kind::Object || self.larger.or(self.smaller).is_none())
-            && self.larger.is_none_or(|bound| entry.size > bound.as_u64())
-            && self.smaller.is_none_or(|bound| entry.size < bound.as_u64())
-    }
+            && (entry.kind == Kind::Object || bounds.larger.or(bounds.smaller).is_none())
+            && bounds.larger.is_none_or(|bound| entry.size > bound.as_u64())
+            && bounds.smaller.is_none_or(|bound| entry.size < bound.as_u64())
 }

@@ -2,7 +2,6 @@
 //! `transfer` moves one object, and only `s3` uses the SDK.
 
 mod alias;
-mod arguments;
 mod checksum;
 mod commands;
 mod download;
@@ -11,7 +10,6 @@ mod entry;
 mod environment;
 mod error;
 mod filter;
-mod limits;
 mod listing;
 mod local;
 mod names;
@@ -25,18 +23,18 @@ mod upload;
 mod watch;
 
 use anyhow::Result;
+use cairn_cli_client_arguments::{Alias, Common, WithCommon};
 use cairn_cli_common::shutdown::Shutdown;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 
-pub use self::arguments::Command;
-use self::arguments::{Common, WithCommon};
 use self::commands::copy::Verb;
 use self::commands::{buckets, copy, inspect, mirror, remove, share, sync};
 pub use self::output::Output;
 use self::output::status;
 use self::session::Session;
+pub use cairn_cli_client_arguments::Command;
 
 /// Runs a command, reports its errors, and returns the exit status.
 pub fn run(runtime: &Runtime, command: Command) -> u8 {
@@ -71,7 +69,7 @@ pub fn run(runtime: &Runtime, command: Command) -> u8 {
         Command::Mb(with) => in_session!(with, buckets::mb),
         Command::Rb(with) => in_session!(with, buckets::rb),
         Command::Alias(alias) => {
-            let out = Output::new(matches!(alias, arguments::Alias::List { json: true }), false, false);
+            let out = Output::new(matches!(alias, Alias::List { json: true }), false, false);
             out.end(commands::alias::run(&out, alias))
         }
     }

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use cairn_cli_client_arguments::ListingOptions;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt, future};
 
-use crate::arguments::ListingOptions;
 use crate::entry::{Entry, Kind, split_name};
 use crate::error::Missing;
 use crate::filter::{Filter, Glob};
@@ -34,12 +34,12 @@ impl Entry {
 
 pub type Entries<'a> = LocalBoxStream<'a, Result<Entry>>;
 
-impl ListingOptions {
-    pub fn listed(&self) -> Listed {
-        match (self.versions, self.incomplete) {
-            (true, _) => Listed::Versions,
-            (_, true) => Listed::Uploads,
-            _ => Listed::Objects,
+impl From<&ListingOptions> for Listed {
+    fn from(options: &ListingOptions) -> Self {
+        match (options.versions, options.incomplete) {
+            (true, _) => Self::Versions,
+            (_, true) => Self::Uploads,
+            _ => Self::Objects,
         }
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_client_arguments::Common;
 
 use crate::alias::{self, Aliases};
-use crate::arguments::Common;
 use crate::names::Names;
 use crate::output::Output;
 use crate::place::{Parsed, Place, parse};

@@ -7,11 +7,11 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_client_arguments::WriteOptions;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::arguments::WriteOptions;
 use crate::checksum::{Crc64, Mismatch};
 use crate::encryption::{Keys, MARK, PLAIN_SIZE};
 use crate::entry::Entry;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use cairn_cli_client_arguments::limits::{MAX_PART_SIZE, MAX_PARTS};
 use cairn_storage_base::durable;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
@@ -15,7 +16,6 @@ use tokio::task::JoinSet;
 use crate::checksum::{Algorithm, Checksum, Crc64, Mismatch};
 use crate::download::ranges;
 use crate::error::has_status;
-use crate::limits::{MAX_PART_SIZE, MAX_PARTS};
 use crate::local;
 use crate::pipe::{Body, PartSplitter};
 use crate::s3::{Attributes, Condition, Head, Object, Part};

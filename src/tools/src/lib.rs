@@ -1,6 +1,5 @@
-//! The commands that use a low-level S3 client instead of the AWS SDK: `cairn import`, `bench`, `apply` and `export`.
+//! The commands that use a low-level S3 client instead of the AWS SDK: `cairn import` and `cairn bench`.
 
 pub mod bench;
-pub mod declare;
 pub mod import;
 pub mod store;

@@ -41,10 +41,3 @@ impl Deref for Store {
         &self.0
     }
 }
-
-/// Returns `AWS_SESSION_TOKEN`, unless [`cairn_cli_common::endpoint::credentials`] uses the root user's keys, which
-/// have no session token.
-pub fn session_token() -> Option<String> {
-    let uses_root = ["CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY"].iter().all(|name| std::env::var(name).is_ok());
-    std::env::var("AWS_SESSION_TOKEN").ok().filter(|_| !uses_root)
-}

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use cairn_gateway_admin::api;
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
@@ -12,7 +13,6 @@ use serde_json::Value;
 
 use super::cluster::Unit;
 use super::{DECOMMISSION, ROOT_ONLY, admit, by_id, crumbs, input, items, number};
-use crate::call::Call;
 use crate::language::{t, tf, tn};
 use crate::{ConsoleRequest, Done, Page, form, link};
 

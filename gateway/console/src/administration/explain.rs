@@ -1,13 +1,13 @@
 //! Storage locations page: draws the output of `cairn explain`, with a row per disk and a column per chunk.
 
 use cairn_gateway_admin::api;
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::cluster::Unit;
 use super::{INSPECT_DATA, admit, by_id, crumbs, items, next_page, number, text};
-use crate::call::Call;
 use crate::formatting::size;
 use crate::language::{msg, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};

@@ -1,5 +1,6 @@
 //! Grants page: lists, creates and revokes grants through the API that `cairn grant` uses.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
@@ -7,7 +8,6 @@ use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::{heading, input, items, next_page, text};
-use crate::call::Call;
 use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, form, frame, link};

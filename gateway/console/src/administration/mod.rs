@@ -15,6 +15,7 @@ mod protection;
 mod summary;
 mod users;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gate::{self, Pass};
 use cairn_gateway_core::identity::ACCOUNT;
@@ -25,7 +26,6 @@ use http::Method;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::call::Call;
 use super::language::t;
 use super::{ConsoleRequest, Done, Page, form, frame, link};
 

@@ -1,13 +1,13 @@
 //! Overview page: health, capacity and traffic. Without `admin:ServerInfo` it shows only the user's number of buckets.
 
 use cairn_gateway_admin::api;
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::cluster::{self, Unit};
 use super::{SERVER_INFO, admit, by_id, is_allowed, items, number, plots, text};
-use crate::call::Call;
 use crate::formatting::size;
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, HOME, Page, link, quick_start};

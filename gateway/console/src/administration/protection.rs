@@ -1,11 +1,11 @@
 //! Backup and replication page: the last completed backup, and the backlog of each replicated bucket.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::{SERVER_INFO, admit, crumbs, items, number, text};
-use crate::call::Call;
 use crate::formatting::{duration, size, time};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Page, frame, link};

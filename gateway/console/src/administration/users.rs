@@ -1,6 +1,7 @@
 //! User pages for root and other authorized users, implemented with IAM actions. IAM cannot disable a user, so that
 //! goes through the admin API.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::Element;
 use http::Method;
@@ -11,7 +12,6 @@ use super::{
     ENABLE_USER, button, card, crumbs, delete_button, heading, input, is_allowed, keys, members, next_page, offers,
     paged,
 };
-use crate::call::Call;
 use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, link};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::xml::Element;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ConsoleRequest;
-use crate::call::Call;
 use crate::exposure::{Exposure, exposure, setting};
 
 /// Timeout for reading the settings, and again for counting. A metadata group that is down must not block the page.

@@ -3,12 +3,12 @@
 mod facts;
 mod table;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 use http::{HeaderName, HeaderValue, Method};
 use maud::html;
 
-use super::call::Call;
 use super::language::{t, tf};
 use super::settings::quota;
 use super::{ConsoleRequest, Done, Page, form, link, quick_start};

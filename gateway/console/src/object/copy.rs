@@ -4,6 +4,8 @@
 
 use std::time::Instant;
 
+use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::listing::list;
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::bucket_name::without_view;
@@ -13,10 +15,8 @@ use maud::html;
 
 use super::copy_parts::{Upload, part_len, size};
 use super::history;
-use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::language::{t, tf};
-use crate::listing::list;
 use crate::selection::{BATCH_DURATION, Selection};
 use crate::{ConsoleRequest, Done, Page, link};
 

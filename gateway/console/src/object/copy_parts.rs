@@ -1,6 +1,7 @@
 //! Copies objects that are too large for CopyObject. Each request does one UploadPartCopy, and the page carries the
 //! progress.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::copy_source::MAX_COPY_LEN;
@@ -12,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::copy::{header, keep_storage, with_source};
 use super::metadata;
 use crate::ConsoleRequest;
-use crate::call::Call;
 use crate::language::t;
 
 /// Returns the maximum bytes that one request copies. The form's `part-size` may lower this limit as far as S3's

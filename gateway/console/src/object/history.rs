@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::listing::{Versions, versions};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 use maud::{Markup, html};
 
 use super::{Shown, TEXT_LEN, copy, diff, folder_of};
-use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::formatting::{size, time};
 use crate::language::{t, tf};
-use crate::listing::{Versions, versions};
 use crate::objects::crumbs;
 use crate::{ConsoleRequest, Page, link};
 

@@ -1,13 +1,13 @@
 //! Form for editing an object's metadata. S3 changes metadata by copying the object onto itself.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::Element;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::copy;
 use crate::ConsoleRequest;
-use crate::call::Call;
 use crate::editor::Input::{Rows, Shown, Text};
 use crate::editor::{self, Field, insert, xml};
 use crate::language::msg;

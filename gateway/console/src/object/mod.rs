@@ -6,6 +6,7 @@ mod diff;
 pub(crate) mod history;
 mod metadata;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::auth::sign::{Unsigned, uri_encode};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
@@ -14,7 +15,6 @@ use http::{HeaderMap, Method, header};
 use maud::{Markup, html};
 use qrcodegen::{QrCode, QrCodeEcc};
 
-use super::call::Call;
 use super::editor::{self, xml};
 use super::formatting::{size, time};
 use super::language::{msg, t, tf};

@@ -1,5 +1,6 @@
 //! The folders and objects of one page, as a table or as a grid with image previews.
 
+use cairn_gateway_console_calls::listing::{Entry, Listed};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use maud::{Markup, html};
 
@@ -9,7 +10,6 @@ use crate::formatting::{size, time};
 use crate::icons::{self, Icon};
 use crate::language::{t, tf};
 use crate::link;
-use crate::listing::{Entry, Listed};
 use crate::menu::row_menu;
 use crate::page::is_past;
 use crate::transfer::{Kind, kind};

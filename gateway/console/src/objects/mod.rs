@@ -3,6 +3,7 @@
 
 mod entries;
 
+use cairn_gateway_console_calls::listing::{list, versions};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
@@ -11,7 +12,6 @@ use self::entries::Location;
 use super::formatting::time;
 use super::icons::{self, Icon};
 use super::language::{t, tf};
-use super::listing::{list, versions};
 use super::page::is_past;
 use super::{ConsoleRequest, HOME, Page, form, link};
 

@@ -1,6 +1,7 @@
 //! Counts what lifecycle rules would affect among the versions that the user may see, with the same [`Walk`] that
 //! applies the rules.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::{S3Error, unexpected};
 use cairn_gateway_protocol::operation::version_name;
 use cairn_storage_api::meta::lifecycle::{Calendar, Rule, Tag, Walk, common_prefix};
@@ -10,7 +11,6 @@ use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::now_ms;
 
 use crate::ConsoleRequest;
-use crate::call::Call;
 
 /// How many days ahead the second of the two counts looks. The first is for the present.
 pub(super) const LATER_DAYS: u64 = 30;

@@ -8,6 +8,7 @@ pub(crate) mod quota;
 mod storage;
 pub(crate) mod table;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::gate::{Pass, admit_by_minio};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -19,7 +20,6 @@ use http::Method;
 use maud::{Markup, html};
 
 use self::table::{SETTINGS, Setting, SettingKind};
-use super::call::Call;
 use super::editor::{self, xml};
 use super::exposure::{exposure, exposure_badge};
 use super::language::{t, tf};

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::gate::{Rehearsal, admit_to_identities};
 use cairn_gateway_core::identity::{ACCOUNT, Caller, Identity};
 use cairn_gateway_ops::bucket::put_bucket_policy::{check_block, validate};
@@ -15,7 +16,6 @@ use http::Method;
 use maud::{Markup, html};
 
 use super::{buttons, here};
-use crate::call::Call;
 use crate::language::{msg, t, tf};
 use crate::{ConsoleRequest, editor, form};
 

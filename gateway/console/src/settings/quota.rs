@@ -2,6 +2,7 @@
 
 use bytesize::ByteSize;
 use cairn_gateway_admin::api::quota;
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{Quota, Usage};
@@ -9,7 +10,6 @@ use http::Method;
 use maud::{Markup, html};
 
 use super::{admit, buttons, here};
-use crate::call::Call;
 use crate::language::{msg, t};
 use crate::{ConsoleRequest, form};
 

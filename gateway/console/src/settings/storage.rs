@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use cairn_gateway_admin::api::storage_rules::{self, Overview};
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, InvalidRule};
@@ -13,7 +14,6 @@ use maud::{Markup, html};
 use serde_json::json;
 
 use super::{admit, buttons, here};
-use crate::call::Call;
 use crate::language::{msg, t, tf};
 use crate::{ConsoleRequest, editor, form};
 

@@ -1,12 +1,12 @@
 //! Lists what has changed in a bucket since a snapshot or a time, and offers to restore or fork that point.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::bucket_name::of_view;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::{items, number, text};
-use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::formatting::size;
 use crate::language::{t, tf};

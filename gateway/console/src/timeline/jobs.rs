@@ -1,12 +1,12 @@
 //! Runs a restore or a fork one step per request, with a progress page in between.
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
 use super::{items, number, text};
-use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Done, Page, link};

@@ -4,12 +4,12 @@
 mod compare;
 mod jobs;
 
+use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use crate::call::Call;
 use crate::form::{self, hidden};
 use crate::formatting::{duration, size, time};
 use crate::language::{t, tf, tn};

@@ -3,13 +3,14 @@
 use std::io::{self, BufRead, IsTerminal, Read};
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_client_arguments as arguments;
 use cairn_storage_base::text_file;
 use serde_json::json;
 
 use crate::alias::{Alias, change, load};
 use crate::error::Missing;
 use crate::output::Output;
-use crate::{arguments, s3};
+use crate::s3;
 
 /// Runs `cairn alias`.
 pub fn run(out: &Output, command: arguments::Alias) -> Result<()> {

@@ -1,10 +1,10 @@
 //! `cairn mb` and `cairn rb`: create and remove buckets.
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_client_arguments::{Mb, Rb};
 use serde_json::json;
 
 use super::remove::{Guard, remove_all};
-use crate::arguments::{Mb, Rb};
 use crate::error::ErrorResponse;
 use crate::listing::{Query, list};
 use crate::place::Place;

@@ -4,11 +4,11 @@ use std::cell::OnceCell;
 use std::collections::HashSet;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_client_arguments::{Cat, Cp, WriteOptions};
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 
 use super::{check_no_overlap, each, overlap};
-use crate::arguments::{Cat, Cp, WriteOptions};
 use crate::filter::Filter;
 use crate::listing::{Query, Selection, Shape, select};
 use crate::place::Place;

@@ -4,12 +4,12 @@ use std::io::IsTerminal;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
+use cairn_cli_client_arguments::{Du, Find, Ls, Stat, Tree};
 use futures::{StreamExt, TryStreamExt, future};
 use serde_json::{Value, json};
 
-use crate::arguments::{Du, Find, Ls, Stat, Tree};
 use crate::entry::{Entry, Kind};
-use crate::filter::Filter;
+use crate::filter::{Filter, is_within};
 use crate::listing::{Entries, Query, Selection, list, select};
 use crate::output::{date, size};
 use crate::place::Place;
@@ -36,7 +36,7 @@ pub async fn ls(session: &Session, args: Ls) -> Result<()> {
         anyhow::ensure!(!args.recursive, "--recursive requires a bucket name");
         return buckets(session, &top.store).await;
     }
-    let query = Query { deep: args.recursive, browse: true, listed: args.which.listed(), ..Query::default() };
+    let query = Query { deep: args.recursive, browse: true, listed: Listed::from(&args.which), ..Query::default() };
     let Selection { folder, mut entries, .. } = select(session, &place, &query).await?;
     while let Some(entry) = entries.try_next().await? {
         let (time, what) = match entry.kind {
@@ -140,7 +140,7 @@ pub async fn find(session: &Session, args: Find) -> Result<()> {
     let (now, exact) = (SystemTime::now(), args.print0 && !std::io::stdout().is_terminal());
     while let Some(entry) = entries.try_next().await? {
         let path = folder.join(&entry.name).to_string();
-        match args.bounds.hold(&entry, now) {
+        match is_within(&args.bounds, &entry, now) {
             false => {}
             true if !exact => session.out.line(&path, &describe(&folder, &entry)),
             // A path with a NUL would be read as two paths, the second chosen by whoever wrote the object key.

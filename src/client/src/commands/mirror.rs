@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Error, Result, bail, ensure};
+use cairn_cli_client_arguments::Mirror;
 use futures::{StreamExt, TryStreamExt, future};
 
 use super::sync::{Comparison, Extra, Spool};
-use crate::arguments::Mirror;
 use crate::error::{ErrorResponse, Unreachable};
 use crate::output::printable;
 use crate::session::Session;

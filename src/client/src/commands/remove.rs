@@ -3,13 +3,13 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Error, Result, ensure};
+use cairn_cli_client_arguments::{Bounds, Rm, Undo};
 use futures::{StreamExt, TryStreamExt, future};
 use serde_json::json;
 
-use crate::arguments::{Bounds, Rm, Undo};
 use crate::entry::Kind;
 use crate::error::Missing;
-use crate::filter::{Filter, Glob};
+use crate::filter::{Filter, Glob, is_within};
 use crate::listing::{Entries, Query, Selection, Shape, select};
 use crate::place::Place;
 use crate::s3::{Condition, Listed, Object, Removal};
@@ -90,7 +90,7 @@ pub async fn rm(session: &Session, args: Rm) -> Result<()> {
         allowed || !args.which.versions,
         "--versions removes versions permanently; preview with --dry-run, then pass --force"
     );
-    let listed = if args.version_id.is_some() { Listed::Versions } else { args.which.listed() };
+    let listed = if args.version_id.is_some() { Listed::Versions } else { Listed::from(&args.which) };
     let (filter, version) = (Filter::new(&args.patterns)?, args.version_id);
     let query = Query { deep: args.recursive, listed, filter, version, ..Query::default() };
     let mut objects = Vec::new();
@@ -110,7 +110,7 @@ pub async fn rm(session: &Session, args: Rm) -> Result<()> {
     for object in objects {
         match select(session, &Place::Remote(object.clone()), &query).await {
             Ok(Selection { folder, entries, .. }) => {
-                let entries = entries.try_filter(|entry| future::ready(bounds.hold(entry, now))).boxed_local();
+                let entries = entries.try_filter(|entry| future::ready(is_within(bounds, entry, now))).boxed_local();
                 remove_all(session, &object.with_key(folder.path()), entries, guard, "remove").await?;
             }
             Err(error) if args.force && error.is::<Missing>() => {}
@@ -135,7 +135,7 @@ pub async fn undo(session: &Session, args: Undo) -> Result<()> {
     let (folder, now) = (object.with_key(folder.path()), SystemTime::now());
     let bounds = Bounds { newer_than: args.newer_than, older_than: None, larger: None, smaller: None };
     if shape == Shape::One && !args.recursive {
-        let current = entries.try_next().await?.filter(|current| bounds.hold(current, now));
+        let current = entries.try_next().await?.filter(|current| is_within(&bounds, current, now));
         let current = current
             .with_context(|| format!("{object} was not changed within that time (--newer-than); nothing to undo"))?;
         if let Some(etag) = current.etag {
@@ -143,8 +143,9 @@ pub async fn undo(session: &Session, args: Undo) -> Result<()> {
         }
         entries = futures::stream::iter([Ok(current)]).boxed_local();
     }
-    let markers = entries
-        .try_filter(|entry| future::ready(entry.latest && entry.kind == Kind::DeleteMarker && bounds.hold(entry, now)));
+    let markers = entries.try_filter(|entry| {
+        future::ready(entry.latest && entry.kind == Kind::DeleteMarker && is_within(&bounds, entry, now))
+    });
     remove_all(session, &folder, markers.boxed_local(), Guard::None, "undelete").await
 }
 

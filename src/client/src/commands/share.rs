@@ -3,13 +3,13 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_client_arguments::limits::MIN_PART_SIZE;
+use cairn_cli_client_arguments::{Secrets, Share};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
 use super::each;
-use crate::arguments::{Secrets, Share};
 use crate::encryption::Keys;
-use crate::limits::MIN_PART_SIZE;
 use crate::listing::{Query, select};
 use crate::output::date;
 use crate::place::Place;

@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Seek};
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_client_arguments::{Diff, Folders, Synchronize, WriteOptions};
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
 use super::remove::{Guard, remove_all};
 use super::{check_no_overlap, each};
-use crate::arguments::{Diff, Folders, Synchronize, WriteOptions};
 use crate::checksum::Checksum;
 use crate::entry::Entry;
 use crate::filter::Filter;

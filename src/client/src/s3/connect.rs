@@ -19,6 +19,7 @@ use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use aws_types::service_config::ServiceConfigKey;
+use cairn_cli_client_arguments::Common;
 use cairn_storage_base::text_file;
 use reqwest::Url;
 use tokio_rustls::rustls::RootCertStore;
@@ -27,7 +28,6 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::{Store, profiles};
 use crate::alias::Alias;
-use crate::arguments::Common;
 use crate::environment::variable;
 use crate::names::Names;
 use crate::output::Output;

@@ -11,12 +11,12 @@ use aws_sdk_s3::types::{
     ChecksumAlgorithm, ChecksumMode, ChecksumType, CompletedMultipartUpload, CompletedPart, MetadataDirective,
 };
 use bytes::Bytes;
+use cairn_cli_client_arguments::limits::MAX_PARTS;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Attributes, Condition, Head, Object, Part, size, time};
 use crate::checksum::{Algorithm, Checksum, Crc64};
 use crate::error::has_status;
-use crate::limits::MAX_PARTS;
 use crate::pipe::Buffer;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');

@@ -29,6 +29,13 @@ pub fn import_credentials() -> Result<(String, String)> {
     cairn_keys().or_else(aws_keys).context(NO_KEYS)
 }
 
+/// Returns `AWS_SESSION_TOKEN`, unless [`credentials`] uses the root user's keys, which
+/// have no session token.
+pub fn session_token() -> Option<String> {
+    let uses_root = ["CAIRN_ROOT_ACCESS_KEY", "CAIRN_ROOT_SECRET_KEY"].iter().all(|name| std::env::var(name).is_ok());
+    std::env::var("AWS_SESSION_TOKEN").ok().filter(|_| !uses_root)
+}
+
 /// Returns whether [`credentials`] uses AWS's variables.
 pub fn uses_aws_keys() -> bool {
     cairn_keys().is_none() && aws_keys().is_some()

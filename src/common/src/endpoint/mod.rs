@@ -20,7 +20,7 @@ use reqwest::{Certificate, Client, Url};
 use serde_json::Value;
 
 use self::environment::default_url;
-pub use self::environment::{LOCAL_URL, credentials, import_credentials, uses_aws_keys};
+pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
 
 /// Timeout for connecting, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

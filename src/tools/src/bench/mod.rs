@@ -75,7 +75,8 @@ async fn run_unboxed(args: Bench) -> Result<()> {
     let Endpoint { endpoint, connection, region, .. } = &args.endpoint;
     let region = region.clone().unwrap_or_else(|| "us-east-1".to_owned());
     let store = Store::new(endpoint, connection, cairn_cli_common::endpoint::credentials()?, region)?;
-    let store = Arc::new(store.with_session_token(crate::store::session_token().filter(|_| uses_aws_keys())));
+    let store =
+        Arc::new(store.with_session_token(cairn_cli_common::endpoint::session_token().filter(|_| uses_aws_keys())));
     // List the buckets to learn the region. Ignore errors, because a user who may not list buckets may still use one.
     drop(store.list_bucket_names().await);
     let name = format!("cairn-bench-{:016x}", rand::random::<u64>());

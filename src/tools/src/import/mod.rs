@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::endpoint::session_token;
 use cairn_cli_common::json::show;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -46,7 +47,7 @@ use self::plan::{Plan, copies, is_same, plan};
 use self::repair::Damage;
 use self::report::Report;
 use self::settings::Settings;
-use crate::store::{Product, S3Request, Store, code_of, is_throttled, session_token, status_of};
+use crate::store::{Product, S3Request, Store, code_of, is_throttled, status_of};
 
 /// Maximum number of problems that are reported individually.
 const MAX_REPORTED: usize = 100;

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
-use crate::store::{Backoff, ErrorResponse, code_of, is_throttled, status_of, with_md5};
+use cairn_gateway_remote::{Backoff, ErrorResponse, code_of, is_throttled, status_of, with_md5};
 
 /// Maximum size of a response, in bytes. The largest is the list of all policies.
 pub const MAX_RESPONSE_LEN: usize = 64 << 20;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, ensure};
 use bytes::{Bytes, BytesMut};
+use cairn_cli_common::endpoint::session_token;
 use cairn_cli_common::endpoint::{self, Endpoint};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 
 use super::client::{Client, MAX_RESPONSE_LEN, Transport};
-use crate::store::session_token;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 

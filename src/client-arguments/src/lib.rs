@@ -1,4 +1,8 @@
 //! Arguments of the S3 client commands. Doc comments on these types are the `--help` text and the man pages.
+//!
+//! They have a crate of their own because the parsers that clap derives are large, and need no optimization.
+
+pub mod limits;
 
 use std::path::PathBuf;
 
@@ -440,7 +444,7 @@ pub enum Alias {
 
 fn part_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>()?.as_u64();
-    let allowed = crate::limits::MIN_PART_SIZE..=crate::limits::MAX_PART_SIZE;
+    let allowed = limits::MIN_PART_SIZE..=limits::MAX_PART_SIZE;
     if allowed.contains(&size) { Ok(size) } else { Err("the part size must be from 5MiB to 5GiB".to_owned()) }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
 use cairn_gateway_protocol::lock::read_configuration;
 use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
+use cairn_gateway_remote::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
 use cairn_storage_api::meta::record::Versioning;
 use cairn_storage_base::types::BucketRules;
 use http::{Method, StatusCode};
@@ -18,7 +19,6 @@ use zeroize::Zeroizing;
 use super::client::{Call, Client};
 use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, PolicyState, Subresource};
 use super::section::join;
-use crate::store::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
 
 /// The admin API's lists. Each response has one of the fields.
 #[derive(Default, Deserialize)]

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_remote::{code_of, status_of};
 use cairn_storage_base::types::now_ms;
 use clap::Args;
 use futures::future::BoxFuture;
@@ -33,7 +34,6 @@ pub use self::client::{Client, MAX_RESPONSE_LEN, Transport};
 pub use self::model::Declared;
 pub use self::plan::Change;
 pub use self::startup::STARTUP_ADDRESS;
-use crate::store::{code_of, status_of};
 
 /// Maximum rounds of changes. More than one is needed only if another process changes the same things.
 const MAX_ROUNDS: u32 = 6;

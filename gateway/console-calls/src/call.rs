@@ -186,7 +186,7 @@ impl<'a> ConsoleRequest<'a> {
     }
 
     /// Returns the scheme and host of the S3 API, for display. Unlike [`Self::origin`], it is set for any request.
-    pub(crate) fn s3_url(&self) -> String {
+    pub fn s3_url(&self) -> String {
         if !self.origin.is_empty() {
             return self.origin.clone();
         }
@@ -269,7 +269,7 @@ impl<'a> ConsoleRequest<'a> {
 
     /// Like [`Self::read`], for the reads that annotate a page with sizes and badges. They are authorized as usual, but
     /// the audit log does not record them: the page's entry reports its main operation.
-    pub(crate) async fn read_unrecorded(&self, call: Call) -> Result<Element, S3Error> {
+    pub async fn read_unrecorded(&self, call: Call) -> Result<Element, S3Error> {
         let row = route(&call.method, &call.target, &call.headers)?;
         let request = Request { trail: Trail::default(), ..self.request(call) };
         let reply = dispatch(self.gateway, row, request).boxed().await;
@@ -337,7 +337,7 @@ impl<'a> ConsoleRequest<'a> {
     }
 
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
-    pub(crate) async fn history_unrecorded(&self, bucket: &str) -> Result<Value, S3Error> {
+    pub async fn history_unrecorded(&self, bucket: &str) -> Result<Value, S3Error> {
         let request = Request { trail: Trail::default(), ..self.request(Call::get(bucket, "")) };
         self.json(history::handle(self.gateway, request).boxed().await).await
     }

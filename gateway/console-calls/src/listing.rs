@@ -2,18 +2,18 @@
 
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::Element;
+use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
 
-use super::ConsoleRequest;
-use super::call::Call;
+use super::call::{Call, ConsoleRequest};
 
 /// Decodes a key or prefix. Listings are requested percent-encoded, because XML cannot represent every character.
-pub(crate) fn decoded(text: &str) -> String {
+pub fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// One page of a listing of the objects whose keys begin with a prefix.
-pub(super) struct Listed {
+pub struct Listed {
     /// The common prefixes up to the next slash.
     pub folders: Vec<String>,
     pub objects: Vec<Entry>,
@@ -21,7 +21,7 @@ pub(super) struct Listed {
     pub next: String,
 }
 
-pub(crate) struct Entry {
+pub struct Entry {
     pub key: String,
     pub size: u64,
     pub etag: String,
@@ -29,7 +29,17 @@ pub(crate) struct Entry {
 }
 
 /// Lists one page. Keys are grouped into folders at the next slash unless `deep` is set.
-pub(crate) async fn list(
+#[inline(never)]
+pub fn list<'a>(
+    visit: &'a ConsoleRequest<'_>,
+    bucket: &'a str,
+    prefix: &'a str,
+    page: (&'a str, usize, bool),
+) -> BoxFuture<'a, Result<Listed, S3Error>> {
+    Box::pin(list_unboxed(visit, bucket, prefix, page))
+}
+
+async fn list_unboxed(
     visit: &ConsoleRequest<'_>,
     bucket: &str,
     prefix: &str,
@@ -64,7 +74,7 @@ impl Entry {
 }
 
 /// A version of an object, or a delete marker.
-pub(super) struct ListedVersion {
+pub struct ListedVersion {
     pub key: String,
     pub version: String,
     pub is_current: bool,
@@ -74,7 +84,7 @@ pub(super) struct ListedVersion {
 }
 
 /// A page of the versions of all keys that begin with a prefix.
-pub(crate) struct Versions {
+pub struct Versions {
     /// The common prefixes, as in [`Listed`].
     pub folders: Vec<String>,
     pub past: Vec<ListedVersion>,
@@ -83,7 +93,17 @@ pub(crate) struct Versions {
 }
 
 /// Lists one page of versions, like [`list`].
-pub(crate) async fn versions(
+#[inline(never)]
+pub fn versions<'a>(
+    visit: &'a ConsoleRequest<'_>,
+    bucket: &'a str,
+    prefix: &'a str,
+    page: ((&'a str, &'a str), usize, bool),
+) -> BoxFuture<'a, Result<Versions, S3Error>> {
+    Box::pin(versions_unboxed(visit, bucket, prefix, page))
+}
+
+async fn versions_unboxed(
     visit: &ConsoleRequest<'_>,
     bucket: &str,
     prefix: &str,

@@ -13,6 +13,7 @@ use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use http::Response;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use parking_lot::Mutex;
@@ -22,11 +23,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
-use super::ConsoleRequest;
-use super::call::{Call, Detached};
-use super::language::t;
+use super::call::{Call, ConsoleRequest, Detached};
 use super::listing::{Entry, list};
-use super::selection::Selection;
 
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_LEN`] plus five copies of its object key.
@@ -44,31 +42,31 @@ fn take_share(arn: &str, len: u32) -> Result<OwnedSemaphorePermit, Code> {
     share.try_acquire_many_owned(len).map_err(|_| Code::SlowDown)
 }
 
-/// Lists the requested folder, and returns a response that streams it as a zip archive.
-///
-/// # Errors
-/// The errors of ListObjectsV2 and of the first GetObject; `InvalidRequest` for too many objects; `SlowDown`.
-pub(crate) async fn download(visit: &ConsoleRequest<'_>) -> Reply {
-    let folder = visit.param("folder");
-    respond(visit, (visit.bucket()?, folder), &[folder.to_owned()], &[]).await
+/// The objects that go into an archive.
+pub struct Contents<'a> {
+    pub bucket: &'a str,
+    /// Paths in the archive are relative to this folder.
+    pub folder: &'a str,
+    pub prefixes: &'a [String],
+    pub keys: &'a [String],
 }
 
-/// Like [`download`], for the posted selection.
+/// Lists `contents`, and returns a response that streams them as a zip archive.
 ///
 /// # Errors
-/// Also `NoSuchKey` if a selected object no longer exists.
-pub(crate) async fn download_selection(visit: &ConsoleRequest<'_>) -> Reply {
-    let Selection { bucket, folder, keys, prefixes, .. } = Selection::posted(visit)?;
-    respond(visit, (&bucket, &folder), &prefixes, &keys).await
+/// The errors of ListObjectsV2 and of the first GetObject; `NoSuchKey` if one of the keys does not exist;
+/// `InvalidRequest` with the message `too_many` if there are too many objects; `SlowDown`.
+#[inline(never)]
+pub fn respond<'a>(
+    visit: &'a ConsoleRequest<'_>,
+    contents: Contents<'a>,
+    too_many: &'static str,
+) -> BoxFuture<'a, Reply> {
+    Box::pin(respond_unboxed(visit, contents, too_many))
 }
 
-/// Streams the objects below `prefixes` and those named by `keys`, with paths relative to `folder`.
-async fn respond(
-    visit: &ConsoleRequest<'_>,
-    (bucket, folder): (&str, &str),
-    prefixes: &[String],
-    keys: &[String],
-) -> Reply {
+async fn respond_unboxed(visit: &ConsoleRequest<'_>, contents: Contents<'_>, too_many: &'static str) -> Reply {
+    let Contents { bucket, folder, prefixes, keys } = contents;
     let mut room = MEMORY_BUDGET.try_acquire().map_err(|_| Code::SlowDown)?;
     let mut share = take_share(visit.caller.arn(), 1)?;
     let (mut entries, mut next) = (Vec::new(), String::new());
@@ -82,10 +80,7 @@ async fn respond(
         }
         let len: usize = listed.objects.iter().map(|entry| ENTRY_LEN + 5 * entry.key.len()).sum();
         if room.num_permits() + len > USER_MEMORY_BUDGET {
-            return Err(S3Error::with(
-                Code::InvalidRequest,
-                t("There are too many objects for one archive. Download the subfolders one by one."),
-            ));
+            return Err(S3Error::with(Code::InvalidRequest, too_many));
         }
         share.merge(take_share(visit.caller.arn(), len as u32)?);
         room.merge(MEMORY_BUDGET.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
