@@ -1,5 +1,6 @@
 """Fixtures for the tests of `cairn ls`, `cp` and their kin: the command in a home of its own, and a proxy that meddles."""
 
+import contextlib
 import dataclasses
 import http.client
 import http.server
@@ -118,7 +119,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         for name, value in [*answer.headers.items(), ("Connection", "close")]:
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(answer.body)
+        # Some tests kill the client.
+        with contextlib.suppress(ConnectionError):
+            self.wfile.write(answer.body)
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = relay
 

@@ -60,6 +60,14 @@ def pytest_collection_modifyitems(config, items):
         kept = default_tier(items)
         config.hook.pytest_deselected(items=[item for item in items if item not in kept])
         items[:] = [item for item in items if item in kept]
+    start_long_files_first(items)
+
+
+def start_long_files_first(items):
+    """A worker runs a whole file, so a long one that starts late would leave the other workers idle."""
+    counts = collections.Counter(item.path for item in items)
+    slow = {item.path for item in items if item.get_closest_marker("slow")}
+    items.sort(key=lambda item: (item.path not in slow, -counts[item.path], item.path))
 
 
 def pytest_collection_finish():

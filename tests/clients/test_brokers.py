@@ -74,6 +74,7 @@ def histories(broker, bucket):
     return {key: list(history.values()) for key, history in found.items()}
 
 
+@pytest.mark.slow
 def test_events_arrive_in_order_and_wait_while_the_broker_is_down(broker, sender):
     sender.environment["CAIRN_EVENT_TOKENS"] = f"secure={PASSWORD}"
     s3, expected = sender.send_to(secure=broker.url(), plain=broker.url(login=LOGIN, tls=False)), {}

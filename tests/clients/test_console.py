@@ -159,6 +159,7 @@ def test_pages_and_the_filter_and_a_large_folder_moved_and_deleted(page, s3, nam
     expect(page.get_by_text("No objects yet.")).to_be_visible()
 
 
+@pytest.mark.full
 def test_a_dropped_folder_keeps_its_paths(page, s3, name, tmp_path):
     paths = ["alps/day 1/summit.txt", "alps/route.txt", "packing list.txt", "tickets.txt"]
     for path in paths:
@@ -305,6 +306,7 @@ def test_versions_are_compared_restored_and_removed(page, s3, name):
     expect(page.get_by_text("No objects yet.")).to_be_visible()
 
 
+@pytest.mark.full
 def test_tags_and_metadata_change_and_the_rest_stays(page, s3, name):
     kept = {"CacheControl": "no-cache", "StorageClass": "STANDARD_IA", "ServerSideEncryption": "aws:kms", "WebsiteRedirectLocation": "/b"}
     s3.put_object(Bucket=name, Key="a", Body=b"a", Metadata={"by": "me"}, Tagging="x%3Dy=", **kept)

@@ -74,6 +74,7 @@ def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, 
     expect(page.get_by_text("monday")).to_have_count(0)
 
 
+@pytest.mark.full
 def test_one_object_is_copied_back_and_usage_counts_what_history_keeps(page, s3, name):
     s3.put_object(Bucket=name, Key="key", Body=b"kept", Tagging="state=old")
     go(page, "history", bucket=name)

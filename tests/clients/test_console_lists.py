@@ -116,6 +116,7 @@ def badges(page, bucket):
     return row(page, bucket).locator(".badge").all_inner_texts()
 
 
+@pytest.mark.full
 def test_buckets_have_sizes_owners_and_badges_and_can_be_searched_and_sorted(page):
     go(page, "")
     page.get_by_role("searchbox").fill("TEAM")
@@ -261,6 +262,7 @@ def test_the_switch_recognizes_a_statement_by_its_content(page, s3, bucket):
     expect(page.get_by_text("public through another policy statement")).to_be_visible()
 
 
+@pytest.mark.full
 def test_turning_the_switch_off_keeps_other_resources(page, store, s3, bucket):
     put_many(s3, bucket, ["a", "site/a"])
     arn = f"arn:aws:s3:::{bucket}"
@@ -283,6 +285,7 @@ def test_turning_the_switch_off_keeps_other_resources(page, store, s3, bucket):
         expect(page.locator(".badge.public")).to_be_visible()
 
 
+@pytest.mark.full
 def test_the_settings_tile_shows_public_access_that_the_switch_does_not_recognize(page, s3, bucket):
     def tile_badges():
         go(page, "settings", bucket=bucket)
@@ -307,6 +310,7 @@ def test_the_switch_explains_block_public_access(page, s3, bucket, setting):
     assert badges(page, bucket) == []
 
 
+@pytest.mark.full
 def test_icons_and_a_grid_with_bounded_previews(page, s3):
     s3.create_bucket(Bucket="trips")
     icons = {
@@ -347,6 +351,7 @@ def test_icons_and_a_grid_with_bounded_previews(page, s3):
     expect(page.locator(".grid a.object")).to_have_text(["a"])
 
 
+@pytest.mark.full
 def test_the_grid_does_not_preview_encoded_images(page, s3, bucket):
     image = landscape("#bfdcef", "#55707f")
     s3.put_object(Bucket=bucket, Key="plain.png", Body=image)
@@ -421,6 +426,7 @@ def test_row_actions_and_the_download_of_a_selection(page, s3, bucket, viewport,
     expect(page.get_by_role("button", name="Create link")).to_be_in_viewport()
 
 
+@pytest.mark.full
 def test_uploads_show_their_total_progress_and_speed(page, bucket):
     held = {}
     for name in ["film", "song"]:

@@ -265,6 +265,7 @@ def test_the_status_states_the_scheme_and_the_tolerance(coded):
     assert "redundancy         4+2" in coded.command("config", "show")
 
 
+@pytest.mark.full
 def test_the_console_states_the_scheme_and_the_tolerance(coded, s3, bucket, chromium):
     put(s3, bucket, "k", MIB)
     coded.wait_for_forms(bucket, "k", ["4+2"])
@@ -321,6 +322,7 @@ def test_a_dry_run_and_a_declined_question_change_nothing(coded, s3, bucket):
     assert coded.command("config", "show", "--json")["redundancy"] == "4+2"
 
 
+@pytest.mark.slow
 def test_stored_data_is_converted_drained_and_converted_back(copies):
     s3 = copies.service.client()
     s3.create_bucket(Bucket="kept")

@@ -8,7 +8,7 @@ import pytest
 from conftest import BINARY
 from history import CHUNKED, KIB, MIB, Bucket, Site, write_tree
 from test_encryption import customer
-from tools import run, tree
+from tools import run, scaled, tree
 
 MANY = 100_000
 LAYOUTS = {"copies": (3, {}), "erasure": (4, {"CAIRN_REDUNDANCY": "2+2"})}
@@ -64,13 +64,14 @@ def add_private(site, bucket, directory):
 @pytest.mark.parametrize(
     ("layout", "encryption", "count"),
     [
-        ("erasure", "encrypted", 300),
+        ("erasure", "encrypted", scaled(100, 300)),
         pytest.param("erasure", "plain", 300, marks=pytest.mark.full),
         pytest.param("copies", "encrypted", 300, marks=pytest.mark.full),
         pytest.param("copies", "plain", 300, marks=pytest.mark.full),
         pytest.param("erasure", "encrypted", MANY, marks=[pytest.mark.full, pytest.mark.timeout(3600)]),
     ],
 )
+@pytest.mark.slow
 def test_a_snapshot_survives_garbage_collection_and_its_space_returns(site, tmp_path, layout, encryption, count):
     cairn, b, local = site.cairn, Bucket.create(site.s3), tmp_path / "local"
     if encryption == "encrypted":

@@ -84,6 +84,7 @@ def test_rclone_moves_many_files_at_once(server, tmp_path):
 
 
 @pytest.mark.needs("chromium")
+@pytest.mark.full
 def test_a_browser_with_other_cookies_logs_in_at_the_console(server):
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))

@@ -119,6 +119,7 @@ def fill(s3, bucket, keys, versioned):
 
 
 @pytest.mark.parametrize("bucket", ["flat", "versioned"])
+@pytest.mark.sample(2)
 def test_seaweedfs_is_taken_over_and_proved(stores, tmp_path, bucket):
     old, new = (store.service.client() for store in stores)
     fill(old, bucket, KEYS + ["log", "z"] * PAGE, bucket == "versioned")

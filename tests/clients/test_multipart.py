@@ -199,6 +199,7 @@ def test_an_object_of_parts_tells_its_parts(s3, bucket):
     assert [(part["PartNumber"], part["Size"]) for part in answer["ObjectParts"]["Parts"]] == [(2, PART), (4, 4)]
 
 
+@pytest.mark.full
 def test_an_upload_of_many_parts_completes_in_time(s3, bucket):
     body = data(PART, 1)
     upload = start(s3, bucket)

@@ -196,6 +196,7 @@ def test_a_second_backup_copies_only_new_chunks(site):
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT])
+@pytest.mark.sample(2)
 def test_an_interrupted_backup_is_not_listed_and_the_next_resumes(site, how):
     site.put(*"abcde")
     with stalled_backup(site, after=3) as (child, _):

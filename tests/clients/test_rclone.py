@@ -48,6 +48,7 @@ def test_copy_check_sync_and_purge(rclone, bucket, tmp_path):
     assert rclone("lsf", "-R", f"cairn:{bucket}").stdout == ""
 
 
+@pytest.mark.full
 def test_a_large_file_goes_up_in_parts_and_comes_back_in_streams(rclone, bucket, tmp_path):
     digest = make_file(tmp_path / "large", LARGE)
     rclone("copyto", "--s3-upload-cutoff", "16M", "--s3-chunk-size", "8M", tmp_path / "large", f"cairn:{bucket}/large")

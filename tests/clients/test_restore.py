@@ -118,6 +118,7 @@ def test_a_default_installation_returns_from_its_backup_and_the_key_file_alone(l
     assert site.cairn("key", "rotate", "--json")["sealed"] == 0, "all secrets are under the new cluster's key"
 
 
+@pytest.mark.full
 def test_another_node_joins_the_restored_one(lost, sites):
     secret = {"CAIRN_CLUSTER_SECRET": secrets.token_hex(32)}
     first = sites(1, **secret)
@@ -137,6 +138,7 @@ def test_another_node_joins_the_restored_one(lost, sites):
     assert second.s3.put_object(Bucket="locked", Key="held", Body=b"new")["VersionId"] > lost.later_version
 
 
+@pytest.mark.full
 def test_the_new_cluster_can_use_erasure_coding(lost, sites):
     site = sites(4)
     words = ["restore", *lost.repository.words, *site.disks]
@@ -300,6 +302,7 @@ def test_a_small_object_with_a_damaged_body_is_reported_and_not_counted_as_heale
     assert "s3://bucket/4" in refusal and "--bucket and --as" in refusal
 
 
+@pytest.mark.full
 def test_a_restored_cluster_can_be_backed_up_and_restored_again(lost, sites):
     first, second = sites(1), sites(1)
     first.offline("restore", *lost.repository.words, *first.disks)
@@ -315,6 +318,7 @@ def test_a_restored_cluster_can_be_backed_up_and_restored_again(lost, sites):
     assert [version["VersionId"] for version in second.s3.list_object_versions(Bucket="newer")["Versions"]] == versions
 
 
+@pytest.mark.slow
 def test_replication_is_disabled_after_a_restore_unless_it_is_kept(sites):
     target = sites(1).start("--metadata-groups", "1")
     keys = {"CAIRN_REPLICATION_KEYS": f"standby={target.root.access_key}:{target.root.secret_key}"}

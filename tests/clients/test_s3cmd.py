@@ -29,6 +29,7 @@ def test_put_and_get(s3cmd, bucket, tmp_path, size):
     assert sha256(tmp_path / "down") == digest
 
 
+@pytest.mark.full
 def test_ls_la_info_cp_and_del(s3cmd, bucket, tmp_path):
     make_file(tmp_path / "up", 1000)
     for name in ["a", "dir/b", "dir/c"]:

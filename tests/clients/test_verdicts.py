@@ -211,8 +211,16 @@ def outcome(subject, caller, effect, way):
     return True, effect.happened(attempt)
 
 
-@pytest.mark.parametrize("place", PLACES)
-@pytest.mark.parametrize("effect", EFFECTS.values(), ids=EFFECTS)
+@pytest.mark.parametrize(
+    ("effect", "place"),
+    [
+        pytest.param(
+            effect, place, id=f"{name}-{place}", marks=[] if name == "read" or place == "user" else pytest.mark.full
+        )
+        for name, effect in EFFECTS.items()
+        for place in PLACES
+    ],
+)
 def test_an_effect_on_an_object_has_the_policys_verdict_in_every_api(subject, effect, place):
     subject.bucket = unique("bucket").lower()
     assert subject.root.send("PUT", f"/{subject.bucket}", {"x-amz-object-ownership": effect.ownership}).status == 200

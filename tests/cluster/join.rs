@@ -29,7 +29,7 @@ async fn copies_and_voters_grow_to_three_as_nodes_join() {
 
 /// The objects are stored in the Raft log, so the leader has to send appends of the largest size.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
+async fn in_full_a_node_that_missed_megabytes_of_small_objects_catches_up() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("missed").await;
@@ -143,7 +143,7 @@ async fn nodes_come_back_in_any_order_and_at_other_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_moves_to_another_node_is_found_there() {
+async fn in_full_a_disk_that_moves_to_another_node_is_found_there() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("moves").await;

@@ -394,7 +394,7 @@ async fn fill(s3: &S3) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
+async fn in_full_after_each_fault_nothing_is_lost_stale_or_left_behind() {
     let long_run = setting("CAIRN_FAULT_ROUNDS");
     let seed = setting("CAIRN_FAULT_SEED").unwrap_or(11);
     let mut kinds = if long_run.is_some() || std::env::var_os("CAIRN_FAULT_KINDS").is_some() {

@@ -126,8 +126,9 @@ fn object_result(value: u64) -> Answer {
 #[test]
 fn no_read_is_stale_while_clocks_drift_within_the_bound() {
     let run = |seed| term(seed, MAX_DRIFT).unwrap_or_else(|who| panic!("seed {seed}: a stale read at the {who}"));
-    let served = (0..1000).map(run).fold([0; 2], |sum, served| [sum[0] + served[0], sum[1] + served[1]]);
-    assert!(served.iter().all(|reads| *reads > 100_000), "{served:?}");
+    let terms = cairn_storage_testing::scaled(250, 1000);
+    let served = (0..terms).map(run).fold([0; 2], |sum, served| [sum[0] + served[0], sum[1] + served[1]]);
+    assert!(served.iter().all(|reads| u64::from(*reads) > 100 * terms), "{served:?}");
 }
 
 #[test]

@@ -34,7 +34,7 @@ async fn assert_whole(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn draining_one_node_of_three_is_refused_and_finishes_when_forced() {
+async fn in_full_draining_one_node_of_three_is_refused_and_finishes_when_forced() {
     let mut cluster = cluster().await;
     let id = crate::cluster::old_disk::node_id(&disk(&cluster, 2));
     let refusal = cluster.command(&["node", "drain", &id]).await.expect_err("it is refused");

@@ -310,7 +310,7 @@ async fn chunks_past_the_known_ones_are_queried() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(cairn_storage_testing::scaled(16, 64)))]
     #[test]
     fn every_range_is_the_same_as_that_of_a_vector(
         lengths in prop::collection::vec(prop_oneof![1usize..3_000, 900_000usize..2_300_000], 1..6),

@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn exactly_one_node_forms_the_cluster_despite_delays_and_crashes() {
-        for seed in 0..4_000 {
+        for seed in 0..cairn_storage_testing::scaled(1_000, 4_000) {
             let random = &mut StdRng::seed_from_u64(seed);
             let nodes = random.random_range(2..=6);
             let mut world = World::new(nodes, random.random_range(nodes / 2 + 1..=nodes));

@@ -196,7 +196,7 @@ fn full_mesh_traffic(nodes: usize) -> usize {
 
 /// `CAIRN_HEARTBEAT_NODES` sets the size of the larger cluster.
 #[tokio::test(start_paused = true)]
-async fn the_traffic_of_a_node_does_not_grow_with_the_cluster() {
+async fn in_full_the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     let nodes = std::env::var("CAIRN_HEARTBEAT_NODES").map_or(100, |text| text.parse().unwrap());
     let (small, large) = (traffic(17).await, traffic(nodes).await);
     eprintln!("16 nodes: {} B/s", full_mesh_traffic(16));
