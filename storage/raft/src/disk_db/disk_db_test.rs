@@ -107,3 +107,16 @@ async fn writes_that_wait_together_share_an_fsync() {
     let syncs = db.statistics().syncs.load(Ordering::Relaxed) - before;
     assert!(syncs < 50, "{syncs}");
 }
+
+#[tokio::test]
+async fn only_a_new_database_starts_with_compactions_enabled() {
+    let dir = tempfile::tempdir().unwrap();
+    for is_new in [true, false] {
+        let db = try_open(disk(1), dir.path()).unwrap();
+        assert_eq!(db.is_compacting(), is_new);
+        let files = std::fs::read_dir(dir.path().join("db")).unwrap().map(|file| file.unwrap().path());
+        let newest = files.filter(|file| file.to_string_lossy().contains("/OPTIONS-")).max().unwrap();
+        let stored = std::fs::read_to_string(newest).unwrap();
+        assert_eq!(stored.matches(&format!("disable_auto_compactions={}", !is_new)).count(), db.names.len());
+    }
+}
