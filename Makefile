@@ -9,6 +9,8 @@ CARGO_DEV := scripts/cargo-dev
 DISKS ?= ./data/disk1 ./data/disk2 ./data/disk3
 # Where `make install` puts bin/cairn. rustup has put the default on the PATH, and it needs no root.
 PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
+# Some shells leave the tilde of PREFIX=~/DIR to the program.
+BIN := $(patsubst ~/%,$(HOME)/%,$(PREFIX)/bin)
 INSTALL ?= install
 
 .PHONY: run build install floor dev profiling test test-full test-rust test-clients fuzz deb dist book lint
@@ -21,8 +23,8 @@ build: deps-build
 	$(CARGO) build --release --locked
 
 install: build
-	$(INSTALL) -D -m 0755 "$(CAIRN)" "$(DESTDIR)$(PREFIX)/bin/cairn"
-	@case ":$$PATH:" in *":$(PREFIX)/bin:"*) ;; *) echo "Add $(PREFIX)/bin to your PATH." ;; esac
+	$(INSTALL) -D -m 0755 "$(CAIRN)" "$(DESTDIR)$(BIN)/cairn"
+	@case ":$$PATH:" in *":$(BIN):"*) ;; *) echo "Add $(BIN) to your PATH." ;; esac
 
 # The benchmarks belong to the package of the command line, which is otherwise not optimized.
 OPTIMIZED := --config profile.release.package.cairn.opt-level=3

@@ -44,7 +44,7 @@ pub enum StartError {
     SecretTooShort,
     #[error("{}: {message}", .path.display())]
     Directory { path: PathBuf, message: String },
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}; --rpc selects another address for the internal port")]
     Listen { address: String, source: std::io::Error },
     #[error("failed to start the metadata groups: {0}")]
     Metadata(String),
