@@ -68,7 +68,6 @@ def test_a_page_that_is_wrong_fails(text, home):
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.full
 def test_the_first_steps_work(variables, home):
     text = section("start.md", "Store and share a file") + section("start.md", "Look inside")
     follow(text, home, variables | {"CAIRN_ENDPOINT": variables["AWS_ENDPOINT_URL"]})

@@ -306,7 +306,6 @@ def test_versions_are_compared_restored_and_removed(page, s3, name):
     expect(page.get_by_text("No objects yet.")).to_be_visible()
 
 
-@pytest.mark.full
 def test_tags_and_metadata_change_and_the_rest_stays(page, s3, name):
     kept = {"CacheControl": "no-cache", "StorageClass": "STANDARD_IA", "ServerSideEncryption": "aws:kms", "WebsiteRedirectLocation": "/b"}
     s3.put_object(Bucket=name, Key="a", Body=b"a", Metadata={"by": "me"}, Tagging="x%3Dy=", **kept)

@@ -262,7 +262,6 @@ def test_the_switch_recognizes_a_statement_by_its_content(page, s3, bucket):
     expect(page.get_by_text("public through another policy statement")).to_be_visible()
 
 
-@pytest.mark.full
 def test_turning_the_switch_off_keeps_other_resources(page, store, s3, bucket):
     put_many(s3, bucket, ["a", "site/a"])
     arn = f"arn:aws:s3:::{bucket}"
@@ -380,10 +379,9 @@ def test_previews_run_no_scripts_and_names_stay_text(page, s3, bucket):
 
 @pytest.mark.parametrize(
     ("viewport", "view"),
-    [(DESK, ""), pytest.param(PHONE, "", marks=pytest.mark.full), (PHONE, "grid")],
+    [(DESK, ""), *(pytest.param(PHONE, view, marks=pytest.mark.full) for view in ["", "grid"])],
     ids=["desk", "phone", "phone-grid"],
 )
-@pytest.mark.sample(2)
 def test_row_actions_and_the_download_of_a_selection(page, s3, bucket, viewport, view):
     put_many(s3, bucket, ["top/a ü+?", "top/a ü+?.bak", "top/b", "top/c/1", "top/c/2", "top/d/1"])
     page.set_viewport_size(viewport)

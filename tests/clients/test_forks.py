@@ -20,7 +20,6 @@ def deny_reading(bucket, key):
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-@pytest.mark.sample(2)
 def test_a_fork_copies_no_chunk_and_outlives_its_source(site, s3, cairn, b, encrypted):
     if encrypted:
         b.encrypt()

@@ -118,8 +118,7 @@ def fill(s3, bucket, keys, versioned):
         s3.put_object(Bucket=bucket, Key=key, Body=os.urandom(8))
 
 
-@pytest.mark.parametrize("bucket", ["flat", "versioned"])
-@pytest.mark.sample(2)
+@pytest.mark.parametrize("bucket", [pytest.param("flat", marks=pytest.mark.full), "versioned"])
 def test_seaweedfs_is_taken_over_and_proved(stores, tmp_path, bucket):
     old, new = (store.service.client() for store in stores)
     fill(old, bucket, KEYS + ["log", "z"] * PAGE, bucket == "versioned")

@@ -203,9 +203,8 @@ def paste(server, directory, **variables):
 
 @pytest.mark.needs("rclone", "curl")
 @pytest.mark.parametrize(
-    "keys", ["generated", "saved", *(pytest.param(keys, marks=pytest.mark.full) for keys in ["variables", "files"])]
+    "keys", ["generated", *(pytest.param(keys, marks=pytest.mark.full) for keys in ["saved", "variables", "files"])]
 )
-@pytest.mark.sample(2)
 def test_the_banners_commands_work_in_an_empty_directory(tmp_path, keys):
     arguments, variables = ["server", "it's data", *FREE_PORT], {}
     if keys == "saved":

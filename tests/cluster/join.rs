@@ -29,7 +29,7 @@ async fn copies_and_voters_grow_to_three_as_nodes_join() {
 
 /// The objects are stored in the Raft log, so the leader has to send appends of the largest size.
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_a_node_that_missed_megabytes_of_small_objects_catches_up() {
+async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("missed").await;

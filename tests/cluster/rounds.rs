@@ -8,7 +8,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use cairn_storage_testing::scaled;
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -394,7 +393,7 @@ async fn fill(s3: &S3) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_after_each_fault_nothing_is_lost_stale_or_left_behind() {
+async fn after_each_fault_nothing_is_lost_stale_or_left_behind() {
     let long_run = setting("CAIRN_FAULT_ROUNDS");
     let seed = setting("CAIRN_FAULT_SEED").unwrap_or(11);
     let mut kinds = if long_run.is_some() || std::env::var_os("CAIRN_FAULT_KINDS").is_some() {
@@ -411,7 +410,7 @@ async fn in_full_after_each_fault_nothing_is_lost_stale_or_left_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_shards_survive_faults_under_load() {
-    run(Shape::Coded, scaled(&[Fault::FlippedBits], &SHORT_CODED[..]), 11, None).await;
+    run(Shape::Coded, &SHORT_CODED, 11, None).await;
 }
 
 /// Runs `long_run` rounds with faults of these `kinds`, or else one short round of each kind.

@@ -219,7 +219,7 @@ async fn fsck_names_multipart_appended_and_noncurrent_objects_and_open_uploads()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
+async fn status_reports_lost_chunks_until_their_objects_are_deleted() {
     let (server, s3) = start(1).await;
     let (plain, parts) = (body(6, 100_000), body(7, 100_000));
     s3.put(BUCKET, "plain", plain.clone()).await;

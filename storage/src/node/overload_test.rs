@@ -38,7 +38,7 @@ async fn stall(node: &Node, signer: &Signer, disk: DiskId, number: usize) -> Tcp
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_full_stalled_chunk_uploads_leave_a_node_up_and_trigger_no_scan() {
+async fn stalled_chunk_uploads_leave_a_node_up_and_trigger_no_scan() {
     let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     let first = Node::start(options(dirs[0].path(), 1)).await.unwrap();
     let join = NodeOptions {

@@ -154,7 +154,7 @@ async fn a_process_that_was_cut_off_catches_up_by_a_snapshot_over_the_wire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_full_a_lagging_replica_catches_up_with_one_snapshot_during_writes() {
+async fn a_lagging_replica_catches_up_with_one_snapshot_during_writes() {
     let small = Settings { log_bytes: 2 << 20, log_entries: 4, log_cache_bytes: 1 << 20, ..settings() };
     let mut network = Network::formed(small).await;
     for number in 0..320 {
