@@ -44,7 +44,6 @@ pub struct Cluster {
     pub gateway: Gateway,
     pub caller: Caller,
     backend: Arc<Backend>,
-    _dir: TempDir,
 }
 
 /// An operation's response.
@@ -74,6 +73,7 @@ impl Cluster {
             issued_ms: Mutex::new(0),
             pause: Mutex::new(None),
             disks: Default::default(),
+            _directory: dir,
         });
         let client = Client::new(backend.clone(), backend.clone());
         let data = DataPath::new(client.clone(), DataSettings::default());
@@ -96,7 +96,7 @@ impl Cluster {
             created_ms: 0,
         };
         root(RootCommand::AddUser { user: user.clone() }).await.unwrap().unwrap();
-        let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), backend, _dir: dir };
+        let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), backend };
         cluster.send("PUT", "/bucket", &[], "").await.unwrap();
         cluster
     }
@@ -204,6 +204,8 @@ struct Backend {
     issued_ms: Mutex<u64>,
     pause: Mutex<Option<Arc<Barrier>>>,
     disks: [Arc<Disk>; 3],
+    /// Dropped after the database, which background tasks may keep open for longer than the test.
+    _directory: TempDir,
 }
 
 #[derive(Default)]

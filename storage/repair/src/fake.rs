@@ -385,3 +385,28 @@ impl World for Fake {
         0
     }
 }
+
+/// The temporary directory of a chunk store. The threads of a dropped store may still create files, so the removal is
+/// repeated until it succeeds.
+pub struct StoreDirectory(tempfile::TempDir);
+
+impl StoreDirectory {
+    pub fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    pub fn path(&self) -> &std::path::Path {
+        self.0.path()
+    }
+}
+
+impl Drop for StoreDirectory {
+    fn drop(&mut self) {
+        for _ in 0..100 {
+            if std::fs::remove_dir_all(self.path()).is_ok() {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+}

@@ -299,13 +299,13 @@ mod tests {
     use cairn_storage_chunk::Options;
 
     use super::*;
-    use crate::fake::{Fake, disk_id};
+    use crate::fake::{Fake, StoreDirectory, disk_id};
 
     const CHUNKS: u8 = 20;
 
     /// Scrubs a disk after applying `harm`. Returns the reported chunks and the time elapsed on the paused clock.
     async fn scrub_after(harm: impl FnOnce(&SimDisk)) -> (Vec<[u8; 32]>, Duration) {
-        let (dir, disk, world) = (tempfile::tempdir().unwrap(), SimDisk::new(1), Fake::new(1));
+        let (dir, disk, world) = (StoreDirectory::new(), SimDisk::new(1), Fake::new(1));
         let options = Options { reserve_bytes: 0, segments: Some(Arc::new(disk.clone())), ..Options::default() };
         let store = ChunkStore::open(dir.path(), options).unwrap();
         for number in 0..CHUNKS {

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use cairn_storage_chunk as chunk;
 
 use super::*;
-use crate::fake::{Fake, GRACE_MS, disk_id};
+use crate::fake::{Fake, GRACE_MS, StoreDirectory, disk_id};
 
 struct Setup {
     world: Arc<Fake>,
     walk: DiskScan,
     /// How far the disk's clock is ahead, milliseconds.
     ahead_ms: Arc<AtomicU64>,
-    _directory: tempfile::TempDir,
+    _directory: StoreDirectory,
 }
 
 fn setup(disks: u8) -> Setup {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = StoreDirectory::new();
     let ahead_ms = Arc::<AtomicU64>::default();
     let ahead = ahead_ms.clone();
     let options = chunk::Options {

@@ -13,21 +13,22 @@ use super::test_cluster::{Cluster, disk_id, table};
 use super::*;
 use crate::World;
 use crate::collect::collect_step;
+use crate::fake::StoreDirectory;
 use crate::hints::Hints;
 use crate::scrub::has_stripe_mismatch;
 
 struct Rig {
     cluster: Arc<Cluster>,
     disk: RangeDisk,
-    directory: tempfile::TempDir,
+    directory: StoreDirectory,
 }
 
 impl Rig {
     fn new() -> Self {
-        Self::open(Cluster::new(), tempfile::tempdir().unwrap())
+        Self::open(Cluster::new(), StoreDirectory::new())
     }
 
-    fn open(cluster: Arc<Cluster>, directory: tempfile::TempDir) -> Self {
+    fn open(cluster: Arc<Cluster>, directory: StoreDirectory) -> Self {
         let options = Options { reserve_bytes: 0, segment_len: 16 << 20, ..Options::default() };
         let store = ChunkStore::open(directory.path(), options).unwrap();
         let (world, id) = (cluster.clone(), disk_id(1));

@@ -18,8 +18,8 @@ use cairn_storage_chunk::{ChunkStore, Options};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use tempfile::TempDir;
 
+use crate::fake::StoreDirectory;
 use crate::{Pace, RangeProgress, World};
 
 type Reply<'a, T> = BoxFuture<'a, Result<T, DiskError>>;
@@ -38,7 +38,7 @@ pub struct Disk {
     pub reads: AtomicU64,
     pub puts: AtomicU64,
     map: Arc<Mutex<Arc<ClusterMap>>>,
-    _directory: TempDir,
+    _directory: StoreDirectory,
 }
 
 pub struct Cluster {
@@ -62,7 +62,7 @@ impl Fixture {
         let map = ClusterMap { disks: (0..disks).map(entry).collect(), groups, ..ClusterMap::default() };
         let map = Arc::new(Mutex::new(Arc::new(map)));
         let open = |at| {
-            let directory = tempfile::tempdir().unwrap();
+            let directory = StoreDirectory::new();
             let options = Options { reserve_bytes: 0, segment_len: 16 << 20, ..Options::default() };
             let store = ChunkStore::open(directory.path(), options).unwrap();
             store.start_worklists().unwrap();
