@@ -50,7 +50,12 @@ async fn nodes_with_and_without_a_replica_batch_their_lookups_to_the_leader_and_
     let leader = AtomicUsize::new(0);
     eventually("all others batch to the leader", async || {
         for node in &nodes {
-            assert_eq!(lookups(node, bucket).await, after);
+            // After a timeout, a node probes the leader with one lookup. On a busy machine, further ones would delay that
+            // probe until it timed out too.
+            assert_eq!(node.client().query(GROUP, lookup(bucket, 7).into()).await.unwrap(), after[7]);
+            if leads(node) || node.view.inner.remote.batched_to(GROUP).is_some() {
+                assert_eq!(lookups(node, bucket).await, after);
+            }
         }
         let Some(at) = nodes.iter().position(leads) else { return false };
         leader.store(at, Relaxed);
