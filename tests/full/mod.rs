@@ -6,6 +6,7 @@ mod reclaim;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -190,13 +191,18 @@ fn fill_file_system(path: &Path) {
 /// Allocates a file that takes all free space except `left` bytes.
 pub fn take_space(path: &Path, left: u64) {
     let file = File::create(path).expect("a file");
-    let room = rustix::fs::fstatvfs(&file).expect("its file system");
-    let mut free = (room.f_bavail * room.f_frsize).saturating_sub(left);
+    let available = || {
+        let space = rustix::fs::fstatvfs(&file).expect("its file system");
+        let own = file.metadata().expect("its size").blocks() * 512;
+        (space.f_bavail * space.f_frsize + own).saturating_sub(left)
+    };
+    let mut free = available();
     while free > 0
         && let Err(error) = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, free)
     {
         assert_eq!(error, rustix::io::Errno::NOSPC);
-        free = free.saturating_sub(4096);
+        // The server may have taken space meanwhile, and each failed attempt is slow.
+        free = free.saturating_sub(4096).min(available());
     }
 }
 
