@@ -119,6 +119,8 @@ async fn new_pieces_are_collected_or_checked_for_placement_without_a_scan() {
         until(|| !garbage.iter().any(|id| rig.has(*id)) && rig.listed(Worklist::New).is_empty()).await;
         assert_eq!(rig.listed(Worklist::Placement), [incomplete[0], incomplete[1], misplaced]);
         assert!(kept.iter().all(|id| rig.has(*id)) && rig.listed(Worklist::Garbage).is_empty());
+        // The count follows the deletion.
+        until(|| rig.disk.walk.status(0).freed_bytes >= 20_000).await;
         assert_eq!((rig.scanned(), rig.disk.walk.status(0).freed_bytes), (0, 20_000));
         rig.disk.progress.placement_work.notified().now_or_never().unwrap();
     })
