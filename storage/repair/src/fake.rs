@@ -401,6 +401,7 @@ impl StoreDirectory {
 }
 
 impl Drop for StoreDirectory {
+    #[allow(clippy::disallowed_methods, reason = "a destructor cannot await, and the test has ended")]
     fn drop(&mut self) {
         for _ in 0..100 {
             if std::fs::remove_dir_all(self.path()).is_ok() {
