@@ -12,7 +12,7 @@ const DECLARED_BYTES: u64 = 1 << 30;
 const BOUND_BYTES: u64 = 1 << 30;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_hundred_uploads_of_a_gibibyte_at_once_stay_under_a_gibibyte() {
+async fn in_full_two_hundred_uploads_of_a_gibibyte_at_once_stay_under_a_gibibyte() {
     let server = Server::start(3, &["--gc-grace", "5s"]).await;
     let s3 = server.s3();
     s3.create_bucket("many").await;

@@ -92,6 +92,7 @@ def test_nobody_has_logs_put_where_he_may_put_nothing(s3, store):
         theirs.put_bucket_logging(Bucket="annas", BucketLoggingStatus={"LoggingEnabled": target})
 
 
+@pytest.mark.full
 def test_target_grants_open_the_logs_and_a_line_says_where_an_acl_was_needed(s3, store):
     user = store.cairn(store.service, "user", "add", "reader")
     theirs = store.service.client(Keys(user["access_key"], user["secret_key"]))

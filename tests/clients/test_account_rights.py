@@ -223,6 +223,7 @@ def state(account, t):
 
 
 @pytest.mark.parametrize("effect", EFFECTS, ids=[f"{effect[0]}-{effect[1]}" for effect in EFFECTS])
+@pytest.mark.sample(3)
 def test_an_effect_has_one_verdict_in_every_api(account, actor, effect):
     iam_action, admin_action, entity, *calls = f"iam:{effect[0]}", f"admin:{effect[1]}", *effect[2:]
     calls = {api: call for api, call in zip(["IAM", "MinIO", "Cairn"], calls, strict=True) if call}

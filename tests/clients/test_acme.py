@@ -132,6 +132,7 @@ def test_http_01_and_a_renewal_before_the_expiry_that_ends_no_connection(site):
     assert site.log("pebble").count("Added order") == 2
 
 
+@pytest.mark.full
 def test_failures_are_logged_with_their_cause_and_tried_again_ever_later(site):
     def failures():
         return [line for line in site.log("gateway").splitlines() if "an ACME order failed" in line]

@@ -49,7 +49,10 @@ class Sender(Store):
         return next((queue["waiting"] for queue in queues if queue["target"].startswith(f"{name}:")), None)
 
 
-@pytest.fixture(scope="module", params=[Nats, JetStream, Mosquitto, Redis, PostgreSql, RabbitMq, pytest.param(Kafka, marks=pytest.mark.full)])
+SLOW_TO_START = [pytest.param(broker, marks=pytest.mark.full) for broker in [RabbitMq, Kafka]]
+
+
+@pytest.fixture(scope="module", params=[Nats, JetStream, Mosquitto, Redis, PostgreSql, *SLOW_TO_START])
 def broker(request):
     with request.param.running() as broker:
         yield broker

@@ -99,6 +99,7 @@ def test_the_checksum_of_the_whole_is_made_of_those_of_the_parts(s3, bucket, alg
 
 
 @pytest.mark.parametrize("algorithm", COMPOSITE)
+@pytest.mark.sample(2)
 def test_a_composite_checksum_is_of_the_checksums(s3, bucket, algorithm):
     bodies = [BODY * 40, b"tail"]
     name = f"Checksum{algorithm}"

@@ -11,6 +11,7 @@ import functools
 import pathlib
 import re
 
+import pytest
 from conftest import BINARY
 from tools import run
 
@@ -112,6 +113,7 @@ def untested(tree, units):
     return missing
 
 
+@pytest.mark.full
 def test_every_command_and_flag_is_run_by_a_test():
     python = {path.stem: path.read_text() for path in TESTS.rglob("*.py") if path.stem != __name__}
     helpers = {name: source for name, source in python.items() if name.startswith("test_")}

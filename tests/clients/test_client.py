@@ -6,6 +6,7 @@ import select
 import termios
 from pathlib import Path
 
+import pytest
 import requests
 
 from conftest import Process, free_port
@@ -88,6 +89,7 @@ def test_ls_du_find_and_tree(cairn, b):
     assert cairn("tree", b, "-d", 2).decode() == f"{b}/\n├── a\n├── d/\n│   ├── e/\n│   └── g\n└── h/\n    └── i.txt\n"
 
 
+@pytest.mark.full
 def test_listings_and_removals_go_past_the_first_page(service, cairn, b, s3):
     s3.put_bucket_versioning(Bucket=b.name, VersioningConfiguration={"Status": "Enabled"})
     keys = [f"k +{number:04}" for number in range(1005)]

@@ -63,6 +63,7 @@ def send(service, keys, method, target, headers=None, session=requests):
 
 
 @pytest.mark.parametrize("key", KEYS)
+@pytest.mark.sample(4)
 def test_a_key_allows_no_operation_that_does_not_use_it(service, s3, bucket, guest, key):
     parameter, headers, users = KEYS[key]
     s3.put_object(Bucket=bucket, Key="KEY", Body=b"secret")

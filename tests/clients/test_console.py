@@ -114,6 +114,7 @@ def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, s
         expect(page.locator("html[lang=en] main")).to_contain_text("Upload files")
 
 
+@pytest.mark.full
 def test_an_upload_and_a_deletion_by_keyboard_alone(page, s3, name):
     def reach(control, key):
         control.wait_for()
@@ -136,6 +137,7 @@ def test_an_upload_and_a_deletion_by_keyboard_alone(page, s3, name):
     assert keys(s3, name) == []
 
 
+@pytest.mark.full
 def test_pages_and_the_filter_and_a_large_folder_moved_and_deleted(page, s3, name):
     put_many(s3, name, [f"logs/{number:03}" for number in range(205)])
     go(page, "objects", bucket=name, folder="logs/")
@@ -382,6 +384,7 @@ def test_a_key_that_xml_does_not_have_is_deleted_and_no_other(page, s3, name):
     assert [one["Key"] for one in s3.list_objects_v2(Bucket=name)["Contents"]] == ["odd\ufffdkey"]
 
 
+@pytest.mark.full
 def test_what_was_deleted_with_its_folder_is_found_and_restored(page, s3, name):
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object(Bucket=name, Key="a/b/c.txt", Body=b"stones")

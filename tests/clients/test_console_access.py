@@ -207,6 +207,7 @@ def search(page, query, count):
         assert time.monotonic() < deadline, page.inner_text("main")
 
 
+@pytest.mark.full
 def test_the_audit_log_is_filtered_and_paged(page, store):
     cannot_read(store, add_user(store, "anna"))
     search(page, "kind=denied", 1)

@@ -166,6 +166,7 @@ def test_a_page_has_fifty_buckets_and_a_count_spans_several_listings(page, s3):
         s3.delete_bucket(Bucket=name)
 
 
+@pytest.mark.full
 def test_the_public_badge_follows_the_policy_the_acl_and_block_public_access(page, s3, bucket):
     assert badges(page, bucket) == []
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
@@ -300,6 +301,7 @@ def test_the_settings_tile_shows_public_access_that_the_switch_does_not_recogniz
 
 
 @pytest.mark.parametrize("setting", ["BlockPublicPolicy", "RestrictPublicBuckets"])
+@pytest.mark.full
 def test_the_switch_explains_block_public_access(page, s3, bucket, setting):
     go(page, "settings", bucket=bucket, of="public", confirm=1)
     block(s3, bucket, setting)

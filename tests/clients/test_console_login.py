@@ -102,6 +102,7 @@ def test_the_provider_vouches_for_who_has_no_key(chromium, gateway):
         assert [page.goto(f"{HOME}/{path}").status for path in ["users", "cluster", "audit"]] == [403] * 3
 
 
+@pytest.mark.full
 def test_a_user_in_200_groups_logs_in_and_out(chromium, gateway):
     with window(chromium, gateway()) as page:
         page.route("https://cdn.jsdelivr.net/**", lambda route: route.abort())

@@ -84,6 +84,7 @@ def test_the_images_user_can_use_a_range_of_directories(container):
 
 
 @pytest.mark.parametrize("variable", ["CAIRN_DEFAULT_LISTEN", "CAIRN_LISTEN", "MINIO_ADDRESS"])
+@pytest.mark.sample(3)
 def test_a_variable_overrides_the_address_of_the_default_command(container, variable):
     check = ["CMD", "cairn", "health", "http://127.0.0.1:8000/_cairn/health/ready"]
     container.up({"environment": MINIO["environment"] | {variable: ":8000"}, "healthcheck": {"test": check}})
@@ -145,6 +146,7 @@ def test_the_documented_service_applies_a_state_file(container):
         check_example(f"http://{ADDRESS}:9000", VARIABLES["APP_SECRET_KEY"])
 
 
+@pytest.mark.full
 def test_the_gateways_of_the_compose_cluster_apply_its_state_file(container):
     services = services_of((TOP / "docker/compose.yaml").read_text())
     storage, gateway = services["storage1"], services["gateway1"]

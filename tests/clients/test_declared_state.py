@@ -137,6 +137,7 @@ def test_buckets_are_created_with_generated_root_keys(tmp_path):
     assert statuses == [403, 403, 404]
 
 
+@pytest.mark.full
 def test_startup_works_under_tls_domains_rate_limits_and_a_policy_that_requires_tls(tmp_path):
     deny = {
         "Effect": "Deny",
@@ -221,6 +222,7 @@ def test_a_gateway_without_root_keys_names_the_variables(site):
     assert "set CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY" in done.stderr
 
 
+@pytest.mark.full
 def test_gateways_and_commands_that_apply_at_once_all_succeed(site):
     file = site.file(EXAMPLE)
     assert len(site.apply(EXAMPLE, "--dry-run")) == EXAMPLE_CHANGES
@@ -347,6 +349,7 @@ def test_a_policy_that_hides_settings_is_named_exported_and_replaced_first(site)
 
 
 @pytest.mark.parametrize("problem", ["key is disabled", "key has expired", "key's user is disabled"])
+@pytest.mark.sample(3)
 def test_a_revoked_key_is_reported_and_stays_revoked(site, problem):
     name = uuid.uuid4().hex
     file = site.file(f"[users.{name}]\n[keys.{name}]\nuser = '{name}'\nsecret_env = 'APP_SECRET'")

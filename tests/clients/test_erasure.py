@@ -296,6 +296,7 @@ def test_a_refused_setting_changes_nothing(coded, words, reason):
     assert coded.command("config", "show", "--json") == before
 
 
+@pytest.mark.full
 def test_a_drain_that_leaves_too_few_disks_is_refused_unless_forced(coded):
     disk = coded.status()["disks"][0]["id"]
     assert "cairn config set redundancy" in coded.command("disk", "drain", disk, ok=False)

@@ -19,7 +19,7 @@ def deny_reading(bucket, key):
     bucket.s3.put_bucket_policy(Bucket=bucket.name, Policy=policy(denial))
 
 
-@pytest.mark.parametrize("encrypted", [False, True])
+@pytest.mark.parametrize("encrypted", [pytest.param(False, marks=pytest.mark.full), True])
 def test_a_fork_copies_no_chunk_and_outlives_its_source(site, s3, cairn, b, encrypted):
     if encrypted:
         b.encrypt()

@@ -64,6 +64,7 @@ def test_a_body_without_a_length_is_good_for_a_document_and_for_an_object(server
     assert "<Key>a</Key>" in run(*curl(server), f"{server.url}/bucket?tagging=").stdout
 
 
+@pytest.mark.full
 def test_rclone_moves_many_files_at_once(server, tmp_path):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
         "RCLONE_CONFIG": str(tmp_path / "rclone.conf"),

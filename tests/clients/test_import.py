@@ -180,6 +180,7 @@ def test_changes_of_metadata_and_tags_alone_are_followed(stores):
     assert [new.get_object_tagging(**at)["TagSet"] for at in (tagged, untagged)] == [tagging(a="2")["TagSet"], []]
 
 
+@pytest.mark.full
 def test_tags_are_found_where_a_head_does_not_count_them(stores, monkeypatch, tmp_path):
     old, new = (store.service.client() for store in stores)
     old.create_bucket(Bucket="uncounted")
@@ -213,6 +214,7 @@ def test_tags_are_found_where_a_head_does_not_count_them(stores, monkeypatch, tm
         proxy.shutdown()
 
 
+@pytest.mark.full
 def test_all_settings_that_only_the_target_has_are_listed(stores):
     old, new = (store.service.client() for store in stores)
     for s3 in (old, new):

@@ -185,6 +185,7 @@ def test_everything_that_stays_behind_is_named_by_every_run_and_in_the_report(st
 
 
 @pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
+@pytest.mark.sample(2)
 def test_throttled_requests_are_retried(stores, side):
     old, new = (store.service.client() for store in stores)
     bucket, seen = f"throttled-{side}", collections.Counter()

@@ -9,6 +9,7 @@ import os
 import threading
 import types
 
+import pytest
 from conftest import BINARY, Keys
 from own_client import Proxy
 from test_import import stores  # noqa: F401
@@ -73,6 +74,7 @@ def test_a_dry_run_predicts_a_first_and_a_repeated_import(stores):
     assert planned == ["configure dry: tagging", "update dry/a", "delete dry/extra"]
 
 
+@pytest.mark.full
 def test_a_dry_run_fails_where_the_import_would(stores):
     old, new = (store.service for store in stores)
     for bucket in ("taken", "absent"):

@@ -119,6 +119,7 @@ def fill(s3, bucket, keys, versioned):
 
 
 @pytest.mark.parametrize("bucket", [pytest.param("flat", marks=pytest.mark.full), "versioned"])
+@pytest.mark.full
 def test_seaweedfs_is_taken_over_and_proved(stores, tmp_path, bucket):
     old, new = (store.service.client() for store in stores)
     fill(old, bucket, KEYS + ["log", "z"] * PAGE, bucket == "versioned")
@@ -162,6 +163,7 @@ def test_a_history_that_is_not_listed_fails_the_import(stores):
 # After a 503 the request is sent again, after a 408 the version is copied again.
 @pytest.mark.parametrize("status", [408, 503])
 @pytest.mark.parametrize("meanwhile", ["nothing", "written"])
+@pytest.mark.sample(3)
 def test_a_delete_marker_whose_answer_is_lost_is_made_once(stores, status, meanwhile):
     old, new = (store.service.client() for store in stores)
     bucket, lost = f"lost-{status}-{meanwhile}", []

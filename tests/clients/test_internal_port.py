@@ -95,6 +95,7 @@ def test_port_0_in_the_advertised_address_stands_for_the_bound_port(start):
     assert [node["address"] for node in nodes(server)] == [f"localhost:{rpc_port}"]
 
 
+@pytest.mark.full
 def test_the_cluster_accepts_a_member_that_restarts_on_another_port(start):
     seed_port = free_port()
     seed = start("seed", seed_port, disks=3)

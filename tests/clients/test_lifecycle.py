@@ -167,6 +167,7 @@ def test_uploads_and_copies_are_told_when_they_end(s3, bucket):
     assert 'rule-id="rule"' in s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/k")["Expiration"]
 
 
+@pytest.mark.full
 def test_a_walk_goes_on_where_it_was_after_a_crash_and_a_change_of_other_settings(tmp_path):
     root, port = Keys("ROOTROOTROOTROOTROOT", uuid.uuid4().hex), free_port()
     environment = {"CAIRN_ROOT_ACCESS_KEY": root.access_key, "CAIRN_ROOT_SECRET_KEY": root.secret_key}

@@ -111,6 +111,7 @@ def test_nothing_is_heard_after_the_buckets_policy_took_the_right_away(service, 
 
 
 @pytest.mark.parametrize("loss", ["key", "policy", "bucket"])
+@pytest.mark.sample(2)
 def test_the_answer_ends_with_what_it_rests_on(cluster, service, name, s3, bucket, loss):
     keys = {"aws_access_key_id": cluster.root.access_key, "aws_secret_access_key": cluster.root.secret_key}
     iam = boto3.client("iam", endpoint_url=service.url, region_name=REGION, **keys)

@@ -52,7 +52,7 @@ def pages(call, **arguments):
 @pytest.mark.parametrize("prefix", ["", "a", "a/", "b/", "b/3", "c", "z/", "nothing"])
 @pytest.mark.parametrize("delimiter", ["", "/", "b", "//"])
 @pytest.mark.parametrize("size", [1, 3, 1000])
-@pytest.mark.sample(5)
+@pytest.mark.sample(7)
 def test_every_prefix_delimiter_and_page_size_gives_what_a_model_gives(s3, full, prefix, delimiter, size):
     want = expected(prefix, delimiter)
     for call in [s3.list_objects_v2, s3.list_objects]:

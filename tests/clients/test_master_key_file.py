@@ -75,6 +75,7 @@ def old_store(store):
 
 
 @each_file
+@pytest.mark.sample(3)
 def test_an_upgraded_cluster_changes_to_the_key_without_a_restart(old_store, tmp_path, text, misread):
     store, file = old_store, save(tmp_path / "keys", text)
     server = store.start("--master-key-file", file)

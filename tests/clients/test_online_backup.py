@@ -237,6 +237,7 @@ def test_a_running_backup_excludes_a_prune_and_keeps_its_moment(site):
     eventually(lambda: garbage_after_collection() == 0)
 
 
+@pytest.mark.full
 def test_a_backup_continues_after_a_restart_of_the_server(site):
     site.put(*"abc")
     with stalled_backup(site, after=1) as (child, finish):
@@ -284,6 +285,7 @@ def test_a_backup_that_lost_its_lock_or_its_hold_writes_no_index(site):
     assert site.names() == []
 
 
+@pytest.mark.full
 def test_transient_errors_are_retried_and_a_lost_chunk_fails_the_backup(site):
     site.put(*"abc")
     seen, lost = set(), []
@@ -306,6 +308,7 @@ def test_transient_errors_are_retried_and_a_lost_chunk_fails_the_backup(site):
         assert site.json("backup", site.dest, "--endpoint", url)["copied_chunks"] == 1
 
 
+@pytest.mark.full
 def test_missing_and_damaged_chunks_are_named_and_later_backups_replace_them(site):
     site.put(*"abcd")
     name = site.json("backup", site.dest)["name"]
@@ -446,6 +449,7 @@ def test_an_s3_store_holds_backups(site, remote):
     assert "no PEM certificate" in site.refusal("backup", "list", site.dest, *https)
 
 
+@pytest.mark.full
 def test_keys_that_can_only_read_the_store_verify_but_do_not_back_up(site, remote):
     store = ["--s3-endpoint", remote.service.url]
     site.run("backup", "s3://vault", *store, **remote.credentials)

@@ -51,6 +51,7 @@ def test_the_systemd_unit_keeps_the_log_and_not_the_secret_key(tmp_path):
     assert "INFO" in journal.read_text() and secret not in journal.read_text()
 
 
+@pytest.mark.full
 def test_the_packaged_state_file_works_as_its_comment_says(tmp_path):
     text = example("scripts/deb/state.toml")
     assert "add CAIRN_APPLY=/etc/cairn/state.toml to /etc/cairn/environment" in text

@@ -138,6 +138,7 @@ def test_another_node_joins_the_restored_one(lost, sites):
     assert second.s3.put_object(Bucket="locked", Key="held", Body=b"new")["VersionId"] > lost.later_version
 
 
+@pytest.mark.full
 def test_the_new_cluster_can_use_erasure_coding(lost, sites):
     site = sites(4)
     words = ["restore", *lost.repository.words, *site.disks]

@@ -49,6 +49,7 @@ def other(tmp_path_factory):
 
 
 @pytest.mark.parametrize("bucket", ["plain", "versioned", "locked"])
+@pytest.mark.sample(2)
 def test_a_bucket_returns_in_another_cluster_with_all_but_its_version_ids(old, other, bucket):
     words = ["restore", *old.repository.words, "--bucket", bucket]
     assert "alice, is not a user of this cluster" in other.cairn(*words, ok=False)
@@ -100,6 +101,7 @@ def test_a_bucket_with_missing_data_stays_closed_until_it_is_complete_or_abandon
 
 
 @pytest.mark.parametrize(("keys", "versions"), [(20, 10), pytest.param(3, 1100, marks=pytest.mark.full)])
+@pytest.mark.full
 def test_a_restore_that_is_killed_again_and_again_writes_each_version_once(old, other, tmp_path, keys, versions):
     bucket = f"many-{versions}"
     old.s3.create_bucket(Bucket=bucket)

@@ -164,6 +164,7 @@ def test_a_role_is_assumed_by_whom_it_trusts_and_falls_with_it(cluster, service,
         s3.list_buckets()
 
 
+@pytest.mark.full
 def test_the_aws_cli_assumes_the_role_of_a_profile(service, role, bucket, tmp_path):
     config = tmp_path / "config"
     config.write_text(

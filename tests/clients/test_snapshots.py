@@ -213,6 +213,7 @@ def test_a_restore_is_completed_although_nobody_reads_its_output(cairn, b):
     assert b.contents() == before
 
 
+@pytest.mark.full
 def test_a_diff_and_a_restore_go_on_after_a_page_of_keys(cairn, b, tmp_path):
     b["kept"] = b"1"
     cairn("snapshot", "create", b, "one")

@@ -62,14 +62,15 @@ def upload(site, bucket, key, body, directory):
 
 @pytest.mark.parametrize("deleted", ["original", pytest.param("shifted", marks=pytest.mark.full)])
 def test_a_file_with_one_more_byte_adds_little_and_outlives_the_other(fresh, tmp_path, deleted):
-    b, original = Bucket.create(fresh.s3), random.Random(1).randbytes(100 * MIB)
+    size, parts = scaled((40 * MIB, 6), (100 * MIB, 13))
+    b, original = Bucket.create(fresh.s3), random.Random(1).randbytes(size)
     files = {"original": original, "shifted": b"x" + original}
     fresh.root("bucket", "set", b, "--dedup", "content")
     upload(fresh, b, "original", files["original"], tmp_path)
-    assert physical(fresh) == 100 * MIB
+    assert physical(fresh) == size
     upload(fresh, b, "shifted", files["shifted"], tmp_path)
-    assert b.head("shifted")["ETag"].endswith('-13"'), "the aws CLI sends it in parts"
-    assert 100 * MIB < physical(fresh) < 125 * MIB
+    assert b.head("shifted")["ETag"].endswith(f'-{parts}"'), "the aws CLI sends it in parts"
+    assert size < physical(fresh) < 1.25 * size
 
     del b[deleted], files[deleted]
     fresh.collect()

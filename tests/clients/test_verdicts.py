@@ -221,6 +221,7 @@ def outcome(subject, caller, effect, way):
         for place in PLACES
     ],
 )
+@pytest.mark.sample(3)
 def test_an_effect_on_an_object_has_the_policys_verdict_in_every_api(subject, effect, place):
     subject.bucket = unique("bucket").lower()
     assert subject.root.send("PUT", f"/{subject.bucket}", {"x-amz-object-ownership": effect.ownership}).status == 200
@@ -292,6 +293,7 @@ KEY_CHANGES = {
 
 @pytest.mark.parametrize("place", ["user", "key"])
 @pytest.mark.parametrize("change", KEY_CHANGES)
+@pytest.mark.sample(4)
 def test_a_change_of_a_key_has_the_policys_verdict_in_every_api(subject, change, place):
     iam_action, admin_action, changed, calls = KEY_CHANGES[change]
     account, subject.bucket = subject.account, None

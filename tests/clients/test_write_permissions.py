@@ -131,6 +131,7 @@ def test_an_anonymous_upload_needs_the_same_permissions(service, s3):
 
 
 @pytest.mark.parametrize("way", SET_TAGS)
+@pytest.mark.sample(3)
 def test_conditions_see_the_tags_that_the_object_ends_up_with(s3, guest, writer, way):
     def on_class(effect, operator, value):
         return guest.statement(effect, "s3:PutObject", {operator: {"s3:RequestObjectTag/class": value}})

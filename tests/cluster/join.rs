@@ -123,7 +123,7 @@ async fn a_node_with_the_wrong_secret_or_from_another_cluster_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_come_back_in_any_order_and_at_other_addresses() {
+async fn in_full_nodes_come_back_in_any_order_and_at_other_addresses() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("moves").await;

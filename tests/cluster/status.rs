@@ -41,7 +41,7 @@ async fn a_run_of_the_collector_reaches_all_nodes_or_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_that_puts_two_voters_on_one_machine_warns() {
+async fn in_full_a_drain_that_puts_two_voters_on_one_machine_warns() {
     let mut cluster = Cluster::first(&["--metadata-groups", "1"]).await;
     let first = cluster.status().await.expect("a status")["nodes"][0]["id"].to_string();
     let second_disk = cluster.directory.path().join("second");

@@ -151,7 +151,7 @@ fn an_object_made_of_parts_reads_as_one() {
 }
 
 #[test]
-fn ten_thousand_parts_are_completed_at_a_linear_cost() {
+fn in_full_ten_thousand_parts_are_completed_at_a_linear_cost() {
     let mut rig = Rig::with_bucket();
     let upload = rig.create_upload("k");
     let mut named = Vec::new();

@@ -37,7 +37,7 @@ async fn impossible_settings_are_refused_before_a_directory_is_created() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn four_disks_are_formed_with_four_voters_and_recover_from_the_one_that_is_not_behind() {
+async fn in_full_four_disks_are_formed_with_four_voters_and_recover_from_the_one_that_is_not_behind() {
     let dir = tempfile::tempdir().unwrap();
     let all = for_two_failures(dir.path(), 4);
     let only = |disks: &[usize]| disks.iter().map(|disk| all.directories[*disk].clone()).collect::<Vec<_>>();

@@ -38,7 +38,7 @@ async fn a_disk_that_somebody_else_has_opened_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_three_disks_that_comes_from_an_image_neither_votes_nor_takes_data() {
+async fn in_full_one_of_three_disks_that_comes_from_an_image_neither_votes_nor_takes_data() {
     let dir = TempDir::new().unwrap();
     let (disk, image) = (dir.path().join("disk2"), dir.path().join("image"));
     let node = start(dir.path(), 3).await;

@@ -171,7 +171,7 @@ async fn a_second_start_on_the_same_directories_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_is_lost_while_it_runs_comes_back_and_is_repaired() {
+async fn in_full_a_disk_that_is_lost_while_it_runs_comes_back_and_is_repaired() {
     let dir = TempDir::new().unwrap();
     let node = start(dir.path(), 3).await;
     let client = node.client();
@@ -224,7 +224,7 @@ async fn a_disk_that_is_missing_at_a_start_is_absent_until_it_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_directory_in_the_place_of_a_disk_is_filled_as_a_new_disk() {
+async fn in_full_an_empty_directory_in_the_place_of_a_disk_is_filled_as_a_new_disk() {
     let dir = TempDir::new().unwrap();
     let node = start(dir.path(), 3).await;
     let bucket = create_test_bucket(&node.client(), "things").await;

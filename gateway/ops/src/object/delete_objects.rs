@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_keys_fit_in_whichever_way_they_are_written() {
+    fn in_full_the_longest_keys_fit_in_whichever_way_they_are_written() {
         for byte in ["&amp;", "&quot;", "&#x26;", "&#127;"] {
             let key = byte.repeat(MAX_KEY_LEN);
             let version = "v".repeat(1_024);

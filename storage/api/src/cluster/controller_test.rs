@@ -371,7 +371,7 @@ fn no_voter_moves_within_a_node_or_to_a_full_disk_for_an_even_load() {
 }
 
 #[test]
-fn voters_spread_over_a_thousand_nodes_in_twenty_racks() {
+fn in_full_voters_spread_over_a_thousand_nodes_in_twenty_racks() {
     let mut map = with_failures(cluster(&[0], 63), 2);
     let node = |id: u64| NodeEntry { id: NodeId(id), address: String::new(), rack: (id / 50).to_string() };
     map.nodes = (0..1000).map(node).collect();

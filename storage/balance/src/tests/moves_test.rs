@@ -170,7 +170,7 @@ fn the_rows_double_as_the_cluster_grows_and_only_the_new_share_moves() {
 }
 
 #[test]
-fn a_map_of_4000_disks_with_three_tables_and_moves_fits_into_a_command() {
+fn in_full_a_map_of_4000_disks_with_three_tables_and_moves_fits_into_a_command() {
     // These schemes have the largest tables, and these epochs take four bytes.
     let mut map = formed(ClusterMap { epoch: Epoch(200_000_000), ..hardware(20, 1000, 4) }, "2+1");
     assert!(plan(&map, &[]).is_none());

@@ -118,7 +118,7 @@ fn a_disk_gets_its_share_by_weight_within_3_percent() {
 }
 
 #[test]
-fn with_many_disks_all_three_copies_follow_the_weights_within_3_percent() {
+fn in_full_with_many_disks_all_three_copies_follow_the_weights_within_3_percent() {
     let weights: Vec<u32> = (0..60).map(|number| 1 + number % 2).collect();
     let map = flat(&weights);
     let chunks = 50_000u64;
