@@ -17,6 +17,8 @@ use crate::cold::ColdReader;
 /// Writes of at least this many bytes use direct I/O, because the kernel's copy would cost more than waiting for the
 /// disk. Shorter writes are buffered and share an fsync.
 const DIRECT: usize = 256 << 10;
+/// The file system type that `statfs` reports for Btrfs.
+const BTRFS_MAGIC: u32 = 0x9123_683e;
 
 /// The directory that holds a disk's segment files, which are identified by number.
 pub trait SegmentDir: Send + Sync + 'static {
@@ -194,6 +196,10 @@ impl SegmentFile for RealFile {
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        // Btrfs frees an extent only when all of it is unused, so preallocation would keep deleted chunks' space.
+        if rustix::fs::fstatfs(&self.file)?.f_type as u32 == BTRFS_MAGIC {
+            return Ok(());
+        }
         Ok(rustix::fs::fallocate(&self.file, FallocateFlags::KEEP_SIZE, offset, len)?)
     }
 
