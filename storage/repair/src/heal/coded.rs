@@ -11,10 +11,11 @@ use cairn_storage_api::status::Stat;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::shard::{shard_len, trailer_offset};
-use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, Form, ShardTable};
+use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, DiskId, Form, Scheme, ShardTable};
 use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk};
 use cairn_storage_erasure::stripe;
 
+use super::mismatch::check_stripe;
 use super::rebuild_stripe::rebuild_stripe;
 use super::{End, Heal};
 use crate::plan::{CopyState, RepairWork, need};
@@ -114,7 +115,25 @@ impl Heal<'_> {
                 None => self.world.pace().made(len, begun.elapsed()),
             }
         }
-        if failure.is_some() || work.waits { End::Waits(failure) } else { End::Done }
+        if failure.is_some() || work.waits {
+            return End::Waits(failure);
+        }
+        // The chunk was reported as damaged, and no missing or corrupt shard explains that.
+        if lacking == 0 && entry.known.is_empty() && located.readable_forms().contains(&Form::Shards(scheme)) {
+            self.world.pace().take(len).await;
+            return self.correct_shards(chunk, scheme, located).await.map_or_else(End::failed, |_| End::Done);
+        }
+        End::Done
+    }
+
+    /// Replaces the shards that pass their own hashes, but are not those of the chunk. Returns the chunk.
+    async fn correct_shards(&self, chunk: ChunkId, scheme: Scheme, located: &Located) -> Result<Vec<Bytes>, DiskError> {
+        let checked = check_stripe(self.world.client(), chunk, scheme, located).await?;
+        for (disk, id, shard) in checked.corrections {
+            tracing::warn!(%disk, shard = %id, "replacing a shard that passes its hash but does not match its chunk");
+            self.restore(disk, id, shard).await?;
+        }
+        Ok(checked.data)
     }
 
     /// Reads the chunk from its undamaged pieces, or else from the good blocks of damaged ones.
@@ -132,7 +151,12 @@ impl Heal<'_> {
             let rebuilt = if let Form::Shards(scheme) = form {
                 let holder = |(disk, index)| Some((self.world.repair_disk(disk)?, index));
                 let holders = table.row_of(&chunk).holders().filter_map(holder).collect();
-                rebuild_stripe(holders, chunk, scheme).await
+                match rebuild_stripe(holders, chunk, scheme).await {
+                    Err(DiskError::NotFound) if located.readable_forms().contains(&form) => {
+                        self.correct_shards(chunk, scheme, located).await
+                    }
+                    rebuilt => rebuilt,
+                }
             } else {
                 let disks = self.map.disks.iter().filter_map(|disk| self.world.repair_disk(disk.id)).collect();
                 rebuild(disks, chunk).await

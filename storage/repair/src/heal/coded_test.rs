@@ -132,3 +132,34 @@ async fn a_chunk_whose_shards_are_all_damaged_is_rebuilt_if_each_block_has_enoug
         assert_eq!(test.reads() > 0, can_rebuild);
     }
 }
+
+#[tokio::test]
+async fn shards_that_pass_their_hashes_but_do_not_decode_are_replaced() {
+    for (wrong, missing, can_repair) in [
+        (&[0][..], None, true),
+        (&[3], None, true),
+        (&[1, 2], None, true),
+        (&[0], Some(3), true),
+        (&[0, 1, 2], None, false),
+    ] {
+        let test = Test::new();
+        let chunk = test.queue(test.scheme, &[1, 2, 3, 4], &[]);
+        let disks = [1, 2, 3, 4].map(|disk| test.world.disk(disk_id(disk)));
+        let before = disks.map(|disk| disk.chunks.lock().clone());
+        for index in wrong {
+            let id = chunk.piece(Form::Shards(test.scheme), *index).unwrap();
+            disks[*index].chunks.lock().insert(id, falsified(id, &before[*index][&id]));
+        }
+        missing.into_iter().for_each(|index: usize| disks[index].chunks.lock().clear());
+        assert_eq!(test.round(chunk).await, can_repair, "{wrong:?}");
+        assert_eq!(disks.map(|disk| disk.chunks.lock().clone()) == before, can_repair, "{wrong:?}");
+    }
+}
+
+/// Returns the shard `id` with another first byte, and a hash that matches.
+fn falsified(id: ChunkId, shard: &Bytes) -> Bytes {
+    let at = trailer_offset(shard.len() as u32) as usize;
+    let trailer = cairn_storage_base::shard::Trailer::decode(id.shard().unwrap().scheme(), &shard[at..]).unwrap();
+    let payload = Bytes::from([&[!shard[0]], &shard[1..at]].concat());
+    [payload.clone(), trailer.encode(&id, &[payload])].concat().into()
+}

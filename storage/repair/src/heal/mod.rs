@@ -4,6 +4,7 @@
 //! that has shards.
 
 mod coded;
+mod mismatch;
 mod rebuild_stripe;
 
 use std::collections::HashMap;
