@@ -1,5 +1,6 @@
 //! The running replicas of this process, and the messages between the members of a group.
 
+mod append_size;
 mod export;
 mod heartbeat;
 mod membership;

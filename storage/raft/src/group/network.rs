@@ -2,7 +2,7 @@
 //! transport. This module only routes messages.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
@@ -20,10 +20,11 @@ use openraft::{OptionalSend, StorageError};
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 
+use super::append_size::AppendSize;
 use super::message::{Address, AppendV1, Body, Message, Reply};
 use super::replica::Replica;
 use super::replicas::Inner;
-use crate::consensus::{Consensus, LogId, Snapshot, Vote};
+use crate::consensus::{Consensus, Entry, LogId, Payload, Snapshot, Vote};
 use crate::lease::Leases;
 use crate::state_machine::SnapshotData;
 use crate::transfer::{Digest, Sent};
@@ -56,6 +57,10 @@ fn unreachable(why: impl ToString) -> Unreachable<Consensus> {
     Unreachable::from_string(why)
 }
 
+fn payload_len(entry: &Entry) -> usize {
+    if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 }
+}
+
 /// Creates one replica's connections to the other members of its group.
 pub(crate) struct Connections {
     pub(crate) registry: Weak<Inner>,
@@ -68,7 +73,8 @@ pub(crate) struct Connections {
 impl Connections {
     fn to(&self, target: ReplicaId, disk: DiskId, pipelined: bool) -> Connection {
         let (registry, leases) = (self.registry.clone(), self.leases.clone());
-        Connection { registry, leases, group: self.group, from: self.disk, target, disk, pipelined }
+        let append_size = AppendSize::new();
+        Connection { registry, leases, group: self.group, from: self.disk, target, disk, pipelined, append_size }
     }
 }
 
@@ -95,6 +101,7 @@ pub struct Connection {
     disk: DiskId,
     /// Whether the connection carries a stream of appends, rather than single heartbeats.
     pipelined: bool,
+    append_size: AppendSize,
 }
 
 enum Route {
@@ -178,17 +185,30 @@ impl RaftNetworkV2<Consensus> for Connection {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Consensus>,
+        mut request: AppendEntriesRequest<Consensus>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Consensus>, Failure> {
         match self.route()? {
             Route::Local(replica) => Ok(replica.append(request).await.map_err(unreachable)?),
             Route::Remote(transport, to) => {
+                let (count, bytes, timeout) = self.append_size.next(request.entries.iter().map(payload_len));
+                let is_partial = count < request.entries.len();
+                request.entries.truncate(count);
+                let last = request.entries.last().map(|entry| entry.log_id);
+                if is_partial {
+                    // The follower's entries after these are not known to match.
+                    request.leader_commit = request.leader_commit.min(last);
+                }
                 // An append waits for an fsync at the receiver. A heartbeat waits only if it queues behind an append.
-                let timeout = if request.entries.is_empty() { option.soft_ttl() } else { Duration::from_secs(5) };
-                let body = Body::Append(AppendV1::new(&request).map_err(unreachable)?);
-                match self.send(&*transport, to, body, timeout).await? {
-                    Reply::Append(reply) => Ok(reply.into()),
+                let timeout = if count == 0 { option.soft_ttl() } else { timeout };
+                let (body, started) = (Body::Append(AppendV1::new(&request).map_err(unreachable)?), Instant::now());
+                let reply = self.send(&*transport, to, body, timeout).await;
+                self.append_size.record(bytes, started.elapsed(), reply.is_ok());
+                match reply? {
+                    Reply::Append(reply) => Ok(match reply.into() {
+                        AppendEntriesResponse::Success if is_partial => AppendEntriesResponse::PartialSuccess(last),
+                        response => response,
+                    }),
                     _ => Err(unreachable("unexpected reply type").into()),
                 }
             }
