@@ -1,8 +1,65 @@
 # Prometheus alerts for one cluster, all of whose processes are scraped as the job "cairn".
-# docs/operations/monitoring.md says what to do about each.
+# docs/guide/runbooks.md says what to do about each.
 groups:
   - name: cairn
     rules:
+      # Every gateway exports the health report of the whole cluster.
+      - alert: CairnUnavailable
+        expr: max(cairn_health{state="unavailable"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Requests to the cluster fail."
+
+      - alert: CairnDegraded
+        expr: max(cairn_health{state="degraded"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has been degraded for an hour."
+
+      # NaN, which stands for an unknown tolerance, is not 0 either.
+      - alert: CairnToleranceLow
+        expr: count(cairn_tolerance_shortfall != 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster may survive fewer failures than it should."
+
+      - alert: CairnDataLost
+        expr: max(cairn_lost_chunks > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: "At least {{ $value }} chunks are lost."
+
+      - alert: CairnMetadataDamaged
+        expr: max(cairn_problems{kind="metadata-damaged"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The metadata of {{ $value }} disks is damaged."
+
+      # The time is 0 if no backup has ever completed. The delay gives a new cluster a day for its first.
+      - alert: CairnBackupMissing
+        expr: count(time() - cairn_backup_last_success_timestamp_seconds > 86400)
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup has completed in two days, or ever."
+
+      - alert: CairnEventsDropped
+        expr: max by (target) (increase(cairn_events_dropped_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Events for {{ $labels.target }} were dropped."
+
+      - alert: CairnInternalCertificateExpires
+        expr: cairn_rpc_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The internal certificate of {{ $labels.instance }} expires within a week."
+
       - alert: CairnProcessDown
         expr: up{job="cairn"} == 0 or absent(up{job="cairn"})
         for: 2m

@@ -188,3 +188,74 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, target: far}
             exp_annotations: {summary: "3 versions could not be replicated to far."}
+
+  - name: the tolerance becomes unknown, then requests fail, and chunks turn out to be lost
+    interval: 1m
+    input_series:
+      - {series: 'cairn_health{instance="a",state="degraded"}', values: 0x9 1x69 0x10}
+      - {series: 'cairn_health{instance="a",state="unavailable"}', values: 0x79 1x10}
+      - {series: 'cairn_tolerance_shortfall{instance="a"}', values: 0x19 NaN+0x70}
+      - {series: 'cairn_lost_chunks{instance="a"}', values: 0x9 NaN+0x69 13x10}
+      - {series: 'cairn_problems{instance="a",kind="metadata-damaged"}', values: 1x2 0x9 2x20}
+    alert_rule_test:
+      - {alertname: CairnDegraded, eval_time: 60m}
+      - alertname: CairnDegraded
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The cluster has been degraded for an hour."}
+      - {alertname: CairnUnavailable, eval_time: 75m}
+      - alertname: CairnUnavailable
+        eval_time: 85m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "Requests to the cluster fail."}
+      - {alertname: CairnToleranceLow, eval_time: 19m}
+      - alertname: CairnToleranceLow
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The cluster may survive fewer failures than it should."}
+      - {alertname: CairnDataLost, eval_time: 75m}
+      - alertname: CairnDataLost
+        eval_time: 85m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "At least 13 chunks are lost."}
+      - {alertname: CairnMetadataDamaged, eval_time: 8m}
+      - alertname: CairnMetadataDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "The metadata of 2 disks is damaged."}
+
+  - name: no backup ever completes
+    interval: 5m
+    input_series:
+      - {series: 'cairn_backup_last_success_timestamp_seconds{instance="a"}', values: 0x600}
+    alert_rule_test:
+      - {alertname: CairnBackupMissing, eval_time: 47h}
+      - alertname: CairnBackupMissing
+        eval_time: 49h
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "No backup has completed in two days, or ever."}
+
+  - name: events are dropped, and an internal certificate is about to expire
+    interval: 1m
+    input_series:
+      - {series: 'cairn_events_dropped_total{instance="a",target="hook"}', values: 7x20 9x20}
+      - {series: 'cairn_rpc_certificate_expiry_timestamp_seconds{instance="a"}', values: 86400x40}
+      - {series: 'cairn_rpc_certificate_expiry_timestamp_seconds{instance="b"}', values: 8640000x40}
+    alert_rule_test:
+      - {alertname: CairnEventsDropped, eval_time: 18m}
+      - alertname: CairnEventsDropped
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, target: hook}
+            exp_annotations: {summary: "Events for hook were dropped."}
+      - alertname: CairnInternalCertificateExpires
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "The internal certificate of a expires within a week."}

@@ -163,7 +163,7 @@ pub enum Command {
     RebuildIndex(RebuildIndex),
     /// Recover a cluster from one surviving node after a majority is permanently lost.
     ///
-    /// Shows what will be lost and asks for confirmation.
+    /// Also salvages metadata that does not open. Shows what will be lost and asks for confirmation.
     Recover(Recover),
 }
 

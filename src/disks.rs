@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use cairn_cli_restore::{NewNode, Restore};
-use cairn_storage::node::{Plan, Recovering};
+use cairn_storage::node::{Plan, Recovering, Salvage, Salvaging};
 use cairn_storage::types::{UnixMillis, now_ms};
 
 use crate::{credentials, directories, logging, master_key};
@@ -52,11 +52,24 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
 }
 
 /// Recovers the metadata groups that have lost a majority of their voters, using the surviving replicas in
-/// `directories`. Shows the consequences and asks for confirmation first.
+/// `directories`, or first salvages their damaged metadata. Shows the consequences and asks for confirmation first.
 ///
 /// # Errors
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
 pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
+    logging::start_for_warnings();
+    if let Some(salvaging) = Salvaging::plan(directories.clone()).await? {
+        salvaging.what().for_each(explain_salvage);
+        confirm_or_abort(yes)?;
+        for kept in salvaging.adopt()? {
+            println!("The damaged metadata is kept in {}.", kept.display());
+        }
+        println!(
+            "Done. Start the node with these directories, and run `cairn fsck --verify`. If `cairn status` then reports a\n\
+             lost majority, follow its advice."
+        );
+        return Ok(());
+    }
     let recovering = Recovering::plan_with_secret(directories, credentials::cluster_secret()?).await?;
     explain(recovering.what());
     if let Err(error) = confirm_or_abort(yes) {
@@ -69,6 +82,21 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
          run `cairn fsck` to find the chunks that have no copy left and the objects that they belong to."
     );
     Ok(())
+}
+
+fn explain_salvage(salvage: &Salvage) {
+    println!("{} can be salvaged. The damage: {}", salvage.directory.display(), salvage.damage);
+    for (file, offset) in &salvage.corrected {
+        println!("  Its checksum corrects the byte at offset {offset} of {}.", file.display());
+    }
+    match salvage.lost_records {
+        0 => println!("  No acknowledged write is lost."),
+        lost => println!(
+            "  The last {lost} records cannot be read; a write takes about eight. What remains: {}.\n  \
+             Later uploads are lost, and later deletes and changes are undone.",
+            age(salvage.last_write_ms, now_ms())
+        ),
+    }
 }
 
 fn explain(plan: &Plan) {

@@ -358,6 +358,7 @@ fn build_gateway(
     let known = gateway.clone();
     tokio::spawn(async move { known.forget_users().await });
     tokio::spawn(cairn_gateway::inventory::run(gateway.clone(), settings.lifecycle_day));
+    tokio::spawn(cairn_gateway::admin::export_metrics(gateway.clone(), client.clone()));
     Ok((gateway.clone(), Sender::start(gateway, client, links)))
 }
 

@@ -6,6 +6,7 @@ mod crash;
 mod disks;
 mod full;
 mod harness;
+mod health;
 mod hung;
 mod layers;
 mod memory;

@@ -17,7 +17,7 @@ pub mod access_log {
 
 /// Cairn's admin API.
 pub mod admin {
-    pub use cairn_gateway_admin::api::{MAX_BODY_LEN, handle};
+    pub use cairn_gateway_admin::api::{MAX_BODY_LEN, export_metrics, handle};
 }
 
 /// The audit log.

@@ -21,12 +21,12 @@ const GENERAL: &str = "General (server, storage, gateway)";
 
 /// The pages that explain a section's settings.
 const SEE_ALSO: &[(&str, &str)] = &[
-    (GENERAL, "[Monitoring](operations/monitoring.md)"),
+    (GENERAL, "[Monitoring](guide/runbooks.md#monitor)"),
     (section::S3, "[Websites](websites.md), [Bucket access](bucket-access.md) and [Proxies](tls.md#behind-a-proxy)"),
     (section::STARTUP, "[Declared state](declared-state.md) and [Testing with Cairn](testing-with-cairn.md)"),
     (section::TLS, "[TLS on the S3 port](tls.md)"),
     (section::NETWORK, "[The internal network](internal-network.md)"),
-    (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](three-nodes.md)"),
+    (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](guide/cluster.md#three-nodes)"),
     (section::STORAGE, "[Reclaiming space](operations/space.md) and [Leases](leases.md)"),
     (section::DATA_PATH, "[The read cache](leases.md#the-read-cache)"),
     (section::LIMITS, "[Limits](limits.md) for those that are fixed"),

@@ -19,7 +19,7 @@ from conftest import BINARY, Keys, Process, Service
 from ports import free_port
 from tools import eventually
 
-LEVELS = [1, 2, 3, 4]
+LEVELS = [1, 2, 3, 4, 5]
 # Long enough to be erasure-coded, and no multiple of a page.
 CODED_LEN = 140_001
 ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")

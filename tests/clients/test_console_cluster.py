@@ -123,7 +123,7 @@ def test_a_cluster_is_watched_drained_and_loses_a_node(chromium, nodes):
         follow(page, "Cluster")
         page.locator(".machine summary").first.press("Enter")
         third.child.kill()
-        expect(page.locator("#glance")).to_contain_text(re.compile("Everything can be read.*2 of 3"))
+        expect(page.locator("#glance")).to_contain_text(re.compile("One more failure can stop.*2 of 3"))
         # What was folded and focused has stayed so.
         expect(page.locator(".machine details:not([open]) summary")).to_be_focused()
         page.keyboard.press("Enter")

@@ -173,7 +173,9 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         key.write_text(secrets.token_hex(32))
         source.cairn("backup", tmp_path / "backup", "--key-file", key)
 
-        go(page, "cluster")
+        for place in ["overview", "cluster"]:
+            go(page, place)
+            expect(page.get_by_text("Replication of photos to north/photos is failing")).to_be_visible()
         follow(page, "Backup and replication")
         expect(page.get_by_text("Last completed backup:")).to_be_visible()
         expect(page.get_by_role("listitem").filter(has_text="north/invoices")).to_contain_text("up to date")

@@ -14,6 +14,7 @@ from conftest import Process, free_port
 from expect import error
 from pages import DOCS, TOP, answers, program, running
 from test_secrets import store
+from test_server_flags import internal_certificate_flags
 from tools import eventually, run
 
 ALERTS = TOP / "docker/alerts.yml"
@@ -45,7 +46,7 @@ def test_promtool_takes_the_rules_and_they_fire_when_they_should():
 def test_each_alert_is_tested_and_explained():
     cases = [case for test in yaml.safe_load(CASES.read_text())["tests"] for case in test["alert_rule_test"]]
     fired = {case["alertname"] for case in cases if case.get("exp_alerts")}
-    explained = set(re.findall(r"`(Cairn\w+)`", (DOCS / "operations/monitoring.md").read_text()))
+    explained = set(re.findall(r"`(Cairn\w+)`", (DOCS / "guide/runbooks.md").read_text()))
     assert {rule["alert"] for rule in RULES} == fired == explained
 
 
@@ -56,12 +57,15 @@ def test_all_that_alerts_and_dashboard_name_is_exported(store, refusing, tmp_pat
     flags = ["--rpc", f"127.0.0.1:{free_port()}", "--metrics", metrics, "--tls-self-signed", "--audit-webhook", refusing]
     flags += ["--chunk-size", "64KiB", "--gc-grace", "60s", "--metadata-groups", "1"]
     flags += ["--replication-target", f"far={refusing}", "--replication-allow", "far=watched"]
+    flags += ["--event-webhook", f"hook={refusing}", *internal_certificate_flags(tmp_path)]
     store.environment["CAIRN_REPLICATION_KEYS"] = "far=access:secret"
     service = store.run("server", lambda *given: Process(*given, ca=ca), *store.disks, tmp_path / "disk4", *flags)
     for name in ("AWS_CA_BUNDLE", "CAIRN_CA"):
         monkeypatch.setenv(name, str(ca))
     s3 = service.client()
     s3.create_bucket(Bucket="watched")
+    rule = {"QueueArn": "arn:cairn:sqs::hook:webhook", "Events": ["s3:ObjectCreated:*"]}
+    s3.put_bucket_notification_configuration(Bucket="watched", NotificationConfiguration={"QueueConfigurations": [rule]})
     s3.put_object(Bucket="watched", Key="key", Body=os.urandom(2 << 20))
     with error("NotImplemented", 501):
         s3.put_object(Bucket="watched", Key="archived", StorageClass="DEEP_ARCHIVE")

@@ -128,17 +128,21 @@ def test_the_read_cache_gets_leases_only_where_they_are_on(store, switch):
     assert eventually(hits) if switch == "on" else hits() == 0
 
 
-def test_the_internal_network_uses_the_operators_certificates(store, tmp_path):
+def internal_certificate_flags(tmp_path):
     authority, key = Authority(tmp_path), ec.generate_private_key(ec.SECP256R1())
     usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH, x509.ExtendedKeyUsageOID.CLIENT_AUTH])
     name = x509.SubjectAlternativeName([x509.DNSName("cairn.internal")])
     certificate = authority.sign(subject("node"), key, 86_400, usage, name)
     private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    flags = [
+    return [
         *("--rpc-ca", save(tmp_path / "ca", authority.file.read_text(), "bom")),
         *("--rpc-certificate", save(tmp_path / "certificate", certificate.decode(), "utf-16le")),
         *("--rpc-key", save(tmp_path / "key", private.decode(), "blanks")),
     ]
+
+
+def test_the_internal_network_uses_the_operators_certificates(store, tmp_path):
+    flags = internal_certificate_flags(tmp_path)
     store.start(*flags).client().create_bucket(Bucket="inside")
     join = ["--join", f"127.0.0.1:{store.rpc}"]
     assert store.run("gateway", Process, *join, *flags).client().list_buckets()["Buckets"][0]["Name"] == "inside"

@@ -53,6 +53,28 @@ async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_voter_behind_a_slow_link_is_reported_until_it_has_caught_up() {
+    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    let s3 = cluster.s3();
+    s3.create_bucket("missed").await;
+    cluster.terminate(2).await;
+    for number in 0..400 {
+        eventually("a write is acknowledged", Duration::from_secs(60), async || {
+            s3.try_put("missed", &format!("key{number}"), body(number, 15_000)).await.is_ok_and(|it| it.is_success())
+        })
+        .await;
+    }
+    cluster.network.limit_rate(2, 250 << 10);
+    cluster.restart(2);
+    eventually("the lag is reported", Duration::from_secs(60), async || {
+        let status = cluster.status().await.unwrap_or_default();
+        status["problems"].to_string().contains("voter-lagging") && status["health"] == "degraded"
+    })
+    .await;
+    cluster.wait_until_healthy(Duration::from_secs(90)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_are_started_alike_form_one_cluster() {
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     let join: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();

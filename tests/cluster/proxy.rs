@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_storage::wire::tls::FIRST_BYTE;
 use parking_lot::Mutex;
@@ -14,6 +14,8 @@ use tokio::task::AbortHandle;
 
 /// How often a partitioned connection checks whether the network has healed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The bytes that a connection sends in its turn on a link with a limited rate.
+const PACKET: usize = 8 << 10;
 
 /// Which links are cut or slow. Cheap to clone; clones share their state.
 #[derive(Clone, Default)]
@@ -25,6 +27,8 @@ struct State {
     names: HashMap<u64, usize>,
     cut: HashSet<(usize, usize)>,
     slow: HashMap<usize, Duration>,
+    /// The bytes per second that reach a node, and when its link is next free.
+    rates: HashMap<usize, (u32, Instant)>,
 }
 
 impl Network {
@@ -48,10 +52,24 @@ impl Network {
         self.0.lock().slow.insert(node, by);
     }
 
+    /// Limits the traffic that a node receives on all connections to it together.
+    pub fn limit_rate(&self, node: usize, bytes_per_second: u32) {
+        self.0.lock().rates.insert(node, (bytes_per_second, Instant::now()));
+    }
+
+    /// Reserves a node's link for `len` bytes, and returns when they have passed; `None` if its rate is not limited.
+    fn reserve(&self, node: usize, len: usize) -> Option<Instant> {
+        let mut state = self.0.lock();
+        let (rate, free_at) = state.rates.get_mut(&node)?;
+        *free_at = Instant::now().max(*free_at) + Duration::from_secs(len as u64) / *rate;
+        Some(*free_at)
+    }
+
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cut.clear();
         state.slow.clear();
+        state.rates.clear();
     }
 
     /// Returns whether traffic between the caller and the node is blocked in this direction.
@@ -162,8 +180,14 @@ async fn copy(
         while network.is_cut(from, node, way) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if target.write_all(&buffer[..len]).await.is_err() {
-            return;
+        let is_limited = matches!(way, Direction::There) && network.reserve(node, 0).is_some();
+        for packet in buffer[..len].chunks(if is_limited { PACKET } else { len }) {
+            if let Some(passed) = is_limited.then(|| network.reserve(node, packet.len())).flatten() {
+                tokio::time::sleep_until(passed.into()).await;
+            }
+            if target.write_all(packet).await.is_err() {
+                return;
+            }
         }
     }
 }

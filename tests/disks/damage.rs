@@ -234,10 +234,10 @@ async fn status_reports_lost_chunks_until_their_objects_are_deleted() {
     eventually("both are queued", WAIT_TIMEOUT, async || run_json(&server, &["status"]).await["queued_repairs"] == 2)
         .await;
     let status = run(&server, &["status"]).await;
-    assert!(!status.contains("fewer copies") && !status.contains("chunks to repair"), "{status}");
+    assert!(!status.contains("too few copies") && !status.contains("chunks to repair"), "{status}");
 
     s3.delete(BUCKET, "plain").await;
-    assert!(wait_for_status(&server, "1 chunks are lost").await.contains("is degraded"));
+    assert!(wait_for_status(&server, "1 chunk is lost").await.contains("is degraded"));
     s3.delete(BUCKET, "parts").await;
     wait_until_healthy(&server).await;
     wait_until_clean(&server).await;

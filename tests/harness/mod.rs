@@ -1,5 +1,6 @@
 //! Starts, kills and restarts real `cairn` processes in a temporary directory, and talks S3 to them.
 
+mod admin;
 mod disks;
 mod ports;
 pub mod s3;
@@ -327,12 +328,17 @@ pub struct LoopDisk {
 impl LoopDisk {
     /// Mounts an ext4 image, or returns `None` if that is not permitted.
     pub fn mount(directory: &TempDir, name: &str, mebibytes: u64) -> Option<Self> {
-        let image = directory.path().join(format!("{name}.ext4"));
+        Self::mount_as("ext4", directory, name, mebibytes)
+    }
+
+    /// Like `mount`, with this kind of file system.
+    pub fn mount_as(file_system: &str, directory: &TempDir, name: &str, mebibytes: u64) -> Option<Self> {
+        let image = directory.path().join(format!("{name}.{file_system}"));
         File::create(&image).and_then(|file| file.set_len(mebibytes << 20)).expect("an image");
         let path = directory.path().join(name);
         fs::create_dir_all(&path).expect("a mount point");
         let works = |command: &mut Command| command.status().is_ok_and(|status| status.success());
-        let is_mounted = works(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))
+        let is_mounted = works(Command::new(format!("mkfs.{file_system}")).arg("-q").arg(&image))
             && works(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&path));
         is_mounted.then_some(Self { path })
     }

@@ -326,7 +326,13 @@ impl FsckResults {
         if self.findings.iter().any(|finding| finding["problem"] == "damaged metadata") {
             out += "Damaged metadata is repaired from other disks automatically; `cairn status` shows what prevents that.\n";
         }
-        match (self.findings.len() == lost + of_metadata, repair) {
+        let is_of_absent_disk =
+            |finding: &&Value| matches!(text(finding, "problem"), "unreachable" | "a disk that is down");
+        let of_absent_disks = self.findings.iter().filter(is_of_absent_disk).count();
+        if of_absent_disks > 0 {
+            out += "Bring back the disks that are down; `cairn status` names them.\n";
+        }
+        match (self.findings.len() == lost + of_metadata + of_absent_disks, repair) {
             (true, _) if self.is_clean() => out += "Clean.\n",
             (true, _) => {}
             (false, true) => {

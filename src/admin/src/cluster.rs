@@ -1,11 +1,9 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
-use std::io::IsTerminal;
-
 use anyhow::{Context, Result, ensure};
-use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call, call_with};
-use cairn_cli_common::json::{array, text};
+use cairn_cli_common::json::array;
+use cairn_gateway_admin_types::status::Status;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
@@ -13,11 +11,9 @@ use http::Method;
 use serde_json::Value;
 
 use crate::redundancy::{self, Confirmation};
-use crate::storage_rules;
+use crate::{report, storage_rules};
 
 const API: &str = "/_cairn/admin/v1";
-/// Width of a disk usage bar, in characters.
-const BAR: usize = 20;
 
 /// Subcommands shared by `cairn node` and `cairn disk`.
 #[derive(Debug, Subcommand)]
@@ -32,13 +28,13 @@ pub enum Member {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]
         id: String,
-        /// Drain even if too few disks remain for the current number of copies or shards.
+        /// Drain even if too few disks remain for the copies or shards, or the data does not fit.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Return a draining or drained node or disk to service.
+    /// Return a draining or drained node or disk to service, or take back a removed one that is intact.
     Undrain {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]
@@ -46,14 +42,17 @@ pub enum Member {
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Permanently remove a drained node or disk from the cluster.
+    /// Remove a drained node or disk from the cluster. A removal that would lose data is refused.
     Remove {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]
         id: String,
-        /// Remove it without draining, and treat its data as lost.
+        /// Remove it without draining, and rebuild its data from the other disks.
         #[arg(long)]
         force: bool,
+        /// Remove it even if the other disks cannot rebuild its data. Implies --force.
+        #[arg(long)]
+        accept_data_loss: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -109,9 +108,13 @@ async fn status_unboxed(endpoint: &Endpoint) -> Result<()> {
     if endpoint.json {
         println!("{status}");
     } else {
-        print!("{}", render(&status));
+        print!("{}", report::render(&parse(status)?));
     }
     Ok(())
+}
+
+fn parse(status: Value) -> Result<Status> {
+    serde_json::from_value(status).context("the server's status is not valid; is it a newer release?")
 }
 
 /// Runs `cairn node ...` and `cairn disk ...`; `kind` is `nodes` or `disks`.
@@ -124,32 +127,36 @@ pub fn member(kind: &str, command: Member) -> BoxFuture<'_, Result<()>> {
 }
 
 async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
-    let (id, action, force, endpoint) = match &command {
+    let force = |is_given: &bool| if *is_given { "force=" } else { "" };
+    let (id, action, query, endpoint) = match &command {
         Member::List { endpoint } => {
             let status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
             if endpoint.json {
                 println!("{}", status[kind]);
             } else {
-                print!("{}", if kind == "nodes" { nodes(&status) } else { disks(&status) });
+                print!("{}", if kind == "nodes" { report::nodes } else { report::disks }(&parse(status)?));
             }
             return Ok(());
         }
-        Member::Drain { id, force, endpoint } => (id, "drain", *force, endpoint),
-        Member::Undrain { id, endpoint } => (id, "undrain", false, endpoint),
-        Member::Remove { id, force, endpoint } => (id, "remove", *force, endpoint),
+        Member::Drain { id, force: is_forced, endpoint } => (id, "drain", force(is_forced), endpoint),
+        Member::Undrain { id, endpoint } => (id, "undrain", "", endpoint),
+        Member::Remove { id, accept_data_loss: true, endpoint, .. } => {
+            (id, "remove", "accept-data-loss=&force=", endpoint)
+        }
+        Member::Remove { id, force: is_forced, endpoint, .. } => (id, "remove", force(is_forced), endpoint),
     };
     ensure!(
         id.bytes().all(|byte| byte.is_ascii_alphanumeric()),
         "{id} is not a valid ID; `cairn status` lists the IDs"
     );
-    let query = if force { "force=" } else { "" };
     let path = format!("{API}/{kind}/{id}/{action}");
     let status = call_with(endpoint, Method::POST, &path, query, Vec::new()).await?;
-    warnings(&status).for_each(|warning| eprintln!("Warning: {warning}."));
+    let Status { health, warnings, .. } = parse(status.clone())?;
+    warnings.iter().for_each(|warning| eprintln!("Warning: {warning}."));
     if endpoint.json {
         println!("{status}");
     } else {
-        println!("Done. The cluster is {}; run `cairn status` to follow progress.", text(&status, "health"));
+        println!("Done. The cluster is {}; run `cairn status` to follow progress.", health.name());
     }
     Ok(())
 }
@@ -174,7 +181,7 @@ async fn show_config_unboxed(endpoint: &Endpoint) -> Result<()> {
 /// # Errors
 /// See [`set_config_with`].
 pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<()> {
-    set_config_with(endpoint, name, value, Confirmation { dry_run: false, yes: false }).await
+    set_config_with(endpoint, name, value, Confirmation { dry_run: false, yes: false, force: false }).await
 }
 
 /// Runs `cairn config set`.
@@ -316,224 +323,4 @@ async fn clock_unboxed(command: Clock) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn render(status: &Value) -> String {
-    let colour = |code: &str, text: &str| {
-        if std::io::stdout().is_terminal() { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
-    };
-    let health = text(status, "health");
-    let health = match health {
-        "healthy" => colour("32", health),
-        "degraded" => colour("33", health),
-        _ => colour("31", health),
-    };
-    let mut out = format!("Cluster {} is {health}; {}\n", text(status, "cluster"), redundancy::protection(status));
-    out += &nodes(status);
-    out.push('\n');
-    out += &disks(status);
-    out += "\nGROUP  LEADER ON DISK                     VOTERS  OBJECTS     STORED      TO REPAIR\n";
-    for group in array(status, "groups") {
-        let leader = group["leader"]["disk"].as_str().unwrap_or("none");
-        let voters = array(group, "voters").count();
-        let changing = if group["changing"] == true { "*" } else { "" };
-        let stored = group["object_bytes"].as_u64().map_or("?".to_owned(), |bytes| ByteSize(bytes).to_string());
-        out += &format!(
-            "{:<7}{leader:<35}{:<8}{:<12}{stored:<12}{}\n",
-            group["group"].to_string(),
-            format!("{voters}{changing}"),
-            figure(&group["objects"]),
-            figure(&group["queued_repairs"]),
-        );
-    }
-    out += &storage_rules::describe_space(status);
-    let count = |field: &str| status[field].as_u64().unwrap_or(0);
-    let (queued, misplaced) = (count("queued_repairs").saturating_sub(count("lost_chunks")), count("misplaced"));
-    if queued + misplaced > 0 && status["health"] != "healthy" {
-        out += &format!("\n{queued} chunks to repair, {misplaced} to move; {} a minute", count("settled_per_minute"));
-        let left = status["seconds_left"].as_u64().map(std::time::Duration::from_secs);
-        out += &left.map_or("\n".to_owned(), |left| format!(", about {} left\n", humantime::format_duration(left)));
-    }
-    out += &redundancy::progress(status);
-    for events in array(status, "events") {
-        let [waiting, lost] = ["waiting", "lost"].map(|field| events[field].as_u64().unwrap_or(0));
-        if waiting + lost > 0 {
-            out += &format!("\n{waiting} events are queued for {}; {lost} were lost\n", text(events, "target"));
-        }
-    }
-    out += &replication(status);
-    for refused in array(status, "refused") {
-        let node = refused["node"].to_string();
-        out += &format!("\nNode {node} at {} is refused: {}\n", text(refused, "address"), text(refused, "why"));
-    }
-    let hints = hints(status);
-    if !hints.is_empty() {
-        out += "\nWhat to do next:\n";
-        hints.iter().for_each(|hint| out += &format!("- {hint}\n"));
-    }
-    out
-}
-
-/// Describes the backlog of each replicated bucket, one line for each destination.
-fn replication(status: &Value) -> String {
-    let mut out = String::new();
-    for queue in array(status, "replication") {
-        let [bucket, target, destination] = ["bucket", "target", "destination"].map(|field| text(queue, field));
-        let [entries, bytes, failed, lag_ms] =
-            ["entries", "bytes", "failed", "lag_ms"].map(|field| queue[field].as_u64().unwrap_or(0));
-        let mut facts = Vec::new();
-        if entries > 0 {
-            let lag = humantime::format_duration(std::time::Duration::from_secs(lag_ms / 1000));
-            facts.push(format!("{entries} queued ({}), {failed} failed, {lag} behind", ByteSize(bytes)));
-        }
-        if queue["scanning"] == true {
-            facts.push("scanning".to_owned());
-        }
-        let state = if facts.is_empty() { "up to date".to_owned() } else { facts.join(", ") };
-        out += &format!("Replication of {bucket} to {target}/{destination}: {state}\n");
-        if let Some(error) = queue["last_error"].as_str() {
-            out += &format!("  Last error: {error}\n");
-        }
-    }
-    if out.is_empty() { out } else { format!("\n{out}") }
-}
-
-fn figure(value: &Value) -> String {
-    value.as_u64().map_or("?".to_owned(), |figure| figure.to_string())
-}
-
-fn nodes(status: &Value) -> String {
-    let mut out = format!("{:<18}{:<26}{:<16}{:<8}VERSION\n", "NODE", "ADDRESS", "RACK", "UP");
-    for node in array(status, "nodes") {
-        let up = if node["up"] == true { "up" } else { "DOWN" };
-        let (id, version) = (node["id"].to_string(), node["version"].as_str().unwrap_or("?"));
-        out += &format!("{id:<18}{:<26}{:<16}{up:<8}{version}\n", text(node, "address"), text(node, "rack"));
-    }
-    out
-}
-
-fn disks(status: &Value) -> String {
-    let mut out = format!("{:<34}{:<18}{:<10}{:<6}{:<30}{:<10}PATH\n", "DISK", "NODE", "STATE", "UP", "USED", "CHUNKS");
-    for disk in array(status, "disks") {
-        let up = if disk["up"] == true { "up" } else { "DOWN" };
-        let fill = match (disk["used"].as_u64(), disk["capacity"].as_u64()) {
-            (Some(used), Some(capacity)) if capacity > 0 => {
-                let share = used as f64 / capacity as f64;
-                let cells = ((share * BAR as f64).round() as usize).min(BAR);
-                format!("[{}{}] {:>3.0}%", "#".repeat(cells), ".".repeat(BAR - cells), share * 100.0)
-            }
-            _ => "?".to_owned(),
-        };
-        let misplaced = disk["misplaced"].as_u64().filter(|count| *count > 0);
-        let moving = misplaced.map_or(String::new(), |count| format!(" ({count} moving to other disks)"));
-        let (node, path) = (disk["node"].to_string(), disk["path"].as_str().unwrap_or("?"));
-        let reason = disk["reason"].as_str().map_or(String::new(), |reason| format!(" ({reason})"));
-        out += &format!(
-            "{:<34}{node:<18}{:<10}{up:<6}{fill:<30}{:<10}{path}{reason}{moving}\n",
-            text(disk, "id"),
-            text(disk, "state"),
-            figure(&disk["chunks"]),
-        );
-    }
-    out
-}
-
-fn warnings(status: &Value) -> impl Iterator<Item = &str> {
-    array(status, "warnings").filter_map(Value::as_str)
-}
-
-/// Derives advice from the status of an older server that does not report `problems`.
-fn derived_problems(status: &Value) -> Vec<String> {
-    let mut hints = Vec::new();
-    for disk in array(status, "disks") {
-        let id = text(disk, "id");
-        let empty = disk["chunks"] == 0;
-        match (text(disk, "state"), disk["up"] == true) {
-            ("active", false) => hints.push(format!("disk {id} is down: restart its node, or run `cairn disk remove {id} --force` if the disk is lost")),
-            ("out", _) => hints.push(format!("disk {id} was unreachable for too long and is marked out: it rejoins when its node returns; if it is lost, run `cairn disk remove {id}`")),
-            ("draining", true) if empty => hints.push(format!("disk {id} is drained: run `cairn disk remove {id}`")),
-            _ => {}
-        }
-    }
-    for group in array(status, "groups") {
-        for ended in array(group, "ended") {
-            let (id, disk, why) = (&group["group"], text(ended, "disk"), text(ended, "why"));
-            let then = if ended["broken"] == true {
-                "the group's data causes the failure, so the voter is not replaced: please report this bug"
-            } else {
-                "it is replaced as soon as a majority of the group's voters is running"
-            };
-            hints.push(format!("a voter of group {id} on disk {disk} has stopped ({why}): {then}"));
-        }
-    }
-    if array(status, "groups").any(|group| group["leader"].is_null()) {
-        hints.push("a metadata group has no leader: more than half of its voters must be up".to_owned());
-    }
-    hints
-}
-
-/// Returns the advice listed under "What to do next".
-fn hints(status: &Value) -> Vec<String> {
-    let line = |problem: &Value| format!("{}\n  {}", text(problem, "cause"), text(problem, "action"));
-    let mut hints = match status["problems"].as_array() {
-        Some(problems) => problems.iter().map(line).collect(),
-        None => derived_problems(status),
-    };
-    hints.extend(warnings(status).map(str::to_owned));
-    hints.extend(status["tolerance"]["shortfall"].as_str().map(str::to_owned));
-    if array(status, "groups").any(|group| group["changing"] == true) && status["health"] == "degraded" {
-        hints.push("Metadata voters are being added or moved. No action needed.".to_owned());
-    }
-    hints.extend(crate::upgrade::hint(status));
-    if status["checking"] == true && status["health"] != "unavailable" {
-        hints.push("Checking chunk placement after a cluster change. No action needed.".to_owned());
-    }
-    // Leave lost chunks out of the count, because the warnings already report them.
-    let lost = status["lost_chunks"].as_u64().unwrap_or(0);
-    let queued = status["queued_repairs"].as_u64().unwrap_or(0).saturating_sub(lost);
-    if queued > 0 && status["health"] != "healthy" {
-        let when = match (lost > 0, array(status, "disks").all(|disk| disk["up"] == true)) {
-            (true, _) => "`cairn fsck` shows whether any of them are lost too",
-            (false, true) => "repair is in progress; if the number does not fall, `cairn fsck` shows the cause",
-            (false, false) => "copies assigned to a disk that is down are repaired when it returns or is marked out",
-        };
-        hints.push(format!("{queued} chunks have fewer copies than they should; {when}"));
-    }
-    hints
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn status_shows_failures_with_advice() {
-        let status = json!({
-            "health": "degraded", "cluster": "c", "copies": 3, "queued_repairs": 2, "misplaced": 1, "settled_per_minute": 6, "seconds_left": 90,
-            "nodes": [{"id": 7, "address": "a:1", "rack": "r", "up": false, "version": null}],
-            "disks": [{"id": "d1", "node": 7, "state": "active", "up": false, "used": null, "capacity": null, "chunks": null},
-                      {"id": "d2", "node": 8, "state": "draining", "up": true, "used": 5, "capacity": 10, "chunks": 0}],
-            "groups": [{"group": 0, "leader": null, "voters": [], "queued_repairs": null,
-                        "ended": [{"replica": 5, "disk": "d2", "broken": false, "why": "no memory"},
-                                  {"replica": 6, "disk": "d3", "broken": true, "why": "a panic"}]}],
-            "refused": [{"node": 9, "address": "b:1", "why": "it is older"}],
-        });
-        let shown = render(&status);
-        for part in [
-            "DOWN",
-            "[##########..........]  50%",
-            "cairn disk remove d1 --force",
-            "d2 is drained",
-            "no leader",
-            "2 chunks to repair, 1 to move; 6 a minute, about 1m 30s left",
-            "2 chunks",
-            "a voter of group 0 on disk d2 has stopped (no memory): it is replaced",
-            "a voter of group 0 on disk d3 has stopped (a panic): the group's data causes the failure",
-            "Node 9 at b:1 is refused: it is older",
-        ] {
-            assert!(shown.contains(part), "{part} is not in\n{shown}");
-        }
-    }
 }

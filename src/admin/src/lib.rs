@@ -10,5 +10,6 @@ pub mod grants;
 pub mod history;
 pub mod identities;
 pub mod redundancy;
+mod report;
 pub mod storage_rules;
 pub mod upgrade;

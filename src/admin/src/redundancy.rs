@@ -1,11 +1,10 @@
-//! `cairn config set failures|placement|redundancy`, and the lines of `cairn status` about those settings.
+//! `cairn config set failures|placement|redundancy`.
 
 use std::io::{IsTerminal, Write};
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call, call_with};
-use cairn_cli_common::json::{array, text};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use clap::Args;
 use http::Method;
@@ -25,6 +24,9 @@ pub struct Confirmation {
     /// Do not ask for confirmation before data is moved or history is discarded.
     #[arg(long)]
     pub yes: bool,
+    /// Change `placement` or `redundancy` even if the data would not fit afterwards.
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
@@ -34,7 +36,8 @@ pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmati
         !current[name].is_null(),
         "the server's release has no setting {name}: upgrade every node and gateway, then run `cairn upgrade finish`"
     );
-    let (path, query) = (format!("{CONFIG}/{name}"), format!("value={}", uri_encode(value)));
+    let force = if confirmation.force { "force=&" } else { "" };
+    let (path, query) = (format!("{CONFIG}/{name}"), format!("{force}value={}", uri_encode(value)));
     let preview = call_with(endpoint, Method::POST, &path, &format!("dry-run=&{query}"), Vec::new()).await?;
     let report = |line: &str| if endpoint.json { eprintln!("{line}") } else { println!("{line}") };
     report(&describe(&preview, name, value));
@@ -79,49 +82,19 @@ fn describe(preview: &Value, name: &str, value: &str) -> String {
             size("disk_bytes_before"),
         ));
     }
-    let (needed, free) = (size("needed_free_bytes"), size("free_bytes"));
+    let (needed, free) = (size("needed_free_bytes"), change["free_bytes"].as_u64().map(ByteSize));
+    let available = free.map(|free| format!("; moves may use {free}")).unwrap_or_default();
     lines.push(match needed.as_u64() {
-        0 => format!("This needs free space only for the chunks in transit; the disks have {free} free."),
-        _ => format!("This needs up to {needed} of free space; the disks have {free} free."),
+        0 => format!("This needs free space only for the chunks in transit{available}."),
+        _ => format!("This needs up to {needed} of free space{available}."),
     });
-    if needed > free {
+    if free.is_some_and(|free| needed > free) {
         lines.push("Warning: the disks may fill up before the change is complete. Add disks first.".to_owned());
     }
     if preview["placement"] == "rendezvous" {
         lines.push("Chunks will be placed by ranges. There is no way back to rendezvous hashing.".to_owned());
     }
     lines.join("\n")
-}
-
-/// Describes how chunks are stored and which failures the cluster survives, as the end of the status's first line and
-/// the lines after it.
-pub(crate) fn protection(status: &Value) -> String {
-    let copies = &status["copies"];
-    let mut out = match status["redundancy_in_effect"].as_str().filter(|form| *form != "copies") {
-        Some(scheme) => format!("erasure coding {scheme}, and {copies} copies of each short chunk\n"),
-        None => format!("{copies} copies of each chunk\n"),
-    };
-    if let Some(tolerance) = status["tolerance"]["text"].as_str() {
-        out += &format!("Tolerance: {tolerance}\n");
-    }
-    out
-}
-
-/// Describes the conversion and rebalancing in progress, if any.
-pub(crate) fn progress(status: &Value) -> String {
-    let mut out = String::new();
-    let conversion = &status["conversion"];
-    if !conversion.is_null() {
-        let retiring: Vec<&str> = array(conversion, "retiring").filter_map(Value::as_str).collect();
-        let from = if retiring.is_empty() { "copies".to_owned() } else { retiring.join(" and ") };
-        let (to, left) = (text(conversion, "to"), &conversion["pieces_left"]);
-        out += &format!("\nConverting from {from} to {to}: at least {left} copies and shards left\n");
-    }
-    let [rows, filling, leaving] = ["rows", "rows_filling", "rows_leaving"].map(|it| status[it].as_u64().unwrap_or(0));
-    if filling + leaving > 0 {
-        out += &format!("\nRebalancing: of {rows} ranges, {filling} are being filled and {leaving} handed over\n");
-    }
-    out
 }
 
 #[cfg(test)]
@@ -142,19 +115,5 @@ mod tests {
         for part in ["may fill up", "no way back"] {
             assert!(tight.contains(part) && !ample.contains(part), "{part}");
         }
-    }
-
-    #[test]
-    fn the_status_names_the_scheme_the_tolerance_and_the_work_left() {
-        let status = json!({
-            "copies": 3, "redundancy_in_effect": "4+2", "tolerance": { "text": "survives the loss of any 2 nodes" },
-            "conversion": { "to": "4+2", "retiring": ["2+2"], "pieces_left": 7 }, "rows": 512, "rows_filling": 3,
-        });
-        let shown = protection(&status) + &progress(&status);
-        for part in ["erasure coding 4+2", "any 2 nodes", "from 2+2 to 4+2: at least 7", "of 512 ranges, 3 are"] {
-            assert!(shown.contains(part), "{part} is not in\n{shown}");
-        }
-        let old = json!({ "copies": 3 });
-        assert_eq!(protection(&old) + &progress(&old), "3 copies of each chunk\n");
     }
 }

@@ -1,7 +1,6 @@
 //! `cairn bucket`: a bucket's rules for deduplication and compression.
 
 use anyhow::{Context, Result, ensure};
-use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, call};
 use cairn_cli_common::json::show;
 use cairn_gateway_protocol::auth::sign::uri_encode;
@@ -157,14 +156,4 @@ pub(crate) fn describe_default(config: &Value) -> String {
     StorageRule::deserialize(config).map_or(String::new(), |StorageRule { dedup, average_chunk, compression }| {
         format!("dedup              {dedup}\naverage-chunk      {average_chunk}\ncompression        {compression}\n")
     })
-}
-
-/// Describes the logical and physical size in a status. Empty if the cluster has no objects, or a size is unknown.
-pub(crate) fn describe_space(status: &Value) -> String {
-    let sizes = ["logical_bytes", "physical_bytes", "unreduced_bytes"].map(|field| status["space"][field].as_u64());
-    let [Some(logical @ 1..), Some(physical), Some(unreduced)] = sizes else { return String::new() };
-    let [logical, physical, unreduced] = [logical, physical, unreduced].map(ByteSize);
-    format!(
-        "\nObjects: {logical}. Chunks on the disks: {physical}; without deduplication and compression about {unreduced}.\n"
-    )
 }

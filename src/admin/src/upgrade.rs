@@ -39,17 +39,6 @@ async fn run_unboxed(command: Upgrade) -> Result<()> {
     Ok(())
 }
 
-/// Returns the advice that `cairn status` prints if the cluster level is below the newest that this release supports.
-pub(crate) fn hint(status: &Value) -> Option<String> {
-    let (level, newest) = (status["level"].as_u64()?, status["newest_level"].as_u64()?);
-    (level < newest).then(|| {
-        format!(
-            "the cluster is at level {level} of {newest}: once every node and gateway runs this release, run \
-             `cairn upgrade finish`"
-        )
-    })
-}
-
 fn render(status: &Value) -> String {
     let (level, newest) = (&status["level"], &status["newest_level"]);
     let mut out = format!("Cluster level {level}; this release supports up to level {newest}.\n\n");

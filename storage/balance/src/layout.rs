@@ -78,6 +78,13 @@ pub fn initial(map: ClusterMap) -> ClusterMap {
     create_tables(map, epoch)
 }
 
+/// Gives short chunks one copy more than the current scheme has parity shards, and at least three, so that they survive
+/// the same failures as long ones. Returns whether that changed `map`, which then needs cluster level 5.
+pub fn match_copies_to_parity(map: &mut ClusterMap) -> bool {
+    let extra = map.layout.scheme().map_or(0, |scheme| scheme.parity().saturating_sub(2)) as u8;
+    std::mem::replace(&mut map.layout.extra_copies, extra) != extra
+}
+
 /// Returns the successor of `map` that places chunks by ranges, or an equal map if it does so already. No slot is
 /// filling: the disks find their misplaced chunks and hand them over.
 pub fn with_ranges(map: &ClusterMap) -> ClusterMap {
@@ -98,7 +105,7 @@ pub fn with_redundancy(map: &ClusterMap, form: Form) -> Result<ClusterMap, Refus
     new.layout.redundancy = form;
     if let Some(current) = new.layout.shards.take() {
         new.layout.retiring.push(current);
-        new.layout.epoch = epoch;
+        (new.layout.epoch, new.layout.extra_copies) = (epoch, 0);
     }
     if let Form::Shards(scheme) = form {
         check_scheme(map, scheme)?;

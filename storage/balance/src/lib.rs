@@ -15,7 +15,7 @@ mod spread;
 mod table;
 mod topology;
 
-pub use layout::{initial, moved_by_ranges, plan, with_ranges, with_redundancy};
+pub use layout::{initial, match_copies_to_parity, moved_by_ranges, plan, with_ranges, with_redundancy};
 pub use progress::{disks_with_work, refill_returned, step_interval};
 pub use scheme::{Refusal, check_scheme};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, NodeId};
+use cairn_storage_base::types::{ClusterMap, DataLayout, DiskId, DiskState, NodeId};
 
 /// What a disk can do for a row. Slots whose disks have a later role are replaced first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +29,8 @@ pub struct Topology {
     pub nodes: Vec<Vec<usize>>,
     /// The nodes of each rack.
     pub racks: Vec<Vec<usize>>,
+    /// The slots of a full row in the table of copies.
+    pub copies: usize,
     roles: HashMap<DiskId, Role>,
 }
 
@@ -37,11 +39,15 @@ impl Topology {
         let rack_of: HashMap<NodeId, &str> = map.nodes.iter().map(|node| (node.id, node.rack.as_str())).collect();
         let mut roles = HashMap::with_capacity(map.disks.len());
         let mut tree: BTreeMap<Option<&str>, BTreeMap<NodeId, BTreeMap<DiskId, u32>>> = BTreeMap::new();
+        let shares: HashMap<DiskId, u16> = map.layout.shares.iter().copied().collect();
+        // Without shares the weights are not scaled, so that all releases plan the same tables.
+        let full_share = if shares.is_empty() { 1 } else { DataLayout::FULL_SHARE };
         for disk in &map.disks {
             let role = match disk.state {
                 _ if disk.accepts_chunks() => {
                     let rack = tree.entry(rack_of.get(&disk.node).copied()).or_default();
-                    rack.entry(disk.node).or_default().insert(disk.id, disk.weight);
+                    let share = shares.get(&disk.id).map_or(full_share, |share| (*share).max(1));
+                    rack.entry(disk.node).or_default().insert(disk.id, disk.weight.saturating_mul(share.into()));
                     continue;
                 }
                 DiskState::Active | DiskState::Draining => Role::Draining,
@@ -63,7 +69,7 @@ impl Topology {
             }
             racks.push((first_node..nodes.len()).collect());
         }
-        Self { disks, nodes, racks, roles }
+        Self { disks, nodes, racks, copies: map.layout.wanted_copies(), roles }
     }
 
     /// A disk that is not in the map counts as removed.

@@ -1,5 +1,8 @@
 //! The ballast: a file that holds back disk space for emergencies, because RocksDB can neither open nor delete on a
-//! full disk. It is released when the disk fills up, and recreated when space is available again.
+//! full disk.
+//!
+//! A program that fills the disk also takes whatever the ballast frees, so the space is released in parts. The first
+//! quarter goes when the disk fills up, the next half as deletes need it, and the last quarter only at a start.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -19,12 +22,14 @@ const MIN_INODES: u64 = 32;
 /// The maximum ballast size in bytes, however large the reserve.
 const MAX_LEN: u64 = 64 << 20;
 
+/// RocksDB options with which a database opens in little space: it neither flushes its log nor preallocates files.
+pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow_fallocate=false";
+
 /// The ballast of one disk: a file that is deleted to free space when the disk is full.
 #[derive(Debug)]
 pub struct Ballast {
     path: PathBuf,
     reserve: u64,
-    held: AtomicBool,
     /// Set if the file system cannot preallocate space.
     is_unsupported: AtomicBool,
 }
@@ -34,59 +39,81 @@ impl Ballast {
     pub fn new(directory: &Path, reserve: u64) -> Self {
         remove(&directory.join(TRIAL_FILE));
         let path = directory.join(FILE);
-        let len = len(reserve);
-        let holds = |file: fs::Metadata| len > 0 && file.len() == len && file.blocks() * 512 >= len;
-        let held = fs::metadata(&path).is_ok_and(holds);
-        if !held {
-            // The file has the wrong length or is sparse.
+        let is_usable = |file: fs::Metadata| file.len() <= len(reserve) && file.blocks() * 512 >= file.len();
+        if !fs::metadata(&path).is_ok_and(is_usable) {
+            // The file is too long or is sparse.
             remove(&path);
         }
-        Self { path, reserve, held: AtomicBool::new(held), is_unsupported: AtomicBool::new(false) }
+        Self { path, reserve, is_unsupported: AtomicBool::new(false) }
     }
 
-    /// Deletes or recreates the ballast file, given the file system's `free` bytes. Returns the usable free space,
-    /// which is the same with and without the ballast so that deleting it does not look like new space. Blocks the
-    /// thread.
+    /// Shrinks or grows the ballast file, given the file system's `free` bytes. Returns the usable free space, which
+    /// does not depend on the file's size, so that released space does not look like new space. Blocks the thread.
     pub fn keep(&self, free: u64) -> u64 {
         let len = len(self.reserve);
         if len == 0 || self.is_unsupported.load(Ordering::Relaxed) {
             return free;
         }
-        if self.held.load(Ordering::Relaxed) {
-            if free < len {
-                tracing::warn!(
-                    path = %self.path.display(), free,
-                    "disk is full; deleting its ballast file to free space"
-                );
-                remove(&self.path);
-                self.held.store(false, Ordering::Relaxed);
-            }
-            return free;
-        }
-        let without = free.saturating_sub(len);
-        if without >= self.reserve {
-            match allocate_file(&self.path, len) {
-                Ok(()) => self.held.store(true, Ordering::Relaxed),
-                Err(error) => {
+        let held = held(&self.path).min(len);
+        if free < len / 4 && held > len / 4 * 3 {
+            tracing::warn!(path = %self.path.display(), free, "disk is full; releasing a part of its ballast file");
+            shrink(&self.path, len / 4 * 3);
+        } else if held < len && free >= len / 2 + len / 8 {
+            let wanted = len.min(held + (free - len / 2));
+            match allocate_file(&self.path, wanted) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    tracing::warn!(path = %self.path.display(), "no ballast file: the file system cannot preallocate space");
                     remove(&self.path);
-                    if error.kind() == io::ErrorKind::Unsupported {
-                        tracing::warn!(
-                            path = %self.path.display(),
-                            "no ballast file: the file system cannot preallocate space"
-                        );
-                        self.is_unsupported.store(true, Ordering::Relaxed);
-                        return free;
-                    }
-                    tracing::warn!(path = %self.path.display(), %error, "failed to create the ballast file");
+                    self.is_unsupported.store(true, Ordering::Relaxed);
+                    return free;
+                }
+                Err(error) => {
+                    tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
+                    shrink(&self.path, held);
                 }
             }
         }
-        without
+        free.saturating_sub(len - held)
+    }
+}
+
+/// Returns the bytes that [`release_for_deletes`] can still free. Blocks the thread.
+pub fn left_for_deletes(directory: &Path, reserve: u64) -> u64 {
+    held(&directory.join(FILE)).saturating_sub(len(reserve) / 4)
+}
+
+/// Frees up to `bytes` of the ballast in `directory`, but not the part that a start needs. Blocks the thread.
+pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
+    let (path, bytes) = (directory.join(FILE), bytes.min(left_for_deletes(directory, reserve)));
+    if bytes > 0 {
+        tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
+        shrink(&path, held(&path).saturating_sub(bytes));
+    }
+}
+
+/// Returns the free bytes with which a disk that has failed for lack of space is opened again.
+pub fn space_to_reopen(reserve: u64) -> u64 {
+    len(reserve) / 4
+}
+
+fn held(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |file| file.len())
+}
+
+/// Truncates the file, and syncs it because some file systems free the blocks only then.
+fn shrink(path: &Path, len: u64) {
+    let shrunk = OpenOptions::new().write(true).open(path).and_then(|file| {
+        file.set_len(len)?;
+        durable::sync_data(&file)
+    });
+    if let Err(error) = shrunk {
+        tracing::warn!(path = %path.display(), %error, "failed to shrink the ballast file");
     }
 }
 
 /// Deletes the ballast file before a disk is opened if less than half of the reserve is free, because opening may need
-/// that much. Returns the free bytes afterwards. Blocks the thread.
+/// that much. [`Ballast::keep`] takes back what was not needed. Returns the free bytes afterwards. Blocks the thread.
 ///
 /// # Errors
 /// The free space cannot be determined.
@@ -97,6 +124,7 @@ pub fn release_if_short(directory: &Path, reserve: u64) -> io::Result<u64> {
         return Ok(before);
     }
     tracing::warn!(path = %path.display(), free = before, "disk is too full to open; deleting its ballast file");
+    shrink(&path, 0);
     remove(&path);
     free(directory)
 }
@@ -126,7 +154,7 @@ pub fn can_allocate(directory: &Path, len: u64) -> bool {
 }
 
 fn allocate_file(path: &Path, len: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(durable::PRIVATE).open(path)?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(durable::PRIVATE).open(path)?;
     Ok(rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len)?)
 }
 
@@ -156,21 +184,25 @@ mod tests {
     }
 
     #[test]
-    fn the_ballast_is_created_with_free_space_and_released_without() {
+    fn the_ballast_is_released_in_parts_and_grows_again() {
         let directory = tempfile::tempdir().unwrap();
-        let ballast = Ballast::new(directory.path(), RESERVE);
-        assert_eq!(ballast.keep(RESERVE + LEN - 1), RESERVE - 1, "the ballast's size is not counted as free");
-        assert!(file(directory.path()).is_none());
-        assert_eq!(ballast.keep(RESERVE + LEN), RESERVE);
-        let made = file(directory.path()).unwrap();
+        let (path, ballast) = (directory.path(), Ballast::new(directory.path(), RESERVE));
+        let size = || file(path).map_or(0, |file| file.len());
+        assert_eq!(ballast.keep(RESERVE + LEN), RESERVE, "the ballast's size is not counted as free");
+        let made = file(path).unwrap();
         assert!(made.len() == LEN && made.blocks() * 512 >= LEN, "the ballast's space is allocated");
         assert_eq!(made.permissions().mode() & 0o777, durable::PRIVATE);
 
-        assert_eq!(ballast.keep(LEN), LEN);
-        assert!(file(directory.path()).is_some());
-        assert_eq!(ballast.keep(LEN - 1), LEN - 1);
-        assert!(file(directory.path()).is_none(), "the ballast is released");
-        assert_eq!(ballast.keep(2 * LEN - 1), LEN - 1, "the released space is not counted as free");
+        assert_eq!((ballast.keep(LEN / 4), size()), (LEN / 4, LEN));
+        for _ in 0..3 {
+            assert_eq!((ballast.keep(0), size()), (0, LEN / 4 * 3), "another program takes what was released");
+        }
+        assert_eq!(ballast.keep(LEN / 2), LEN / 4, "the released space is not counted as free");
+        release_for_deletes(path, RESERVE, LEN / 8);
+        assert_eq!(left_for_deletes(path, RESERVE), LEN / 8 * 3);
+        release_for_deletes(path, RESERVE, LEN);
+        assert_eq!((left_for_deletes(path, RESERVE), size()), (0, LEN / 4));
+        assert_eq!((ballast.keep(LEN), size()), (LEN / 4, LEN / 4 * 3));
     }
 
     #[test]

@@ -153,7 +153,10 @@ impl Writer {
         if active.offset > active.allocated {
             // Only an optimization. If it fails, the write reports the real problem.
             let ahead = ALLOCATE.min(shared.options.segment_len).max(size);
-            let _ = active.file.allocate(location.offset, ahead);
+            // Near the reserve, preallocated space would count as used, and clients would be refused early.
+            if shared.room.now().free.saturating_sub(shared.options.reserve_bytes) >= 8 * ahead {
+                let _ = active.file.allocate(location.offset, ahead);
+            }
             active.allocated = location.offset + ahead;
         }
         shared.segments.begin(active.number);

@@ -38,6 +38,7 @@ mod transfer;
 pub use consensus::Applied;
 pub use consensus::codec::{FormatError, ReplicaRecord};
 pub use disk_db::damage::{Patch, is_corruption, is_marked_damaged, rebuild};
+pub use disk_db::salvage::Salvaged;
 pub use disk_db::writer::WriterStatistics;
 pub use disk_db::{DiskDb, DiskDbOptions, OpenError};
 pub use group::network::{RemoteTransport, TransportError};

@@ -54,6 +54,8 @@ pub struct Cluster {
     pub disks: HashMap<DiskId, Arc<Disk>>,
     pub silent_groups: Mutex<HashSet<GroupId>>,
     pub referenced: Mutex<HashSet<[u8; 32]>>,
+    /// The chunks that a listing of references returns.
+    pub references: Mutex<std::collections::BTreeSet<ChunkId>>,
     pub queue: Mutex<Vec<RepairEntry>>,
     /// The hashes of all chunks that were queued for repair as damaged.
     pub damaged: Mutex<Vec<[u8; 32]>>,
@@ -143,6 +145,7 @@ impl Fake {
             self.disk(disk_id(*disk)).chunks.lock().insert(chunk.with_shard(shard), data.clone());
         }
         self.cluster.referenced.lock().insert(chunk.hash);
+        self.cluster.references.lock().insert(chunk);
         (chunk, shards)
     }
 
@@ -180,6 +183,11 @@ impl MetaService for Cluster {
         let answer = match query {
             Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms },
             Query::Referenced { hashes } | Query::Needed { hashes } => Answer::Referenced(referenced(hashes)),
+            Query::References { after, limit } => {
+                let listed = self.references.lock();
+                let hashes = listed.iter().filter(|chunk| chunk.group == group && Some(chunk.hash) > after);
+                Answer::References(hashes.take(limit as usize).map(|chunk| chunk.hash).collect())
+            }
             Query::Repairs { .. } => Answer::Repairs(self.queue.lock().clone()),
             other => panic!("{other:?}"),
         };

@@ -16,8 +16,14 @@ pub trait World: Send + Sync + 'static {
     /// Returns a disk of any node, if the disk is up.
     fn repair_disk(&self, id: DiskId) -> Option<Arc<dyn RepairService>>;
 
-    /// Whether a disk has space for a chunk of `len` bytes, as far as this node knows.
+    /// Whether a disk has space for the repair of a piece of `len` bytes, as far as this node knows. Some space above the
+    /// reserve is left to clients; see [`cairn_storage_api::cluster::space::Purpose`].
     fn has_room(&self, id: DiskId, len: u32) -> bool;
+
+    /// Like [`World::has_room`], with the stricter limit for moves.
+    fn has_space_for_move(&self, id: DiskId, len: u32) -> bool {
+        self.has_room(id, len)
+    }
 
     /// Deletes a chunk from a local disk to which it is no longer assigned, after all its assigned disks have confirmed
     /// their copies under the cluster map of `epoch`. Returns whether the chunk was deleted.

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use cairn_storage_api::client::upgrade::commit_level;
 use cairn_storage_api::client::{Disks, ServiceError};
+use cairn_storage_api::cluster::space::weight_of_capacity;
 use cairn_storage_api::cluster::{RootCredentials, StartError};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection, RootCommand};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::{
-    ClusterMap, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, Level, NodeEntry, NodeId, ROOT_GROUP,
-    ReplicaId, UserId,
+    ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, Level, NodeEntry, NodeId,
+    ROOT_GROUP, ReplicaId, UserId,
 };
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::recovery::Recovery;
@@ -104,7 +105,12 @@ pub async fn form(
     let mut map = ClusterMap { settings, ..first_map(identity, node, Epoch(1), weight) };
     // The level is lower if an older release began the formation.
     if view.client.level() >= Level::V3 {
-        map = cairn_storage_balance::initial(ClusterMap { layout: view.inner.options.layout(), ..map });
+        let layout = view.inner.options.layout();
+        map = cairn_storage_balance::initial(ClusterMap { layout: layout.clone(), ..map });
+        if view.client.level() >= Level::V5 && cairn_storage_balance::match_copies_to_parity(&mut map) {
+            let layout = DataLayout { extra_copies: map.layout.extra_copies, ..layout };
+            map = cairn_storage_balance::initial(ClusterMap { layout, ..map });
+        }
     }
     for group in &map.groups {
         view.inner.replicas.initialize(group.id, group.replicas.iter().copied().collect()).await?;
@@ -122,10 +128,6 @@ pub async fn form(
 /// Returns a disk's placement weight, which decides its share of the chunks: its size in GiB, at least 1.
 fn weight(disk: &LocalDisk) -> u32 {
     weight_of_capacity(disk.store.usage().capacity)
-}
-
-fn weight_of_capacity(bytes: u64) -> u32 {
-    u32::try_from(bytes >> 30).unwrap_or(u32::MAX).max(1)
 }
 
 /// Commits what every start updates: this node's part of the cluster map, the cluster level, the garbage collection

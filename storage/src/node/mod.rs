@@ -52,7 +52,7 @@ use tokio_util::task::TaskTracker;
 
 pub use offline::{OfflineError, rebuild_index};
 pub use options::NodeOptions;
-pub use recover::{Plan, Recovering, SoleVoter, Survivor};
+pub use recover::{Plan, Recovering, Salvage, Salvaging, SoleVoter, Survivor};
 pub use restoring::RESTORING_FILE;
 pub use status::{DiskStatus, NodeStatus};
 
@@ -140,9 +140,12 @@ impl Node {
         let (credentials, (disks, failed)) = (credentials??, opened?);
         // Start even if no disk opened, as long as one of the damaged disks can be repaired.
         let unopened = unopened.filter(|_| failed.iter().any(|(_, why)| is_repairable(why, &options)));
+        let is_damaged = failed.iter().any(|(_, why)| matches!(why, Unusable::MetadataLost(_)));
         let failed: Vec<_> = failed.into_iter().map(|(path, why)| (path, why.to_string())).collect();
         let Some(identity) = disks.first().map(|disk| disk.identity().clone()).or(unopened) else {
-            return Err(StartError::NoDisk(failed.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ")));
+            let causes = failed.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
+            let advice = if is_damaged { ". Run `cairn recover` on the data directories to salvage it" } else { "" };
+            return Err(StartError::NoDisk(causes + advice));
         };
         if let Some((path, message)) = failed.first().filter(|_| forming) {
             return Err(StartError::Directory { path: path.clone(), message: message.clone() });

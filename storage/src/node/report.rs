@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::Disks;
-use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, NodeReport, Unreachable};
+use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, DiskWork, NodeReport, Unreachable};
 use cairn_storage_api::status::NodeNews;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, DiskState, Incarnation, NodeId};
@@ -82,7 +82,8 @@ impl Reports {
 /// Builds this node's diagnostic report.
 pub fn own(inner: &Inner) -> NodeReport {
     let (disks, conflict) = (disks(inner), inner.reports.conflict());
-    NodeReport { node: inner.node, disks, unreachable: inner.reports.unreachable.lock().clone(), conflict }
+    let unreachable = inner.reports.unreachable.lock().clone();
+    NodeReport { node: inner.node, disks, unreachable, conflict, lagging: inner.replicas.lagging_voters() }
 }
 
 /// Reports on this node's open disks, the other disks that the cluster map expects here, and the configured directories
@@ -98,8 +99,14 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
     let mut disks = Vec::new();
     for disk in &open {
         let down = (!disk.is_up()).then(|| disk.store.failure().unwrap_or("the disk does not respond").to_owned());
-        let full = disk.store.usage().free < inner.options.reserve_bytes;
-        disks.push(DiskReport { full, ..entry(Some(disk.id()), reports.resolved(disk.path()), down) });
+        let space = disk.space(inner.options.reserve_bytes);
+        let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
+        disks.push(DiskReport {
+            full: space.is_full(),
+            space: Some(space),
+            work,
+            ..entry(Some(disk.id()), reports.resolved(disk.path()), down)
+        });
     }
     for Sibling { disk, path, .. } in &reports.siblings {
         let is_expected = map.disk(*disk).is_some_and(|it| it.node == inner.node && it.state != DiskState::Removed);

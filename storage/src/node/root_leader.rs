@@ -1,5 +1,6 @@
 //! The root group's leader keeps the cluster map current. It commits the plans of the controller (disk states and
-//! voters) and of the balancer (placement tables) in one change, and polls the disks for the work they have finished.
+//! voters) and of the balancer (placement tables) in one change, with the weights and shares that follow from the disks'
+//! space. It also polls the disks for the work they have finished.
 //!
 //! All state here is a cache: a new leader polls the same reports and computes the same plans.
 
@@ -7,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::cluster::controller;
+use cairn_storage_api::cluster::{controller, space};
 use cairn_storage_api::status::RangeReport;
 use cairn_storage_balance as balance;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{ClusterMap, DiskId, ROOT_GROUP};
+use cairn_storage_base::types::{ClusterMap, DiskId, Level, ROOT_GROUP};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use super::control::{RECONCILE_INTERVAL, replace_map};
 use super::form::{self, SettleError};
 use super::inner::View;
+use super::space::ClusterSpace;
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_POLLS: usize = 64;
@@ -78,14 +80,40 @@ struct Leader {
     rest_until: Option<Instant>,
     /// Whether the balancer is to run when the rest ends.
     is_deferred: bool,
+    space: ClusterSpace,
 }
 
 impl Leader {
+    /// Plans all changes but those of the placement tables.
+    async fn control(&mut self, view: &View, map: &ClusterMap) -> Option<ClusterMap> {
+        let (inner, overview) = (&*view.inner, view.inner.own_overview());
+        let is_level_5 = view.client.level() >= Level::V5;
+        let mut planned = controller::plan(map, inner);
+        let mut shares = None;
+        if planned.as_ref().is_some_and(|new| new.groups != map.groups) || ClusterSpace::is_tight(inner, &overview) {
+            let spaces = self.space.get(inner, &overview).await;
+            planned = controller::plan_with_space(map, inner, spaces);
+            shares = spaces.next_shares(map).filter(|_| is_level_5 && map.layout.uses_ranges());
+        }
+        let mut new = planned.unwrap_or_else(|| map.clone());
+        // Shares are relative to the weights, so they wait for the next step if those change.
+        if !space::follow_capacities(&mut new, &overview)
+            && let Some(shares) = shares
+        {
+            tracing::info!(reduced = shares.len(), "adjusting the disks' shares of the chunks to their free space");
+            new.layout.shares = shares;
+        }
+        if is_level_5 {
+            balance::match_copies_to_parity(&mut new);
+        }
+        (new != *map).then_some(new)
+    }
+
     async fn step(&mut self, view: &View, reports: Reports) -> Result<(), SettleError> {
         self.is_deferred = false;
         // The map may have been changed through another node.
         let map = Arc::new(form::refresh_map(view).await?);
-        let controlled = controller::plan(&map, &*view.inner);
+        let controlled = self.control(view, &map).await;
         if controlled.is_none() {
             let is_planned = |(seen, with): &(Arc<ClusterMap>, Option<Reports>)| {
                 seen.epoch == map.epoch && with.as_ref().is_some_and(|with| Arc::ptr_eq(with, &reports))

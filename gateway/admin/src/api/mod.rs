@@ -7,7 +7,7 @@
 //!   "access_key", "root", "created"}]}`.
 //! - `DELETE /_cairn/admin/v1/users/NAME` removes a user who owns no buckets, and returns 204.
 //!
-//! Submodules handle the other routes: `cluster` (nodes and disks), `clock` (the Raft groups' time), `config` and
+//! Submodules handle the other routes: `health` (the status), `cluster` (nodes and disks), `clock` (the Raft groups' time), `config` and
 //! `redundancy` (settings), `explain`, `fsck`, `gc` and `scrub` (chunks), `quota`, `access` and `identities`
 //! (permissions), `rotate` (the master key), `backup`, `restore`, `replication`, `storage_rules`, and `faults` (fault
 //! injection).
@@ -15,20 +15,19 @@
 mod access;
 mod affected;
 pub mod backup;
+mod capacity;
 mod clock;
 mod cluster;
 mod config;
 mod copies;
-mod damage;
-mod events;
 mod explain;
 mod faults;
 mod fsck;
 mod gc;
+mod health;
 pub(crate) mod identities;
 pub mod quota;
 mod redundancy;
-mod repairs;
 pub mod replication;
 pub mod restore;
 mod rotate;
@@ -54,7 +53,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 pub use self::cluster::preview;
-pub use self::damage::status;
+pub use self::health::{export_metrics, status};
 use crate::new_user::{NewUser, new_user};
 use cluster::{Change, Target};
 
@@ -86,10 +85,13 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
             let (kind, rest) = (kind.to_owned(), rest.to_owned());
             identities::handle(gateway, pass, request, &kind, &rest).await
         }
-        ("GET", ("status", "")) => status(gateway, pass).await.map(json_response),
+        ("GET", ("status", "")) => status(gateway, pass).await.map(|status| json_response(json!(status))),
         ("POST", (kind @ ("nodes" | "disks"), rest)) => {
-            let (target, change) = cluster_change(kind, rest, request.query.has("force"))?;
-            cluster::change(gateway, pass, target, change).await.map(json_response)
+            let (target, mut change) = cluster_change(kind, rest, request.query.has("force"))?;
+            if matches!(change, Change::Remove { .. }) && request.query.has("accept-data-loss") {
+                change = Change::RemoveWithLoss;
+            }
+            cluster::change(gateway, pass, target, change).await.map(|status| json_response(json!(status)))
         }
         ("GET", ("explain", "")) => explain::explain(gateway, pass, &request).await.map(json_response),
         ("GET", ("access", "")) => access::explain(gateway, &request).await.map(json_response),
@@ -99,8 +101,11 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
         ("POST", ("upgrade", "finish")) => upgrade::finish(gateway.client(pass)).await.map(json_response),
         ("GET", ("config", "")) => config::show(gateway, pass).await.map(json_response),
         ("POST", ("config", name @ ("failures" | "placement" | "redundancy"))) => {
-            let (value, is_dry_run) = (request.query.get("value").unwrap_or_default(), request.query.has("dry-run"));
-            redundancy::set(gateway, pass, name, value, is_dry_run).await.map(json_response)
+            let mode =
+                redundancy::Mode { is_dry_run: request.query.has("dry-run"), is_forced: request.query.has("force") };
+            redundancy::set(gateway, pass, name, request.query.get("value").unwrap_or_default(), mode)
+                .await
+                .map(json_response)
         }
         ("POST", ("config", name)) => {
             let parameter = match name {

@@ -1,5 +1,6 @@
 //! The settings that decide how data is protected: `POST /_cairn/admin/v1/config/failures?value=1|2`,
-//! `.../placement?value=ranges` and `.../redundancy?value=copies|K%2BM`. With `&dry-run` nothing is changed.
+//! `.../placement?value=ranges` and `.../redundancy?value=copies|K%2BM`. With `&dry-run` nothing is changed. A change
+//! after which the data would not fit needs `&force`.
 //!
 //! The response is that of `GET .../config`, with `"change": {"applied", "unchanged", "moves_data", "object_bytes",
 //! "moved_bytes", "disk_bytes_before", "disk_bytes_after", "needed_free_bytes", "free_bytes"}`. The sizes are estimates
@@ -10,11 +11,20 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{ClusterMap, DiskEntry, Form, Level};
+use cairn_storage_base::types::{ClusterMap, Form, Level};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
+use super::capacity::{self, overhead};
 use super::config;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Mode {
+    /// Only checks the change and estimates its cost.
+    pub is_dry_run: bool,
+    /// Makes the change even if the data would not fit.
+    pub is_forced: bool,
+}
 
 /// A setting with its new value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,13 +45,13 @@ struct Estimate {
     needed_free: u64,
 }
 
-/// Changes the setting `name`, or with `is_dry_run` only checks the change and estimates its cost.
+/// Changes the setting `name`.
 ///
 /// # Errors
 /// `InvalidArgument` for a bad value, `OperationAborted` for one that this cluster cannot take, or the error of a Raft
 /// group that does not respond.
-pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, is_dry_run: bool) -> Result<Value, S3Error> {
-    let client = gateway.client(pass);
+pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, mode: Mode) -> Result<Value, S3Error> {
+    let (client, Mode { is_dry_run, is_forced }) = (gateway.client(pass), mode);
     let refused = |message: String| S3Error::with(Code::OperationAborted, message);
     let setting = parse(name, value).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
     client.level().require(Level::V3, &format!("The setting {name}")).map_err(|error| refused(format!("{error}.")))?;
@@ -49,11 +59,17 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, is_dry_
     for _ in 0..config::ATTEMPTS {
         let map = config::newest(gateway, pass).await?;
         let new = changed(&map, setting).map_err(refused)?;
-        let (object_bytes, free_bytes) = (object_bytes(client, &map).await?, free_bytes(client, &map).await?);
+        let (object_bytes, spaces) = (object_bytes(client, &map).await?, capacity::spaces(client, &map).await?);
         let is_unchanged = new == map;
         let starts_ranges = new.layout.uses_ranges() && !map.layout.uses_ranges();
         let misplaced = if starts_ranges { cairn_storage_balance::moved_by_ranges(&map) } else { 0.0 };
         let estimate = estimate(&map, &new, object_bytes, misplaced);
+        // A conversion can always be undone.
+        let is_undo = map.layout.retiring.iter().any(|old| Some(old.scheme) == new.layout.scheme());
+        if let Some(spaces) = spaces.as_ref().filter(|_| estimate.moves_data && !is_forced && !is_undo) {
+            capacity::check(spaces, &new, bytes_after(&map, &new, spaces.chunk_bytes(), object_bytes))?;
+        }
+        let free_bytes = spaces.map(|spaces| spaces.free_for_moves(&map));
         let current = if is_dry_run || is_unchanged {
             map
         } else {
@@ -137,10 +153,7 @@ fn check_parity(failures: u8, form: Form, advice: &str) -> Result<(), String> {
 
 /// Estimates the cost of going from `map` to `new`. `misplaced` is the fraction of the copies that get another disk.
 fn estimate(map: &ClusterMap, new: &ClusterMap, object_bytes: u64, misplaced: f64) -> Estimate {
-    let on_disks = |map: &ClusterMap| {
-        let factor = map.layout.scheme().map_or(map.copies() as f64, |it| it.width() as f64 / it.data() as f64);
-        (object_bytes as f64 * factor) as u64
-    };
+    let on_disks = |map: &ClusterMap| (object_bytes as f64 * overhead(map, map.layout.form_for(u32::MAX))) as u64;
     let (before, after) = (on_disks(map), on_disks(new));
     if map.layout.scheme() != new.layout.scheme() {
         // Each chunk's old form is released as soon as its new one is complete.
@@ -167,12 +180,13 @@ async fn object_bytes(client: &Client, map: &ClusterMap) -> Result<u64, S3Error>
     Ok(try_join_all(sizes).await?.into_iter().fold(0, u64::saturating_add))
 }
 
-/// Returns the free space of the disks that take data. Disks that share a file system each count all of it.
-async fn free_bytes(client: &Client, map: &ClusterMap) -> Result<u64, S3Error> {
-    let overview = client.overview().await?;
-    let disks = overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks);
-    let open = disks.filter(|disk| disk.up && map.disk(disk.id).is_some_and(DiskEntry::accepts_chunks));
-    Ok(open.map(|disk| disk.free).fold(0, u64::saturating_add))
+/// Estimates what the `stored` bytes of pieces take under `new`. They may be in any form of `map`, and the size of the
+/// objects shows roughly which: deduplication makes that size too large, and history too small.
+fn bytes_after(map: &ClusterMap, new: &ClusterMap, stored: u64, object_bytes: u64) -> u64 {
+    let forms = map.layout.tables().map(|(form, _)| form).chain([Form::Copies]);
+    let distinct: Vec<f64> = forms.map(|form| stored as f64 / overhead(map, form)).collect();
+    let [least, most] = [f64::min, f64::max].map(|pick| distinct.iter().copied().reduce(pick).unwrap_or(0.0));
+    ((object_bytes as f64).max(least).min(most) * overhead(new, new.layout.form_for(u32::MAX))) as u64
 }
 
 #[cfg(test)]

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use cairn_gateway_admin_types::status::ReplicationQueue;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::Targets;
 use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::replication::{Backlog, ReplicationAnswer, ReplicationQuery};
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{Level, now_ms};
@@ -21,15 +23,14 @@ pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
     let targets = gateway.settings().replication.all().iter();
     let targets: Vec<Value> =
         targets.map(|own| json!({ "name": own.name, "endpoint": own.endpoint, "buckets": own.buckets })).collect();
-    let (buckets, is_complete) = backlogs(gateway, pass).await;
+    let (buckets, is_complete) = backlogs(gateway, gateway.client(pass)).await;
     Ok(json!({ "targets": targets, "buckets": buckets, "complete": is_complete }))
 }
 
 /// Returns one element for each bucket and destination, and whether every group responded.
-pub(super) async fn backlogs(gateway: &Gateway, pass: Pass) -> (Value, bool) {
-    let client = gateway.client(pass);
+pub(super) async fn backlogs(gateway: &Gateway, client: &Client) -> (Vec<ReplicationQueue>, bool) {
     if client.level() < Level::V4 {
-        return (json!([]), true);
+        return (Vec::new(), true);
     }
     let query = || Query::Replication(Box::new(ReplicationQuery::Backlogs));
     let queries: Vec<_> =
@@ -49,22 +50,22 @@ pub(super) async fn backlogs(gateway: &Gateway, pass: Pass) -> (Value, bool) {
     (backlogs.iter().map(|backlog| render(backlog, targets)).collect(), is_complete)
 }
 
-fn render(backlog: &Backlog, targets: &Targets) -> Value {
+fn render(backlog: &Backlog, targets: &Targets) -> ReplicationQueue {
     let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
     let last_error = if targets.allows(target, bucket) {
         targets.last_error(backlog.bucket, &backlog.destination).filter(|_| backlog.failed > 0)
     } else {
         Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))
     };
-    json!({
-        "bucket": bucket,
-        "target": target,
-        "destination": backlog.destination.bucket,
-        "entries": backlog.entries,
-        "bytes": backlog.bytes,
-        "failed": backlog.failed,
-        "lag_ms": backlog.oldest_ms.map_or(0, |oldest| now_ms().saturating_sub(oldest)),
-        "scanning": backlog.scanning,
-        "last_error": last_error,
-    })
+    ReplicationQueue {
+        bucket: bucket.clone(),
+        target: target.clone(),
+        destination: backlog.destination.bucket.clone(),
+        entries: backlog.entries,
+        bytes: backlog.bytes,
+        failed: backlog.failed,
+        lag_ms: backlog.oldest_ms.map_or(0, |oldest| now_ms().saturating_sub(oldest)),
+        scanning: backlog.scanning,
+        last_error,
+    }
 }

@@ -5,27 +5,20 @@
 //! the cluster's rule, and `encrypted` says whether new objects are encrypted by default. `PUT` with `{"rules"}`
 //! replaces all rules, and returns the same as `GET`.
 
-use std::time::Duration;
-
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
-use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
-use cairn_storage_base::types::{BucketRules, DiskState, Form, InvalidRule, Level, StorageRule};
-use futures::future::join_all;
+use cairn_storage_base::types::{BucketRules, InvalidRule, Level, StorageRule};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::quota::entry;
 
 /// The cluster-wide settings that make up the default rule.
 pub(super) const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
-/// How long a disk may take to report the length of its chunks.
-const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A bucket's rules, with what else decides how its objects are stored.
 #[derive(Debug, Serialize)]
@@ -118,29 +111,6 @@ pub(super) fn change_default(rule: &mut StorageRule, name: &str, value: &str) ->
         _ => rule.average_chunk = value.parse().map_err(invalid)?,
     }
     Ok(())
-}
-
-/// Returns `{"logical_bytes", "physical_bytes", "unreduced_bytes"}`: the size of all versions in `status`, that of the
-/// copies and shards on all disks, and what the versions would take with redundancy alone. A sum is `null` unless every
-/// metadata group or disk has reported its part.
-pub(super) async fn space(client: &Client, status: &Value) -> Value {
-    let map = client.map();
-    let disks = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
-        let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
-        timeout(DISK_TIMEOUT, service.chunk_bytes()).await.ok()?.ok()?
-    });
-    let total = |parts: Vec<Option<u64>>| parts.into_iter().try_fold(0u64, |sum, part| sum.checked_add(part?));
-    let groups = status["groups"].as_array().into_iter().flatten();
-    let logical = total(groups.map(|group| group["object_bytes"].as_u64()).collect());
-    let (stored, data) = match map.layout.form_for(u32::MAX) {
-        Form::Copies => (map.copies(), 1),
-        Form::Shards(scheme) => (scheme.width(), scheme.data()),
-    };
-    json!({
-        "logical_bytes": logical,
-        "physical_bytes": total(join_all(disks).await),
-        "unreduced_bytes": logical.map(|bytes| bytes.saturating_mul(stored as u64) / data as u64),
-    })
 }
 
 #[cfg(test)]

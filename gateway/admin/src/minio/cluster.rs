@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::Duration;
 
+use cairn_gateway_admin_types::status::{Disk, Group, Health, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
@@ -66,41 +67,41 @@ fn process_uptime() -> Option<u64> {
     now.checked_sub(started / TICKS_PER_SECOND)
 }
 
-fn render(status: &Value, details: &Details) -> Value {
-    let list = |field: &str| status[field].as_array().map(Vec::as_slice).unwrap_or_default();
-    let (nodes, disks) = (list("nodes"), list("disks"));
-    let sum = |field: &str| list("groups").iter().filter_map(|group| group[field].as_u64()).sum::<u64>();
-    let copies = status["copies"].as_u64().unwrap_or(1).max(1);
-    let (width, parity) = match status["redundancy_in_effect"].as_str().and_then(|form| form.parse().ok()) {
-        Some(Form::Shards(scheme)) => (scheme.width() as u64, scheme.parity() as u64),
+fn render(status: &Status, details: &Details) -> Value {
+    let Status { nodes, disks, groups, .. } = status;
+    let sum = |field: fn(&Group) -> Option<u64>| groups.iter().filter_map(field).sum::<u64>();
+    let (buckets, versions, bytes) = (sum(|it| it.buckets), sum(|it| it.objects), sum(|it| it.object_bytes));
+    let copies = status.copies.max(1);
+    let (width, parity) = match status.redundancy_in_effect.parse() {
+        Ok(Form::Shards(scheme)) => (scheme.width() as u64, scheme.parity() as u64),
         _ => (copies, copies - 1),
     };
-    let online = disks.iter().filter(|disk| disk["up"] == true).count();
+    let online = disks.iter().filter(|disk| disk.up).count();
     let servers = nodes.iter().map(|node| {
-        let own = disks.iter().filter(|disk| disk["node"] == node["id"]);
+        let own = disks.iter().filter(|disk| disk.node == node.id);
         json!({
-            "state": if node["up"] == true { "online" } else { "offline" },
-            "endpoint": node["address"],
-            "uptime": details.uptime.filter(|(id, _)| node["id"] == *id).map(|(_, seconds)| seconds),
-            "version": node["version"],
+            "state": if node.up { "online" } else { "offline" },
+            "endpoint": node.address,
+            "uptime": details.uptime.filter(|(id, _)| node.id == *id).map(|(_, seconds)| seconds),
+            "version": node.version,
             "drives": own.map(|disk| drive(disk, details)).collect::<Vec<_>>(),
             "poolNumber": 1,
         })
     });
     let History { noncurrent, delete_markers, is_complete } = details.history;
-    let is_partial = list("groups").iter().any(|group| group["objects"].is_null());
+    let is_partial = groups.iter().any(|group| group.objects.is_none());
     let error = is_partial.then_some("some metadata groups did not respond, and are not counted");
     let scan_error = error.or((!is_complete).then_some("not all versions were scanned, so this count is approximate"));
     json!({
-        "mode": if status["health"] == "unavailable" { "offline" } else { "online" },
+        "mode": if status.health == Health::Unavailable { "offline" } else { "online" },
         "region": details.region,
-        "deploymentID": status["cluster"],
-        "buckets": { "count": sum("buckets"), "error": error },
+        "deploymentID": status.cluster,
+        "buckets": { "count": buckets, "error": error },
         // A Raft group's counter of objects includes noncurrent versions.
-        "objects": { "count": sum("objects").saturating_sub(noncurrent), "error": scan_error },
-        "versions": { "count": sum("objects"), "error": error },
+        "objects": { "count": versions.saturating_sub(noncurrent), "error": scan_error },
+        "versions": { "count": versions, "error": error },
         "deletemarkers": { "count": delete_markers, "error": scan_error },
-        "usage": { "size": sum("object_bytes"), "error": error },
+        "usage": { "size": bytes, "error": error },
         "backend": {
             "backendType": "Erasure",
             "onlineDisks": online,
@@ -116,16 +117,15 @@ fn render(status: &Value, details: &Details) -> Value {
 
 /// Describes a disk. Disks that share a file system each get an equal part of it, so that sums count it once. A disk
 /// that is down has no space.
-fn drive(disk: &Value, details: &Details) -> Value {
-    let is_up = disk["up"] == true;
-    let file_system = disk["id"].as_str().and_then(|id| details.file_systems.get(id));
+fn drive(disk: &Disk, details: &Details) -> Value {
+    let is_up = disk.up;
+    let file_system = details.file_systems.get(&disk.id);
     let sharing = details.file_systems.values().filter(|other| Some(*other) == file_system).count().max(1) as u64;
-    let [capacity, used] =
-        ["capacity", "used"].map(|field| disk[field].as_u64().filter(|_| is_up).unwrap_or(0) / sharing);
+    let [capacity, used] = [disk.capacity, disk.used].map(|bytes| bytes.filter(|_| is_up).unwrap_or(0) / sharing);
     json!({
-        "endpoint": disk["id"],
-        "uuid": disk["id"],
-        "path": disk["path"],
+        "endpoint": disk.id,
+        "uuid": disk.id,
+        "path": disk.path,
         "state": if is_up { "ok" } else { "offline" },
         "totalspace": capacity,
         "usedspace": used,
@@ -140,6 +140,10 @@ fn drive(disk: &Value, details: &Details) -> Value {
 mod tests {
     use super::*;
 
+    fn parse(status: Value) -> Status {
+        serde_json::from_value(status).unwrap()
+    }
+
     #[test]
     fn a_shared_file_system_counts_once_and_partial_counts_are_marked() {
         let disk = |id: &str, up| json!({ "id": id, "node": 7, "up": up, "capacity": 100, "used": 30 });
@@ -150,7 +154,7 @@ mod tests {
             "groups": [{ "buckets": 1, "objects": 2 }, { "buckets": null }, { "buckets": 4, "objects": 5 }],
         });
         let file_systems = [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), (7, device))).into();
-        let info = render(&status, &Details { file_systems, ..Details::default() });
+        let info = render(&parse(status), &Details { file_systems, ..Details::default() });
         let drives = info["servers"][0]["drives"].as_array().unwrap();
         assert_eq!(drives.iter().map(|drive| &drive["totalspace"]).collect::<Vec<_>>(), [50, 50, 100, 0]);
         assert_eq!([&info["buckets"]["count"], &info["versions"]["count"]], [5, 7]);
@@ -160,7 +164,7 @@ mod tests {
     #[test]
     fn the_stripe_is_that_of_the_redundancy_in_effect() {
         for (form, width, parity) in [("copies", 3, 2), ("8+3", 11, 3)] {
-            let info = render(&json!({ "copies": 3, "redundancy_in_effect": form }), &Details::default());
+            let info = render(&parse(json!({ "copies": 3, "redundancy_in_effect": form })), &Details::default());
             assert_eq!(
                 [&info["backend"]["totalDrivesPerSet"][0], &info["backend"]["standardSCParity"]],
                 [width, parity]
@@ -170,6 +174,6 @@ mod tests {
 
     #[test]
     fn an_empty_status_is_rendered() {
-        assert_eq!(render(&Value::Null, &Details::default())["servers"], json!([]));
+        assert_eq!(render(&Status::default(), &Details::default())["servers"], json!([]));
     }
 }

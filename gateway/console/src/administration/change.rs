@@ -3,22 +3,22 @@
 use std::collections::HashSet;
 
 use cairn_gateway_admin::api;
+use cairn_gateway_admin_types::status::{self, Disk, Status};
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
 use http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::cluster::Unit;
-use super::{DECOMMISSION, ROOT_ONLY, admit, by_id, crumbs, input, items, number};
+use super::{DECOMMISSION, ROOT_ONLY, admit, crumbs, input};
 use crate::language::{t, tf, tn};
 use crate::{ConsoleRequest, Done, Page, form, link};
 
-fn named<'a>(visit: &ConsoleRequest<'_>, status: &'a Value) -> Result<Unit<'a>, S3Error> {
-    let nodes = items(&status["nodes"]).iter().map(|node| Unit::node(status, node));
-    let mut units = nodes.chain(items(&status["disks"]).iter().map(Unit::disk));
+fn named<'a>(visit: &ConsoleRequest<'_>, status: &'a Status) -> Result<Unit<'a>, S3Error> {
+    let nodes = status.nodes.iter().map(|node| Unit::node(status, node));
+    let mut units = nodes.chain(status.disks.iter().map(Unit::disk));
     let found = units.find(|unit| unit.kind == visit.param("kind") && unit.id == visit.param("id"));
     found.ok_or_else(|| S3Error::with(Code::InvalidArgument, t("The cluster has no such node or disk.")))
 }
@@ -50,15 +50,10 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         "undrain" => {
             (t("Undrain"), t("The node or disk accepts data again, and its share of the chunks is copied back to it."))
         }
-        _ => (
-            t("Remove"),
-            t(
-                "The node or disk leaves the cluster permanently, and its data is never read again. This cannot be undone.",
-            ),
-        ),
+        _ => (t("Remove"), t("The node or disk leaves the cluster, and its data is no longer read.")),
     };
     let (title, back) = (format!("{verb}: {}", unit.title()), link("cluster", &[]));
-    let chunks = unit.disks.iter().map(|disk| number(disk, "chunks")).sum();
+    let chunks = unit.disks.iter().map(|disk| disk.chunks.unwrap_or(0)).sum();
     let content = html! {
         (crumbs(&back, t("Cluster"), &unit.title()))
         h1 { (title) }
@@ -73,12 +68,9 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
                 }
                 Ok(after) => {
                     (consequences(&status, after))
-                    @if action == "drain" && may_lack_space(&status, &unit) {
-                        p.notice.caution { (t("The other disks may not have enough free space for its data.")) }
-                    }
                     (form::post(&unit.link(action), "", html! {
-                        @if is_forced || action == "remove" && may_hold_last_copy(&status, &unit) {
-                            p.notice.bad { (t("This node or disk was not drained. Data that has no copy elsewhere will be lost.")) }
+                        @if is_forced {
+                            p.notice.bad { (t("This node or disk was not drained. Its data will be rebuilt from the other disks.")) }
                             (input(visit, &tf("Type {name} to confirm", &[("name", &unit.name)]), "force"))
                         }
                         div.actions { button class=(if action == "remove" { "bad" } else { "main" }) { (verb) } a.button href=(back) { (t("Cancel")) } }
@@ -91,44 +83,26 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title, content })
 }
 
-fn takes_data(disk: &Value) -> bool {
-    disk["state"] == "active" && disk["up"] == true
+fn takes_data(disk: &Disk) -> bool {
+    disk.state == status::DiskState::Active && disk.up
 }
 
-/// Estimates whether the other disks lack the free space to take the data of the node or disk being drained. The sizes
-/// are those of whole file systems, which a disk may share with other disks and other files.
-fn may_lack_space(status: &Value, unit: &Unit<'_>) -> bool {
-    let others = items(&status["disks"]).iter().filter(|disk| takes_data(disk) && !unit.disks.contains(disk));
-    let free = others.map(|disk| number(disk, "capacity").saturating_sub(number(disk, "used")));
-    let used = unit.disks.iter().map(|disk| number(disk, "used"));
-    used.fold(0, u64::saturating_add) > free.fold(0, u64::saturating_add)
-}
-
-/// Returns whether the node or disk to be removed may hold the last copy of a chunk. This is possible because, under
-/// rendezvous hashing, the admin API allows removing a disk that is marked out, even before its chunks have been
-/// re-replicated.
-fn may_hold_last_copy(status: &Value, unit: &Unit<'_>) -> bool {
-    let is_copying = number(status, "queued_repairs") > 0 || number(status, "misplaced") > 0;
-    let is_unknown = status["checking"] == true || status["health"] == "unavailable";
-    (is_copying || is_unknown) && unit.disks.iter().any(|disk| disk["state"] == "out")
-}
-
-fn consequences(status: &Value, after: &ClusterMap) -> Markup {
-    let is_up = |id: DiskId| by_id(&status["disks"], &Value::from(id.to_string()))["up"] == true;
+fn consequences(status: &Status, after: &ClusterMap) -> Markup {
+    let is_up = |id: DiskId| status.disk(&id.to_string()).is_some_and(|disk| disk.up);
     let active: Vec<_> = after.disks.iter().filter(|disk| disk.state == DiskState::Active && is_up(disk.id)).collect();
     let nodes = active.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
-    let (now, then) = (number(status, "copies"), after.copies() as u64);
+    let (now, then) = (status.copies, after.copies() as u64);
     let scheme = after.layout.scheme();
     html! {
         dl.outcome {
             @if let Some(scheme) = scheme { div { dt { (t("Erasure coding")) } dd { (scheme.to_string()) } } }
             @else { div { dt { (t("Copies of each chunk")) } dd { (now) " → " (then) } } }
-            div { dt { (t("Disks accepting data")) } dd { (items(&status["disks"]).iter().filter(|disk| takes_data(disk)).count()) " → " (active.len()) } }
+            div { dt { (t("Disks accepting data")) } dd { (status.disks.iter().filter(|disk| takes_data(disk)).count()) " → " (active.len()) } }
         }
         @if scheme.is_some_and(|scheme| active.len() < scheme.width()) {
             p.notice.caution { (t("Afterwards, too few disks remain for all shards. Add a replacement first if you can.")) }
         }
-        @if then < now || active.len() < after.copies() || nodes < 3 && items(&status["nodes"]).len() >= 3 {
+        @if then < now || active.len() < after.copies() || nodes < 3 && status.nodes.len() >= 3 {
             p.notice.caution { (t("Afterwards, one more failure can stop the cluster. Add a replacement first if you can.")) }
         }
     }
@@ -155,32 +129,20 @@ pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
 mod tests {
 
     use cairn_storage_base::types::{DiskEntry, NodeId};
-    use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn a_disk_that_is_down_takes_no_data_and_offers_no_free_space() {
+    fn a_disk_that_is_down_takes_no_data() {
         let entry = |node| DiskEntry { id: DiskId::random(), node: NodeId(node), weight: 1, state: DiskState::Active };
         let mut after = ClusterMap { disks: (0..4).map(entry).collect(), ..ClusterMap::default() };
         after.disks[0].state = DiskState::Draining;
-        let disk = |disk: &DiskEntry| json!({ "id": disk.id.to_string(), "state": "active", "up": true, "capacity": 10, "used": 7 });
-        let mut status = json!({ "copies": 3, "disks": after.disks.iter().map(disk).collect::<Vec<_>>() });
+        let disk = |disk: &DiskEntry| Disk { id: disk.id.to_string(), up: true, ..Disk::default() };
+        let mut status = Status { copies: 3, disks: after.disks.iter().map(disk).collect(), ..Status::default() };
         for (is_down, disks) in [(false, "4 → 3"), (true, "3 → 2")] {
-            status["disks"][3]["up"] = Value::Bool(!is_down);
-            let said = consequences(&status, &after).into_string();
-            assert!(said.contains(disks) && said.contains("one more failure") == is_down, "{said}");
-            assert_eq!(may_lack_space(&status, &Unit::disk(&status["disks"][0])), is_down);
+            status.disks[3].up = !is_down;
+            let shown = consequences(&status, &after).into_string();
+            assert!(shown.contains(disks) && shown.contains("one more failure") == is_down, "{shown}");
         }
-    }
-
-    #[test]
-    fn a_disk_marked_out_may_hold_the_last_copy_until_repair_is_done() {
-        let (out, draining) = (json!({ "state": "out" }), json!({ "state": "draining" }));
-        for status in [json!({ "queued_repairs": 1 }), json!({ "misplaced": 1 }), json!({ "checking": true })] {
-            assert!(may_hold_last_copy(&status, &Unit::disk(&out)));
-            assert!(!may_hold_last_copy(&status, &Unit::disk(&draining)));
-        }
-        assert!(!may_hold_last_copy(&json!({ "health": "degraded" }), &Unit::disk(&out)));
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_gateway_admin::api;
+use cairn_gateway_admin_types::status::{Disk, DiskState, Group, Node, Replica, Status};
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
-use serde_json::Value;
 
-use super::summary::{is_nearly_full, summarize};
-use super::{DECOMMISSION, ROOT_ONLY, SERVER_INFO, admit, by_id, is_allowed, items, number, plots, text};
+use super::summary::summarize;
+use super::{DECOMMISSION, ROOT_ONLY, SERVER_INFO, admit, is_allowed, plots};
 use crate::formatting::size;
 use crate::language::{grouped, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};
@@ -39,7 +39,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 }
 
 /// Renders the page. A script refreshes the elements marked `data-live`.
-fn page(status: Option<&Value>, allowed: Allowed) -> Markup {
+fn page(status: Option<&Status>, allowed: Allowed) -> Markup {
     html! {
         (live_heading(t("Cluster"), status))
         div id="advice" data-live { @if let Some(status) = status { (advice(status, allowed)) (figures(status)) } }
@@ -51,7 +51,7 @@ fn page(status: Option<&Value>, allowed: Allowed) -> Markup {
 }
 
 /// Renders the heading of a page that refreshes itself, and the summary of the cluster's health.
-pub(super) fn live_heading(title: &str, status: Option<&Value>) -> Markup {
+pub(super) fn live_heading(title: &str, status: Option<&Status>) -> Markup {
     let silent = || {
         let advice = t(
             "Start the nodes that are down, and check the network. A majority of the nodes must be able to reach each other.",
@@ -67,10 +67,10 @@ pub(super) fn live_heading(title: &str, status: Option<&Value>) -> Markup {
 }
 
 /// Renders the failures that the cluster survives now, in the words of `cairn status`.
-fn tolerance(status: &Value) -> Markup {
-    html! { @if let Some(words) = status["tolerance"]["text"].as_str() {
-        p { (t("Tolerance")) ": " span lang="en" { (words) "." @if let Some(shortfall) = status["tolerance"]["shortfall"].as_str() { " " (shortfall) } } }
-    } }
+fn tolerance(status: &Status) -> Markup {
+    html! {
+        p { (t("Tolerance")) ": " span lang="en" { (status.tolerance.text) "." @if let Some(shortfall) = &status.tolerance.shortfall { " " (shortfall) } } }
+    }
 }
 
 /// A node or a disk, as the target of a drain or removal.
@@ -80,19 +80,19 @@ pub(super) struct Unit<'a> {
     pub id: String,
     pub name: String,
     pub is_up: bool,
-    pub disks: Vec<&'a Value>,
+    pub disks: Vec<&'a Disk>,
 }
 
 impl<'a> Unit<'a> {
-    pub fn node(status: &'a Value, node: &Value) -> Self {
-        let disks = items(&status["disks"]).iter().filter(|disk| disk["node"] == node["id"]).collect();
-        let name = text(node, "address").to_owned();
-        Self { kind: "nodes", id: node["id"].to_string(), name, is_up: node["up"] == true, disks }
+    pub fn node(status: &'a Status, node: &Node) -> Self {
+        let disks = status.disks.iter().filter(|disk| disk.node == node.id).collect();
+        let name = node.address.clone();
+        Self { kind: "nodes", id: node.id.to_string(), name, is_up: node.up, disks }
     }
 
-    pub fn disk(disk: &'a Value) -> Self {
-        let id = text(disk, "id").to_owned();
-        Self { kind: "disks", name: id.chars().take(8).collect(), id, is_up: disk["up"] == true, disks: vec![disk] }
+    pub fn disk(disk: &'a Disk) -> Self {
+        let id = disk.id.clone();
+        Self { kind: "disks", name: id.chars().take(8).collect(), id, is_up: disk.up, disks: vec![disk] }
     }
 
     pub fn title(&self) -> String {
@@ -106,13 +106,13 @@ impl<'a> Unit<'a> {
         link("change", &[("kind", self.kind), ("id", &self.id), ("action", action)])
     }
 
-    fn is(&self, state: &str) -> bool {
-        !self.disks.is_empty() && self.disks.iter().all(|disk| disk["state"] == state)
+    fn is(&self, state: DiskState) -> bool {
+        !self.disks.is_empty() && self.disks.iter().all(|disk| disk.state == state)
     }
 
     /// Describes the problem of this node or disk and the remedy, if it has a problem.
     fn trouble(&self) -> Option<&'static str> {
-        if self.is("out") {
+        if self.is(DiskState::Out) {
             Some(t(
                 "Marked out after being down too long. Bring it back online, or remove it once repair has finished.",
             ))
@@ -121,7 +121,7 @@ impl<'a> Unit<'a> {
                 "Not responding. Bring it back online and it catches up automatically. Remove it only if it is permanently lost.",
             ))
         } else {
-            self.is("draining").then(|| {
+            self.is(DiskState::Draining).then(|| {
                 t("Its data is moving to other disks. Remove it when that is done, or undrain it to use it again.")
             })
         }
@@ -129,19 +129,19 @@ impl<'a> Unit<'a> {
 
     pub fn badge(&self) -> Markup {
         html! {
-            @if self.is("out") { span.badge.bad { (t("marked out")) } }
+            @if self.is(DiskState::Out) { span.badge.bad { (t("marked out")) } }
             @else if !self.is_up { span.badge.bad { (t("not responding")) } }
-            @else if self.is("draining") { span.badge.fair { (t("draining")) } }
+            @else if self.is(DiskState::Draining) { span.badge.fair { (t("draining")) } }
             @else { span.badge.good { (t("up")) } }
         }
     }
 
     fn buttons(&self, allowed: Allowed) -> Markup {
-        let has = |state: &str| self.disks.iter().any(|disk| disk["state"] == state);
+        let has = |state: DiskState| self.disks.iter().any(|disk| disk.state == state);
         let actions = [
-            ("drain", t("Drain…"), allowed.drain && has("active")),
-            ("undrain", t("Undrain…"), allowed.drain && has("draining")),
-            ("remove", t("Remove…"), allowed.remove && (!self.is_up || !has("active"))),
+            ("drain", t("Drain…"), allowed.drain && has(DiskState::Active)),
+            ("undrain", t("Undrain…"), allowed.drain && has(DiskState::Draining)),
+            ("remove", t("Remove…"), allowed.remove && (!self.is_up || !has(DiskState::Active))),
         ];
         html! { span.actions { @for (action, label, _) in actions.iter().filter(|(.., fits)| *fits) {
             a.button.compact href=(self.link(action)) aria-label={ (label) " " (self.title()) } { (label) }
@@ -150,12 +150,12 @@ impl<'a> Unit<'a> {
 }
 
 /// Renders the cluster's problems and their remedies, without buttons.
-pub(super) fn problems(status: &Value) -> Markup {
+pub(super) fn problems(status: &Status) -> Markup {
     advice(status, Allowed { drain: false, remove: false })
 }
 
-fn advice(status: &Value, allowed: Allowed) -> Markup {
-    let nodes = items(&status["nodes"]).iter().map(|node| Unit::node(status, node));
+fn advice(status: &Status, allowed: Allowed) -> Markup {
+    let nodes = status.nodes.iter().map(|node| Unit::node(status, node));
     let units = nodes.flat_map(|node| match node.trouble() {
         Some(_) => vec![node],
         None => node.disks.into_iter().map(Unit::disk).collect(),
@@ -168,45 +168,45 @@ fn advice(status: &Value, allowed: Allowed) -> Markup {
                 ul.entries { @for (trouble, unit) in troubled { li { span { strong { (unit.title()) } br; (trouble) } (unit.buttons(allowed)) } } }
             }
         }
-        @for problem in items(&status["problems"]) {
+        @for problem in &status.problems {
             p.notice.caution.long lang="en" {
-                (text(problem, "cause")) " "
-                @for (at, part) in text(problem, "action").split('`').enumerate() {
+                (problem.cause) " "
+                @for (at, part) in problem.action.split('`').enumerate() {
                     @if at.is_multiple_of(2) { (part) } @else { code { (part) } }
                 }
             }
         }
-        @for warning in items(&status["warnings"]).iter().filter_map(Value::as_str) {
+        @for warning in &status.warnings {
             p.notice.caution { (t("Warning")) ": " span lang="en" { (warning) "." } }
         }
-        @for refused in items(&status["refused"]) {
-            p.notice.bad { (tf("The node at {address} was rejected: {why}", &[("address", &text(refused, "address")), ("why", &text(refused, "why"))])) }
+        @for refused in &status.refused {
+            p.notice.bad { (tf("The node at {address} was rejected: {why}", &[("address", &refused.address), ("why", &refused.why)])) }
         }
     }
 }
 
 /// Renders the cluster totals. A total is omitted if a Raft group has not reported its part.
-pub(super) fn figures(status: &Value) -> Markup {
-    let sum = |name: &str| items(&status["groups"]).iter().map(|group| group[name].as_u64()).sum::<Option<u64>>();
+pub(super) fn figures(status: &Status) -> Markup {
+    let sum = |field: fn(&Group) -> Option<u64>| status.groups.iter().map(field).sum::<Option<u64>>();
     let figures = [
-        (t("Buckets"), sum("buckets").map(grouped)),
-        (t("Objects"), sum("objects").map(grouped)),
-        (t("Stored"), sum("object_bytes").map(size)),
-        (t("Chunks on the disks"), status["space"]["physical_bytes"].as_u64().map(size)),
-        match status["redundancy_in_effect"].as_str().filter(|form| *form != "copies") {
+        (t("Buckets"), sum(|group| group.buckets).map(grouped)),
+        (t("Objects"), sum(|group| group.objects).map(grouped)),
+        (t("Stored"), status.space.logical_bytes.map(size)),
+        (t("Chunks on the disks"), status.space.physical_bytes.map(size)),
+        match status.scheme() {
             Some(scheme) => (t("Erasure coding"), Some(scheme.to_owned())),
-            None => (t("Copies of each chunk"), status["copies"].as_u64().map(grouped)),
+            None => (t("Copies of each chunk"), Some(grouped(status.copies))),
         },
     ];
     html! { dl.totals { @for (name, figure) in figures { div.card { dt { (name) } dd { (figure.as_deref().unwrap_or("–")) } } } } }
 }
 
-fn racks(status: &Value, allowed: Allowed) -> Markup {
+fn racks(status: &Status, allowed: Allowed) -> Markup {
     let mut racks = BTreeMap::<_, Vec<_>>::new();
-    for node in items(&status["nodes"]) {
-        racks.entry(text(node, "rack")).or_default().push(node);
+    for node in &status.nodes {
+        racks.entry(node.rack.as_str()).or_default().push(node);
     }
-    racks.values_mut().for_each(|nodes| nodes.sort_by_key(|node| (text(node, "address").len(), text(node, "address"))));
+    racks.values_mut().for_each(|nodes| nodes.sort_by_key(|node| (node.address.len(), node.address.as_str())));
     html! {
         h2.part { (t("Nodes and disks")) }
         div.machines { @for (rack, nodes) in racks {
@@ -218,66 +218,69 @@ fn racks(status: &Value, allowed: Allowed) -> Markup {
     }
 }
 
-fn node_card(status: &Value, node: &Value, allowed: Allowed) -> Markup {
+fn node_card(status: &Status, node: &Node, allowed: Allowed) -> Markup {
     let unit = Unit::node(status, node);
     let disks: Vec<_> = unit.disks.iter().copied().map(Unit::disk).collect();
-    let all_disks = items(&status["disks"]).len();
+    let all_disks = status.disks.len();
     let is_open =
         all_disks <= UNFOLDED_DISKS || unit.trouble().is_none() && disks.iter().any(|disk| disk.trouble().is_some());
     html! {
         div.card.machine {
             h4 { (unit.name) " " (unit.badge()) }
-            p.hint { "ID " (unit.id) @if !text(node, "version").is_empty() { " · v" (text(node, "version")) } }
+            p.hint { "ID " (unit.id) @if let Some(version) = &node.version { " · v" (version) } }
             // Disks may share a file system, so their sizes are not added up.
-            @if let Some(fullest) = unit.disks.iter().max_by_key(|disk| number(disk, "used") / (number(disk, "capacity") / 1_000).max(1)).filter(|_| !is_open) {
+            @if let Some(fullest) = unit.disks.iter().max_by_key(|disk| disk.used.unwrap_or(0) / (disk.capacity.unwrap_or(0) / 1_000).max(1)).filter(|_| !is_open) {
                 span.hint { (t("Fullest disk")) } (fill(fullest))
             }
             details id={ "node-" (unit.id) } open[is_open] {
                 summary { (tn("{count} disk", "{count} disks", disks.len() as u64)) }
                 ul { @for (disk, figures) in disks.iter().zip(&unit.disks) { li {
                     div.row { code { (disk.name) } (disk.badge()) @if disks.len() > 1 { (disk.buttons(allowed)) } }
-                    @if let Some(path) = figures["path"].as_str() {
-                        p.hint.long { code { (path) } @if let Some(reason) = figures["reason"].as_str() { ": " span lang="en" { (reason) } } }
+                    @if let Some(path) = &figures.path {
+                        p.hint.long { code { (path) } @if let Some(reason) = &figures.reason { ": " span lang="en" { (reason) } } }
                     }
                     (fill(figures))
                 } } }
             }
-            @if items(&status["nodes"]).len() > 1 { (unit.buttons(allowed)) }
+            @if status.nodes.len() > 1 { (unit.buttons(allowed)) }
         }
     }
 }
 
-pub(super) fn fill(disk: &Value) -> Markup {
-    let (used, capacity) = (number(disk, "used"), number(disk, "capacity"));
+pub(super) fn address(status: &Status, node: u64) -> &str {
+    status.node(node).map_or("", |node| &node.address)
+}
+
+pub(super) fn fill(disk: &Disk) -> Markup {
+    let (used, capacity) = (disk.used.unwrap_or(0), disk.capacity.unwrap_or(0));
     html! { @if capacity > 0 {
-        progress.full[is_nearly_full(disk)] max=(capacity) value=(used) aria-label=(Unit::disk(disk).title()) {}
+        progress.full[disk.nearly_full] max=(capacity) value=(used) aria-label=(Unit::disk(disk).title()) {}
         span.hint { (tf("{used} of {capacity} used", &[("used", &size(used)), ("capacity", &size(capacity))])) }
     } }
 }
 
-fn groups(status: &Value) -> Markup {
-    let disk = |replica: &Value| by_id(&status["disks"], &replica["disk"]);
+fn groups(status: &Status) -> Markup {
     html! {
         h2.part { (t("Metadata groups")) }
         p.hint { (t("Each bucket belongs to one group, which is available while a majority of its voters is up. Group 0 holds the users and the list of buckets.")) }
         table {
             thead { tr { th { (t("Group")) } th { (t("Leader")) } th { (t("Voters")) } th.number.wide { (t("Buckets")) } th.number.wide { (t("Objects")) } } }
-            tbody { @for group in items(&status["groups"]) {
-                @let (voters, leader) = (items(&group["voters"]), disk(&group["leader"]));
-                @let has_ended = |voter: &Value| items(&group["ended"]).iter().any(|ended| ended["replica"] == voter["replica"]);
-                @let up = voters.iter().filter(|voter| disk(voter)["up"] == true && !has_ended(voter)).count();
+            tbody { @for group in &status.groups {
+                @let (voters, leader) = (&group.voters, group.leader.as_ref().and_then(|leader| status.disk(&leader.disk)));
+                @let has_ended = |voter: &Replica| group.ended.iter().any(|ended| ended.replica == voter.replica);
+                @let up = voters.iter().filter(|voter| status.disk(&voter.disk).is_some_and(|disk| disk.up) && !has_ended(voter)).count();
                 tr {
-                    td { (number(group, "group")) }
+                    td { (group.group) }
                     td.long {
-                        @if group["objects"].is_null() { span.badge.bad { (t("not responding")) } }
-                        @else { (text(by_id(&status["nodes"], &leader["node"]), "address")) " " code.wide { (Unit::disk(leader).name) } }
+                        @if group.objects.is_none() { span.badge.bad { (t("not responding")) } }
+                        @else if let Some(leader) = leader { (address(status, leader.node)) " " code.wide { (Unit::disk(leader).name) } }
                     }
                     td.long {
                         span.badge.fair[up < voters.len()] { (up) " / " (voters.len()) }
-                        @if group["changing"] == true { " " span.badge.fair { (t("moving")) } }
-                        @for ended in items(&group["ended"]) { p.hint { (text(ended, "why")) } }
+                        @if group.changing { " " span.badge.fair { (t("moving")) } }
+                        @for ended in &group.ended { p.hint { (ended.why) } }
                     }
-                    @for name in ["buckets", "objects"] { td.number.wide { (group[name].as_u64().map(grouped).unwrap_or_default()) } }
+                    @for count in [group.buckets, group.objects] { td.number.wide { (count.map(grouped).unwrap_or_default()) } }
                 }
             } }
         }
@@ -293,9 +296,13 @@ mod tests {
 
     const ROOT: Allowed = Allowed { drain: true, remove: true };
 
+    fn parse(json: serde_json::Value) -> Status {
+        serde_json::from_value(json).unwrap()
+    }
+
     #[test]
     fn a_warning_is_shown_though_the_cluster_is_healthy() {
-        let page = page(Some(&json!({ "health": "healthy", "warnings": ["add a node"] })), ROOT).into_string();
+        let page = page(Some(&parse(json!({ "health": "healthy", "warnings": ["add a node"] }))), ROOT).into_string();
         assert!(page.contains("add a node.") && !page.contains("The cluster is healthy."), "{page}");
     }
 
@@ -305,7 +312,7 @@ mod tests {
             "health": "degraded", "copies": 3, "redundancy_in_effect": "4+2", "misplaced": 7, "rows": 512, "rows_filling": 3,
             "tolerance": { "text": "survives the loss of any 2 nodes" }, "conversion": { "to": "4+2", "pieces_left": 7 },
         });
-        let page = page(Some(&status), ROOT).into_string();
+        let page = page(Some(&parse(status)), ROOT).into_string();
         for part in ["<dd>4+2</dd>", "any 2 nodes.", "to 4+2: at least 7", "3 of 512 ranges"] {
             assert!(page.contains(part), "{part} is not in {page}");
         }
@@ -314,7 +321,7 @@ mod tests {
 
     #[test]
     fn buttons_are_shown_only_for_allowed_changes() {
-        let disk = json!({ "id": "d", "state": "active", "up": false });
+        let disk = Disk::default();
         for (drain, remove) in [(false, false), (true, false), (true, true)] {
             let buttons = Unit::disk(&disk).buttons(Allowed { drain, remove }).into_string();
             assert_eq!((buttons.contains("action=drain"), buttons.contains("action=remove")), (drain, remove));
@@ -325,7 +332,7 @@ mod tests {
     fn among_thirty_nodes_only_the_one_with_a_bad_disk_is_unfolded() {
         let nodes: Vec<_> = (0..30).map(|id| json!({ "id": id, "rack": format!("r{}", id % 3), "up": true })).collect();
         let disk = |id: u64| json!({ "id": format!("d{id}"), "node": id / 12, "state": "active", "up": id != 100, "capacity": 9, "used": 1 });
-        let status = json!({ "nodes": nodes, "disks": (0..360).map(disk).collect::<Vec<_>>() });
+        let status = parse(json!({ "nodes": nodes, "disks": (0..360).map(disk).collect::<Vec<_>>() }));
         let (page, advice) = (page(Some(&status), ROOT).into_string(), advice(&status, ROOT).into_string());
         assert_eq!(["<details", " open>", "Rack r"].map(|part| page.matches(part).count()), [30, 1, 3]);
         assert!(advice.matches("<li>").count() == 1 && advice.contains("Disk d100"), "{advice}");

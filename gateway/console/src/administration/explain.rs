@@ -1,13 +1,14 @@
 //! Storage locations page: draws the output of `cairn explain`, with a row per disk and a column per chunk.
 
 use cairn_gateway_admin::api;
+use cairn_gateway_admin_types::status::{Disk, Status};
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::cluster::Unit;
-use super::{INSPECT_DATA, admit, by_id, crumbs, items, next_page, number, text};
+use super::cluster::{Unit, address};
+use super::{INSPECT_DATA, admit, crumbs, items, next_page, number, text};
 use crate::formatting::size;
 use crate::language::{msg, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};
@@ -34,10 +35,10 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let (chunks, title) = (items(&found["chunks"]), t("Storage locations").to_owned());
     let is_coded = chunks.iter().any(|chunk| chunk["form"].as_str().is_some_and(|form| form != "copies"));
     let (severity, verdict) =
-        if is_coded { verdict_on_shards(chunks) } else { verdict_on_copies(chunks, number(&status, "copies")) };
+        if is_coded { verdict_on_shards(chunks) } else { verdict_on_copies(chunks, status.copies) };
     let risks: Vec<_> = items(&found["nodes"])
         .iter()
-        .filter_map(|node| Some((risk(node, is_coded)?, by_id(&status["nodes"], &node["node"]))))
+        .filter_map(|node| Some((risk(node, is_coded)?, address(&status, number(node, "node")))))
         .collect();
     let content = html! {
         (crumbs(&link("object", &place), &format!("{}/{}", place[0].1, place[1].1), &title))
@@ -54,7 +55,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         @if !risks.is_empty() {
             section.card {
                 h2 { (t("If a node were lost")) }
-                ul.entries { @for (risk, node) in risks { li { strong { (text(node, "address")) } span { (risk) } } } }
+                ul.entries { @for (risk, address) in risks { li { strong { (address) } span { (risk) } } } }
             }
         }
     };
@@ -105,20 +106,16 @@ fn risk(node: &Value, is_coded: bool) -> Option<&'static str> {
     (number(node, "last_copy") > 0).then_some(at_risk)
 }
 
-fn picture(found: &Value, status: &Value) -> Markup {
+fn picture(found: &Value, status: &Status) -> Markup {
     let chunks = items(&found["chunks"]);
-    let group = items(&status["groups"]).iter().find(|group| group["group"] == found["group"]).unwrap_or(&Value::Null);
-    let on = |list: &Value, disk: &Value| items(list).iter().find(|one| one["disk"] == disk["id"]).cloned();
-    let has_some = |disk: &&Value| {
-        on(&group["voters"], disk).is_some() || chunks.iter().any(|chunk| on(&chunk["copies"], disk).is_some())
-    };
-    let mut rows: Vec<_> = items(&status["disks"])
-        .iter()
-        .filter(has_some)
-        .map(|disk| (by_id(&status["nodes"], &disk["node"]), disk))
-        .collect();
-    rows.sort_by_key(|(node, _)| (text(node, "rack"), text(node, "address")));
-    let longest = rows.iter().map(|(node, _)| text(node, "address").len().max(text(node, "rack").len() + 11)).max();
+    let group = status.groups.iter().find(|group| found["group"] == group.group).cloned().unwrap_or_default();
+    let votes = |disk: &Disk| group.voters.iter().any(|voter| voter.disk == disk.id);
+    let on = |list: &Value, disk: &Disk| items(list).iter().find(|one| one["disk"] == disk.id).cloned();
+    let has_some = |disk: &&Disk| votes(disk) || chunks.iter().any(|chunk| on(&chunk["copies"], disk).is_some());
+    let mut rows: Vec<_> =
+        status.disks.iter().filter(has_some).filter_map(|disk| Some((status.node(disk.node)?, disk))).collect();
+    rows.sort_by_key(|(node, _)| (node.rack.as_str(), node.address.as_str()));
+    let longest = rows.iter().map(|(node, _)| node.address.len().max(node.rack.len() + 11)).max();
     let left = 8 * longest.unwrap_or(0) + 12;
     let step = (CHUNKS / chunks.len().max(1)).clamp(20, 68);
     let x = |column: usize| left + METADATA + 12 + column * step;
@@ -143,10 +140,10 @@ fn picture(found: &Value, status: &Value) -> Markup {
             @for (row, (node, disk)) in rows.iter().enumerate() {
                 g transform={ "translate(0 " (ROW * (row + 1) + 8) ")" } {
                     path d={ "M0 0H" (x(chunks.len())) } {}
-                    text y="20" { (text(node, "address")) }
-                    text.faint y="37" { (Unit::disk(disk).name) " · " (text(node, "rack")) }
-                    @if on(&group["voters"], disk).is_some() {
-                        (cell((left, METADATA), if disk["up"] == true { "whole" } else { "unreachable" }, t("Metadata"), group["leader"]["disk"] == disk["id"]))
+                    text y="20" { (node.address) }
+                    text.faint y="37" { (Unit::disk(disk).name) " · " (node.rack) }
+                    @if votes(disk) {
+                        (cell((left, METADATA), if disk.up { "whole" } else { "unreachable" }, t("Metadata"), group.leader.as_ref().is_some_and(|leader| leader.disk == disk.id)))
                     }
                     @for (column, chunk) in chunks.iter().enumerate() {
                         @if let Some(copy) = on(&chunk["copies"], disk) { (cell((x(column), step), text(&copy, "state"), &piece(chunk, &copy), false)) }

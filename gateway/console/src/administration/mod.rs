@@ -186,11 +186,6 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns the list item with the given ID, or null.
-fn by_id<'a>(list: &'a Value, id: &Value) -> &'a Value {
-    items(list).iter().find(|one| one["id"] == *id).unwrap_or(&Value::Null)
-}
-
 fn number(one: &Value, name: &str) -> u64 {
     one[name].as_u64().unwrap_or(0)
 }

@@ -1,13 +1,13 @@
 //! Overview page: health, capacity and traffic. Without `admin:ServerInfo` it shows only the user's number of buckets.
 
 use cairn_gateway_admin::api;
+use cairn_gateway_admin_types::status::Status;
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::cluster::{self, Unit};
-use super::{SERVER_INFO, admit, by_id, is_allowed, items, number, plots, text};
+use super::{SERVER_INFO, admit, is_allowed, plots};
 use crate::formatting::size;
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, HOME, Page, link, quick_start};
@@ -67,10 +67,10 @@ async fn count_buckets(visit: &ConsoleRequest<'_>) -> Option<(u64, bool)> {
 }
 
 /// Renders the fullest disks. Disks may share a file system, so their sizes are not added up.
-fn capacity(status: &Value) -> Markup {
-    let all = items(&status["disks"]);
-    let mut disks: Vec<_> = all.iter().filter(|disk| number(disk, "capacity") > 0).collect();
-    disks.sort_by_key(|disk| std::cmp::Reverse(number(disk, "used") / (number(disk, "capacity") / 100).max(1)));
+fn capacity(status: &Status) -> Markup {
+    let all = &status.disks;
+    let mut disks: Vec<_> = all.iter().filter(|disk| disk.capacity.unwrap_or(0) > 0).collect();
+    disks.sort_by_key(|disk| std::cmp::Reverse(disk.used.unwrap_or(0) / (disk.capacity.unwrap_or(0) / 100).max(1)));
     disks.truncate(MAX_DISKS);
     html! {
         h2.part { (t("Capacity")) }
@@ -80,11 +80,11 @@ fn capacity(status: &Value) -> Markup {
             a href=(link("cluster", &[])) { (t("Nodes and disks")) }
         }
         div.machines.capacity { @for disk in disks {
-            @let (unit, free) = (Unit::disk(disk), number(disk, "capacity").saturating_sub(number(disk, "used")));
+            @let (unit, free) = (Unit::disk(disk), disk.capacity.unwrap_or(0).saturating_sub(disk.used.unwrap_or(0)));
             div.card.machine {
                 div.row { strong { (tf("{size} free", &[("size", &size(free))])) } (unit.badge()) }
                 (cluster::fill(disk))
-                p.hint { (unit.title()) " · " (text(by_id(&status["nodes"], &disk["node"]), "address")) }
+                p.hint { (unit.title()) " · " (cluster::address(status, disk.node)) }
             }
         } }
     }

@@ -8,6 +8,7 @@ mod puts;
 mod shards;
 mod touch;
 
+use std::collections::HashSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub(crate) struct Writer {
     late_after: Duration,
     /// The disks for whose shards a write recently stopped waiting.
     slow: Arc<SlowDisks>,
+    /// The disks whose lack of space made a write give up its shards, and that have accepted none since.
+    full: Arc<Mutex<HashSet<DiskId>>>,
     /// The memory budget for pieces that are written in the background, as one permit per byte.
     background: Arc<Semaphore>,
     /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
@@ -123,6 +126,7 @@ impl Writer {
             timeout: settings.disk_timeout,
             late_after: settings.hedge_after,
             slow: Arc::default(),
+            full: Arc::default(),
             background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
             max_wait: settings.third_copy_patience,
         }

@@ -33,12 +33,14 @@ pub(super) struct Puts {
     worst: Option<DiskError>,
     /// Whether a disk rejected a piece only because it was busy.
     pub(super) was_busy: bool,
+    /// The disks that rejected a piece for lack of space.
+    pub(super) full: Vec<DiskId>,
 }
 
 impl Puts {
     pub(super) fn new(client: Client) -> Self {
         let (calls, stored) = (FuturesUnordered::new(), Arc::default());
-        Self { client, calls, pending: Vec::new(), stored, worst: None, was_busy: false }
+        Self { client, calls, pending: Vec::new(), stored, worst: None, was_busy: false, full: Vec::new() }
     }
 
     /// Returns the disks that have fsynced their piece.
@@ -85,6 +87,7 @@ impl Puts {
         metrics::counter!("cairn_chunk_write_failures_total").increment(1);
         tracing::warn!(%disk, chunk = %id, %error, "failed to write a chunk to a disk");
         self.was_busy |= matches!(error, DiskError::Busy);
+        self.full.extend(matches!(error, DiskError::Full).then_some(disk));
         let weight = |error: &DiskError| match error {
             DiskError::Full => 3,
             DiskError::Busy => 2,

@@ -71,11 +71,23 @@ impl Writer {
             encoded.inspect_err(|error| tracing::error!(chunk = %id, %error, "failed to encode a chunk")).ok()?;
 
         let mut puts = Puts::new(self.client.clone());
-        for ((shard, bytes), disk) in scheme.shards().zip(shards).zip(disks) {
-            if let Some(disk) = disk {
-                puts.start(disk, id.with_shard(shard), bytes, self.timeout);
+        let pieces = scheme.shards().zip(shards).zip(disks);
+        let pieces = pieces.filter_map(|((shard, bytes), disk)| Some((disk?, id.with_shard(shard), bytes)));
+        let (to_full, mut others): (Vec<_>, Vec<_>) = pieces.partition(|(disk, ..)| self.full.lock().contains(disk));
+        let rest: Vec<DiskId> = others.iter().map(|(disk, ..)| *disk).collect();
+        if to_full.is_empty() || quorum.durability(&rest) == Durability::Sufficient {
+            others.extend(to_full);
+        } else {
+            // The shards of a failed attempt would stay beside the copies, so try the disks that may be full first.
+            to_full.into_iter().for_each(|(disk, id, bytes)| puts.start(disk, id, bytes, self.timeout));
+            let _ = timeout(self.late_after * LATE_FACTOR, async { while puts.next_response().await {} }).await;
+            let acknowledged = puts.acknowledged();
+            self.full.lock().retain(|disk| !acknowledged.contains(disk));
+            if quorum.durability(&[acknowledged, rest].concat()) != Durability::Sufficient {
+                return None;
             }
         }
+        others.into_iter().for_each(|(disk, id, bytes)| puts.start(disk, id, bytes, self.timeout));
         let mut last_response = Instant::now();
         loop {
             let acknowledged = puts.acknowledged();
@@ -83,6 +95,7 @@ impl Writer {
                 return Some(puts);
             }
             if quorum.durability(&puts.expected(|disk| self.client.is_up(disk))) != Durability::Sufficient {
+                self.full.lock().extend(&puts.full);
                 return None;
             }
             // If all disks are slow, copies would be slower still.

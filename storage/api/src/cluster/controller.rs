@@ -10,6 +10,7 @@
 //!
 //! A healthy voter moves only if that spreads its group further, or else evens out the number of voters on the nodes,
 //! or else on the racks. Each move lowers a sum of squares without raising an earlier one, so the moves come to an end.
+//! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use cairn_storage_base::types::{
     ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Joining, NodeId, ReplicaId,
 };
 
+use super::space::Spaces;
 use super::topology::{Site, Topology, domain_sizes, survived};
 
 /// The number of voters that survives one failure. No group has fewer while there are disks for them.
@@ -67,6 +69,11 @@ pub fn is_known_by(replica: ReplicaId, map: &ClusterMap) -> bool {
 /// Returns the next cluster map, or `None` if nothing needs to change. The epoch is incremented only when the map is
 /// committed.
 pub fn plan(map: &ClusterMap, observed: &impl Observed) -> Option<ClusterMap> {
+    plan_with_space(map, observed, &Spaces::default())
+}
+
+/// Like [`plan`], and keeps voters away from the disks that `spaces` shows to be nearly full.
+pub fn plan_with_space(map: &ClusterMap, observed: &impl Observed, spaces: &Spaces) -> Option<ClusterMap> {
     let mut new = map.clone();
     for disk in &mut new.disks {
         match disk.state {
@@ -77,7 +84,7 @@ pub fn plan(map: &ClusterMap, observed: &impl Observed) -> Option<ClusterMap> {
     }
     let mut ids = Ids { base: (map.epoch.0 + 1) << PER_EPOCH_BITS, next: 0 };
     let mut groups = std::mem::take(&mut new.groups);
-    let mut disks = Disks::new(&new, observed);
+    let mut disks = Disks::new(&new, observed, spaces);
     groups.iter().for_each(|entry| disks.add_load(entry, 1));
     for entry in &mut groups {
         if let Some(planned) = (Planner { map: &new, disks: &disks, observed, entry }).plan(&mut ids) {
@@ -139,6 +146,7 @@ struct Disks<'a> {
     topology: Topology<'a>,
     /// The disks that are active and up.
     candidates: Vec<Site>,
+    spaces: &'a Spaces,
     /// The candidates that are not full.
     with_space: Vec<Site>,
     /// How many voters a group should have.
@@ -150,7 +158,7 @@ struct Disks<'a> {
 }
 
 impl<'a> Disks<'a> {
-    fn new(map: &'a ClusterMap, observed: &impl Observed) -> Self {
+    fn new(map: &'a ClusterMap, observed: &impl Observed, spaces: &'a Spaces) -> Self {
         let topology = Topology::of(map);
         let mut candidates = topology.select(DiskEntry::accepts_chunks);
         let voters = match domain_sizes(&candidates, |site| site.node)[..] {
@@ -160,10 +168,19 @@ impl<'a> Disks<'a> {
             _ => candidates.len().clamp(MIN_VOTERS, MAX_VOTERS),
         };
         candidates.retain(|site| observed.is_up(topology.entry(*site).id));
-        let with_space =
-            candidates.iter().copied().filter(|site| !observed.is_full(topology.entry(*site).id)).collect();
+        let has_space = |disk: DiskId| !observed.is_full(disk) && !spaces.is_nearly_full(disk);
+        let with_space = candidates.iter().copied().filter(|site| has_space(topology.entry(*site).id)).collect();
         let zeros = || vec![0; map.disks.len()];
-        Self { topology, candidates, with_space, voters, disk_load: zeros(), node_load: zeros(), rack_load: zeros() }
+        Self {
+            topology,
+            candidates,
+            spaces,
+            with_space,
+            voters,
+            disk_load: zeros(),
+            node_load: zeros(),
+            rack_load: zeros(),
+        }
     }
 
     fn add_load(&mut self, entry: &GroupEntry, amount: i32) {
@@ -190,9 +207,23 @@ impl<'a> Disks<'a> {
         Cost { crowding: (on_node, in_rack), load: (node_load, rack_load) }
     }
 
-    /// Returns the cheapest of `sites`. Among equals, the disk with the fewest voters wins.
+    fn is_nearly_full(&self, site: Site) -> bool {
+        self.spaces.is_nearly_full(self.topology.entry(site).id)
+    }
+
+    /// Returns the disks that are not known to lack the space for a voter that is on `from`.
+    fn with_space_for(&self, from: Site) -> impl Iterator<Item = Site> {
+        let id = |site: Site| self.topology.entry(site).id;
+        self.with_space.iter().copied().filter(move |to| self.spaces.fits_voter(id(from), id(*to)) != Some(false))
+    }
+
+    /// Returns the cheapest of `sites`. Free space counts for less than crowding, and for more than load. Among equals,
+    /// the disk with the fewest voters wins.
     fn cheapest(&self, sites: impl Iterator<Item = Site>, cost: impl Fn(Site) -> Cost) -> Option<Site> {
-        sites.min_by_key(|site| (cost(*site), self.disk_load[site.disk], self.topology.entry(*site).id))
+        sites.min_by_key(|site| {
+            let Cost { crowding, load } = cost(*site);
+            (crowding, self.is_nearly_full(*site), load, self.disk_load[site.disk], self.topology.entry(*site).id)
+        })
     }
 }
 
@@ -322,16 +353,25 @@ impl<O: Observed> Planner<'_, O> {
         let all_run = voters.iter().all(|voter| self.runs(voter));
         let moves = self.costs(voters).filter_map(|((victim, _), from, now, others)| {
             let cost = |site| self.disks.cost(site, &others, Some(from));
-            let cheapest = |sites: &[Site]| {
-                let elsewhere = sites.iter().copied().filter(|site| site.node != from.node && !others.contains(site));
-                self.disks.cheapest(elsewhere, cost)
+            let is_elsewhere = |site: &Site| site.node != from.node && !others.contains(site);
+            let spread = || {
+                let to = self.disks.cheapest(self.disks.candidates.iter().copied().filter(is_elsewhere), cost)?;
+                (cost(to).crowding < now.crowding).then_some(to)
             };
-            let is_crowded = now.crowding > (0, 0);
-            let spreading = is_crowded.then(|| cheapest(&self.disks.candidates)).flatten();
-            let to = spreading.filter(|to| cost(*to).crowding < now.crowding).or_else(|| {
-                let may_even_out = all_run && now.load > (0, 0);
-                may_even_out.then(|| cheapest(&self.disks.with_space)).flatten().filter(|to| cost(*to) < now)
-            })?;
+            let find_space = || {
+                let to =
+                    self.disks.cheapest(self.disks.with_space_for(from).filter(|to| !others.contains(to)), cost)?;
+                (cost(to).crowding <= now.crowding).then_some(to)
+            };
+            let even_out = || {
+                let to = self.disks.cheapest(self.disks.with_space_for(from).filter(is_elsewhere), cost)?;
+                (cost(to) < now).then_some(to)
+            };
+            let to = (now.crowding > (0, 0))
+                .then(spread)
+                .flatten()
+                .or_else(|| (all_run && self.disks.is_nearly_full(from)).then(find_space).flatten())
+                .or_else(|| (all_run && now.load > (0, 0)).then(even_out).flatten())?;
             Some((now, Reverse(cost(to)), self.disks.disk_load[from.disk], victim, self.disks.topology.entry(to).id))
         });
         moves.max().map(|(.., victim, to)| (victim, to))

@@ -437,3 +437,24 @@ proptest! {
         prop_assert_eq!(voters(&end, ROOT_GROUP).len(), end.groups[0].replicas.len());
     }
 }
+
+#[test]
+fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
+    use crate::cluster::space::DiskSpace;
+
+    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
+    map.disks.push(active(4, 1));
+    let joining = |free_mib: [u64; 4]| {
+        let space = |(number, free): (u8, u64)| {
+            let (file_system, free) = (number.into(), free << 20);
+            let space =
+                DiskSpace { file_system, capacity: 1 << 30, free, metadata_bytes: 300 << 20, ..DiskSpace::default() };
+            (NodeId(1), disk(number), space)
+        };
+        let next = plan_with_space(&map, &Seen::default(), &Spaces::of_disks((1..).zip(free_mib).map(space)))?;
+        Some(next.groups[0].joining.iter().map(|joining| joining.disk).collect::<Vec<_>>())
+    };
+    assert_eq!(joining([500, 500, 500, 1000]), None);
+    assert_eq!(joining([500, 10, 500, 1000]), Some(vec![disk(4)]));
+    assert_eq!(joining([500, 10, 500, 200]), None);
+}

@@ -1,5 +1,6 @@
 //! Cluster administration that needs no network: the secrets, the planning of cluster map changes (`controller`), the
-//! failures that the cluster survives (`tolerance`), and the diagnosis of problems from the nodes' reports.
+//! failures that the cluster survives (`tolerance`), the use of free space (`space`), and the diagnosis of problems
+//! from the nodes' reports.
 
 pub mod controller;
 pub mod diagnosis;
@@ -8,6 +9,7 @@ pub mod fill_order;
 pub mod heartbeat_plan;
 pub mod report;
 pub mod secret;
+pub mod space;
 pub mod tolerance;
 mod topology;
 

@@ -2,8 +2,10 @@
 //!
 //! A report travels as JSON, and every field has a default, so that fields can be added without a cluster level.
 
-use cairn_storage_base::types::{ClusterId, DiskId, NodeId};
+use cairn_storage_base::types::{ClusterId, DiskId, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
+
+use super::space::DiskSpace;
 
 /// Internal route, GET: the node's own [`NodeReport`].
 pub const PATH: &str = "/v1/report";
@@ -23,6 +25,33 @@ pub struct NodeReport {
     /// The addresses at which the node's last heartbeat failed.
     pub unreachable: Vec<Unreachable>,
     pub conflict: Option<AddressConflict>,
+    /// The voters that lag in the Raft groups which this node leads.
+    pub lagging: Vec<LaggingVoter>,
+}
+
+/// A voter that has lacked committed entries for several seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LaggingVoter {
+    pub group: GroupId,
+    pub replica: ReplicaId,
+    /// How many committed entries it lacks now.
+    pub entries: u64,
+    /// For how long it has lagged.
+    pub seconds: u64,
+}
+
+/// What a disk's unfinished work consists of, under placement by ranges.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskWork {
+    /// The pieces whose chunks must change their form.
+    pub converting: u64,
+    /// The pieces whose chunks were found to lack another piece.
+    pub incomplete: u64,
+    /// Whether the disk has a new chunk store or index, and may lack pieces of slots that are not filling.
+    pub is_refilling: bool,
+    /// The rows that the disk cannot fill, because some of their chunks cannot be read without disks that are down.
+    pub stranded_rows: u64,
 }
 
 /// A disk of the node, or a data directory that holds none.
@@ -36,8 +65,11 @@ pub struct DiskReport {
     pub down: Option<String>,
     /// The disk that has taken this disk's place at `path`.
     pub replaced_by: Option<DiskId>,
-    /// Whether the free space is below the disk's reserve.
+    /// Whether the disk may refuse chunks for lack of space.
     pub full: bool,
+    /// `None` if the disk is not open, or its node runs an older release.
+    pub space: Option<DiskSpace>,
+    pub work: DiskWork,
 }
 
 impl DiskReport {

@@ -1,5 +1,7 @@
 //! Computes the failures that a cluster survives in its current state, and words them for an operator. No I/O.
 
+use std::collections::HashSet;
+
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, Form, GroupId, ReplicaId, Row};
 
@@ -15,21 +17,55 @@ pub struct Reached {
     pub text: String,
     /// If the cluster survives less than its `failures` setting asks: why, and what to do, in whole sentences.
     pub shortfall: Option<String>,
+    /// Whether the cluster survives less than its setting asks, and not even one more failure.
+    pub is_exhausted: bool,
+    /// Why the tolerance is unknown, and so given as zero.
+    pub unknown: Option<String>,
+}
+
+/// What is known about the chunks that lack pieces which the placement tables assign to disks that are up.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// The disks that may lack any of their pieces.
+    pub with_gaps: HashSet<DiskId>,
+    /// The tolerance of the weakest chunk that was looked up.
+    pub weakest_chunk: Option<Tolerance>,
+    /// Why there may be weaker chunks, as the end of a sentence.
+    pub unknown: Option<String>,
 }
 
 /// Returns the weakest tolerance of all groups' voters and of all chunks' pieces, counting only disks that are up.
+/// Assumes that every chunk is complete; [`super::diagnosis::Facts::tolerance_given`] does not.
 pub fn reached(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> Reached {
-    reached_with_voters(map, is_up, |_, _| true)
+    reached_with_voters(map, is_up, |_, _| true, &Evidence::default())
 }
 
-/// Like [`reached`], but counts a voter only if `runs` confirms it.
+/// Whether every complete chunk can be read from the disks that `holds` selects.
+pub fn covers_all_chunks(map: &ClusterMap, holds: impl Fn(DiskId) -> bool) -> bool {
+    Cluster::new(map, holds).chunks().is_some()
+}
+
+/// Whether some range has too few pieces on the disks that are up, even if all its slots and leavers there are complete.
+pub(super) fn has_unreadable_range(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> bool {
+    let cluster = Cluster::new(map, is_up);
+    if !map.layout.uses_ranges() {
+        return map.copies() > 0 && cluster.by_rendezvous().is_none();
+    }
+    map.layout.current_tables().any(|(form, table)| {
+        let needed = if let Form::Shards(scheme) = form { scheme.data() } else { 1 };
+        let up = |row: &Row| row.holders().filter(|(disk, _)| cluster.site_if_up(*disk).is_some()).count();
+        table.rows().iter().any(|row| up(row) < needed)
+    })
+}
+
+/// Like [`reached`], but counts a voter only if `runs` confirms it, and chunks as `evidence` shows them.
 pub(super) fn reached_with_voters(
     map: &ClusterMap,
     is_up: impl Fn(DiskId) -> bool,
     runs: impl Fn(GroupId, ReplicaId) -> bool,
+    evidence: &Evidence,
 ) -> Reached {
-    let up = map.disks.iter().map(|disk| disk.state != DiskState::Removed && is_up(disk.id)).collect();
-    let cluster = Cluster { map, topology: Topology::of(map), up };
+    let cluster = Cluster::new(map, &is_up);
     let voters = |needed: fn(usize) -> usize| {
         weakest(map.groups.iter().map(|group| {
             let running = group.replicas.iter().filter(|(replica, _)| runs(group.id, *replica));
@@ -37,7 +73,8 @@ pub(super) fn reached_with_voters(
             survived(&sites, needed(group.replicas.len()))
         }))
     };
-    let chunks = cluster.chunks();
+    let complete = Cluster::new(map, |disk| is_up(disk) && !evidence.with_gaps.contains(&disk)).chunks();
+    let chunks = weakest([complete].into_iter().chain(evidence.weakest_chunk.map(Some)));
     let tolerance = voters(|all| all / 2 + 1).weakest(chunks);
     let mut text = match losses(tolerance) {
         Some(losses) => format!("survives the loss of {losses}"),
@@ -48,10 +85,18 @@ pub(super) fn reached_with_voters(
     // By default a write waits for only two of its three copies, so the third is not advertised.
     let is_promised = map.layout.failures > 1 || map.layout.scheme().is_some();
     let is_more = stored.disks > tolerance.disks || stored.nodes > tolerance.nodes;
-    if let Some(losses) = losses(stored).filter(|_| is_promised && is_more) {
+    if let Some(losses) = losses(stored).filter(|_| is_promised && is_more && evidence.unknown.is_none()) {
         text = format!("{text}; stored data survives the loss of {losses}");
     }
-    Reached { tolerance, text, shortfall: cluster.shortfall(tolerance) }
+    let (shortfall, survives) = cluster.shortfall(tolerance).unzip();
+    // Weaker chunks cannot lower a tolerance of zero.
+    match evidence.unknown.clone().filter(|_| tolerance != Tolerance::default()) {
+        Some(why) => {
+            let text = format!("unknown, because {why}");
+            Reached { tolerance: Tolerance::default(), text, shortfall, is_exhausted: false, unknown: Some(why) }
+        }
+        None => Reached { tolerance, text, shortfall, is_exhausted: survives == Some(0), unknown: None },
+    }
 }
 
 /// Returns the lowest of each count. `None` stands for too few pieces or voters, and counts as zero.
@@ -77,23 +122,29 @@ struct Cluster<'a> {
     up: Vec<bool>,
 }
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
+    fn new(map: &'a ClusterMap, is_up: impl Fn(DiskId) -> bool) -> Self {
+        let up = map.disks.iter().map(|disk| disk.state != DiskState::Removed && is_up(disk.id)).collect();
+        Self { map, topology: Topology::of(map), up }
+    }
+
     fn site_if_up(&self, disk: DiskId) -> Option<Site> {
         self.topology.site(disk).filter(|site| self.up[site.disk])
     }
 
-    /// The tolerance of the weakest chunk.
-    fn chunks(&self) -> Tolerance {
+    /// The tolerance of the weakest complete chunk; `None` if one may be unreadable.
+    fn chunks(&self) -> Option<Tolerance> {
         let layout = &self.map.layout;
         if !layout.uses_ranges() {
-            return self.by_rendezvous().unwrap_or_default();
+            return self.by_rendezvous();
         }
-        weakest(layout.tables().flat_map(|(form, table)| {
+        let rows = layout.tables().flat_map(|(form, table)| {
             table.rows().iter().map(move |row| match form {
                 Form::Copies => survived(&self.holders(row, form), 1),
                 Form::Shards(scheme) => survived(&self.holders(row, form), scheme.data()),
             })
-        }))
+        });
+        rows.reduce(|all, row| Some(all?.weakest(row?)))?
     }
 
     /// Returns the distinct disks that are up and have all of the row's pieces for one slot. A leaver stands in for a
@@ -137,8 +188,8 @@ impl Cluster<'_> {
     }
 
     /// Explains why `tolerance` is less than the operator chose. The failures are those of nodes, or of disks if there
-    /// is only one node.
-    fn shortfall(&self, tolerance: Tolerance) -> Option<String> {
+    /// is only one node. Also returns how many of them the cluster survives.
+    fn shortfall(&self, tolerance: Tolerance) -> Option<(String, usize)> {
         let layout = &self.map.layout;
         let failures = usize::from(layout.failures);
         let is_member = |disk: &DiskEntry| disk.weight > 0 && matches!(disk.state, DiskState::Active | DiskState::Out);
@@ -176,7 +227,8 @@ impl Cluster<'_> {
                     "Scheme {scheme} puts several shards of a chunk on one node: add nodes, or choose a scheme with \
                      fewer data shards."
                 ),
-                None => "Voters or data are still being moved or rebuilt. No action needed.".to_owned(),
+                None => "Some chunks or voters are incomplete, so the cluster survives fewer failures than it should."
+                    .to_owned(),
             });
         }
         let promised = Tolerance::promised(self.map);
@@ -184,7 +236,7 @@ impl Cluster<'_> {
         if margin == 1 && failures > 1 {
             sentences.push(format!("Until then, new writes have a margin of only one {noun}."));
         }
-        Some(sentences.join(" "))
+        Some((sentences.join(" "), survives))
     }
 }
 

@@ -81,7 +81,7 @@ fn a_shortfall_names_its_cause_and_the_remedy() {
         (cluster(&[1, 2], 2, 1), &[], &["add 1 node."]),
         (five.clone(), &[4], &["1 disk is down"]),
         (five.clone(), &[2, 3, 4], &["3 disks are down", "margin of only one node"]),
-        (cluster(&[1, 2, 3, 4, 5], 3, 2), &[], &["No action needed"]),
+        (cluster(&[1, 2, 3, 4, 5], 3, 2), &[], &["voters are incomplete"]),
         (coded(cluster(&[1, 2, 3, 4, 5, 5], 5, 2), 4, row(6)), &[], &["Scheme 4+2", "add nodes"]),
     ] {
         let shortfall = without(&map, down).shortfall.unwrap();
@@ -89,7 +89,10 @@ fn a_shortfall_names_its_cause_and_the_remedy() {
         assert_eq!(shortfall.contains("margin"), parts.concat().contains("margin"), "{shortfall}");
     }
     assert_eq!(without(&five, &[4]).tolerance.nodes, 1);
-    assert_eq!(reached_with_voters(&five, |_| true, |_, replica| replica.0 > 1).tolerance, Tolerance::default());
+    assert_eq!(
+        reached_with_voters(&five, |_| true, |_, replica| replica.0 > 1, &Evidence::default()).tolerance,
+        Tolerance::default()
+    );
 }
 
 #[test]
@@ -125,7 +128,7 @@ proptest! {
         let actual = Tolerance::of(&map, &disks, 1);
         let sites: Vec<Site> = disks.iter().filter_map(|id| cluster.site_if_up(*id)).collect();
         prop_assert_eq!(survived(&sites, 1), actual);
-        prop_assert!(actual.unwrap_or_default().covers(cluster.chunks()));
-        prop_assert!(!down.is_empty() || actual == Some(cluster.chunks()));
+        prop_assert!(actual.unwrap_or_default().covers(cluster.chunks().unwrap_or_default()));
+        prop_assert!(!down.is_empty() || actual == cluster.chunks());
     }
 }

@@ -21,8 +21,6 @@ use crate::loads::Loads;
 use crate::spread::{Draft, Spread};
 use crate::topology::{Role, Topology};
 
-/// The number of copies in a cluster with enough disks.
-const COPIES: usize = 3;
 const MIN_ROWS: usize = 256;
 /// The rows double when the disks have fewer slots than this on average, so they have about 100.
 const MIN_SLOTS_PER_DISK: usize = 75;
@@ -38,15 +36,15 @@ pub const MAX_VOLUNTARY_LEAVERS_PER_ROW: usize = 4;
 const SLACK_PERCENT: u64 = 4;
 
 /// Returns the slots of a full row, and how many of them restore a chunk.
-fn shape(form: Form) -> (usize, usize) {
+fn shape(topology: &Topology, form: Form) -> (usize, usize) {
     match form {
-        Form::Copies => (COPIES, 1),
+        Form::Copies => (topology.copies, 1),
         Form::Shards(scheme) => (scheme.width(), scheme.data()),
     }
 }
 
 fn wanted_rows(topology: &Topology, form: Form) -> usize {
-    let (width, _) = shape(form);
+    let (width, _) = shape(topology, form);
     // An epoch, two lengths, and two bytes for each slot.
     let most = 1 << (MAX_ROW_BYTES / (6 + 2 * width)).ilog2();
     (topology.disks.len() * MIN_SLOTS_PER_DISK).div_ceil(width).next_power_of_two().clamp(MIN_ROWS, most)
@@ -85,6 +83,7 @@ pub fn step(
     upkeep::double(&mut rows, topology, wanted_rows(topology, form));
     if form == Form::Copies {
         upkeep::drop_unusable_copies(&mut rows, topology, epoch);
+        upkeep::drop_surplus_copies(&mut rows, topology, epoch);
     }
     let mut planner = Planner::new(topology, form, rows, epoch, SLACK_PERCENT);
     planner.replace_unusable();
@@ -124,7 +123,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(topology: &'a Topology, form: Form, rows: Cow<'a, [Row]>, epoch: Epoch, slack_percent: u64) -> Self {
-        let (width, needed) = shape(form);
+        let (width, needed) = shape(topology, form);
         let spread = Spread::new(topology, width, needed);
         let members: Vec<Vec<_>> =
             rows.iter().map(|row| row.slots.iter().map(|slot| topology.index(slot.disk)).collect()).collect();

@@ -76,6 +76,20 @@ pub fn drop_unusable_copies(rows: &mut Cow<[Row]>, topology: &Topology, epoch: E
     }
 }
 
+/// Shortens the rows of a table of copies that have more slots than chunks need, as far as there is space for leavers.
+pub fn drop_surplus_copies(rows: &mut Cow<[Row]>, topology: &Topology, epoch: Epoch) {
+    let mut leavers = reachable_leavers(rows, topology);
+    for number in 0..rows.len() {
+        while rows[number].slots.len() > topology.copies && leavers < MAX_LEAVERS {
+            let row = &mut rows.to_mut()[number];
+            let position = row.slots.iter().position(|slot| slot.filling).unwrap_or(row.slots.len() - 1);
+            row.leaving.push(Leaver { disk: row.slots.remove(position).disk, position: position as u8 });
+            row.epoch = epoch;
+            leavers += 1;
+        }
+    }
+}
+
 /// Forgets leavers that are out while the table has more than [`MAX_LEAVERS`]. If such a disk returns, its own scan
 /// finds the pieces that no row names, and hands them over.
 pub fn limit_leavers(rows: &mut Cow<[Row]>, topology: &Topology) {

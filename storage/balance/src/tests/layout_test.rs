@@ -93,3 +93,31 @@ fn a_scheme_is_forgotten_when_every_remaining_disk_reports_it_under_the_current_
     let new = plan(&map, &retired(&map, map.layout.epoch)).unwrap();
     assert_eq!((forms(&new).as_str(), new.layout.epoch), ("copies", map.layout.epoch));
 }
+
+#[test]
+fn the_table_of_copies_follows_the_parity_of_the_scheme() {
+    let mut map = formed(hardware(1, 12, 1), "8+3");
+    for (scheme, copies) in [("8+3", 4), ("6+4", 5), ("8+3", 4), ("copies", 3)] {
+        let mut new = with_redundancy(&map, form(scheme)).unwrap();
+        crate::match_copies_to_parity(&mut new);
+        commit(&mut map, new);
+        while let Some(new) = plan(&map, &reports(&map, || true)) {
+            commit(&mut map, new);
+        }
+        let is_complete = |row: &Row| row.slots.len() == copies && row.leaving.is_empty();
+        assert!(map.layout.table(Form::Copies).unwrap().rows().iter().all(is_complete), "{scheme}");
+    }
+}
+
+#[test]
+fn a_disk_with_a_reduced_share_gets_fewer_ranges() {
+    let mut map = formed(hardware(1, 6, 1), "copies");
+    let full = map.disks[0].id;
+    let ranges = |map: &ClusterMap| {
+        map.layout.table(Form::Copies).unwrap().rows().iter().filter(|row| row.position(full).is_some()).count()
+    };
+    let before = ranges(&map);
+    map.layout.shares = vec![(full, 250)];
+    settle(&mut map);
+    assert!((before / 5..before / 3).contains(&ranges(&map)), "{} of {before}", ranges(&map));
+}

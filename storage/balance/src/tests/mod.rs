@@ -97,7 +97,8 @@ fn step(map: &mut ClusterMap, reports: &[(DiskId, RangeReport)]) -> Option<BTree
 fn check_row(map: &ClusterMap, topology: &Topology, form: Form, old: &Row, new: &Row) -> usize {
     let accepts = |disk: DiskId| topology.index(disk).is_some();
     let state = |disk: DiskId| map.disk(disk).unwrap().state;
-    let width = if let Form::Shards(scheme) = form { scheme.width() } else { topology.disks.len().min(3) };
+    let width =
+        if let Form::Shards(scheme) = form { scheme.width() } else { topology.disks.len().min(topology.copies) };
     assert_eq!(new.slots.len(), width);
     assert_eq!(new.slots.iter().filter(|slot| accepts(slot.disk)).count(), width.min(topology.disks.len()));
     assert!(new.leaving.iter().all(|leaver| state(leaver.disk) != DiskState::Removed));

@@ -22,6 +22,14 @@ pub struct DataLayout {
     pub shards: Option<ShardTable>,
     /// Earlier schemes whose shards are still read and converted, but no longer written. Their rows do not change.
     pub retiring: Vec<ShardTable>,
+    /// The copies beyond three that short chunks need to survive as many failures as the shards. This field and the next
+    /// are of cluster level 5, so `map_codec` encodes them apart.
+    #[serde(skip)]
+    pub extra_copies: u8,
+    /// The disks that have less space for chunks than their weights suggest, each with the thousandths of its weight
+    /// that count in the placement tables.
+    #[serde(skip)]
+    pub shares: Vec<(DiskId, u16)>,
 }
 
 /// A scheme with the placement of its shards.
@@ -33,15 +41,34 @@ pub struct ShardTable {
 
 impl Default for DataLayout {
     fn default() -> Self {
-        let (copies, shards, retiring) = (None, None, Vec::new());
-        Self { failures: 1, redundancy: Form::Copies, epoch: Epoch(0), copies, shards, retiring }
+        let (copies, shards, retiring, shares) = (None, None, Vec::new(), Vec::new());
+        let redundancy = Form::Copies;
+        Self { failures: 1, redundancy, epoch: Epoch(0), copies, shards, retiring, extra_copies: 0, shares }
     }
 }
 
 impl DataLayout {
+    /// The share of a disk that is not in [`Self::shares`].
+    pub const FULL_SHARE: u16 = 1000;
+
     /// The lowest cluster level at which a map with this layout may be stored or sent.
     pub fn level(&self) -> Level {
-        if *self == Self::default() { Level::V1 } else { Level::V3 }
+        match self {
+            _ if self.extra_copies > 0 || !self.shares.is_empty() => Level::V5,
+            _ if *self == Self::default() => Level::V1,
+            _ => Level::V3,
+        }
+    }
+
+    /// The number of copies of a chunk in a cluster with enough disks.
+    #[inline]
+    pub fn wanted_copies(&self) -> usize {
+        (3 + usize::from(self.extra_copies)).min(Scheme::MAX_WIDTH)
+    }
+
+    /// Returns the thousandths of the disk's weight that count in the placement tables.
+    pub fn share(&self, disk: DiskId) -> u16 {
+        self.shares.iter().find(|(id, _)| *id == disk).map_or(Self::FULL_SHARE, |(_, share)| *share)
     }
 
     /// Whether tables place the chunks, rather than rendezvous hashing.

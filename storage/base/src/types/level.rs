@@ -22,8 +22,10 @@ impl Level {
     pub const V3: Self = Self(3);
     /// Online backup, snapshots, rewind, forks, replication and storage rules.
     pub const V4: Self = Self(4);
+    /// Reduced shares for full disks, and more than three copies of short chunks.
+    pub const V5: Self = Self(5);
     /// The highest level that this binary supports. New clusters start at it.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// Checks that a cluster at this level may use `feature`, a noun phrase that starts the error message.
     ///

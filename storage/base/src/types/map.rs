@@ -116,7 +116,7 @@ pub enum DiskState {
     Draining,
     /// Unreachable for too long. Other disks take over its chunks until it returns.
     Out,
-    /// Permanently removed; its id is never reused.
+    /// Removed by the operator or replaced. Its id is never given to another disk.
     Removed,
 }
 
@@ -159,13 +159,13 @@ impl GroupEntry {
 impl ClusterMap {
     /// The lowest cluster level at which this map may be stored or sent.
     pub fn level(&self) -> Level {
-        if self.storage_rule == StorageRule::default() { self.layout.level() } else { Level::V4 }
+        self.layout.level().max(if self.storage_rule == StorageRule::default() { Level::V1 } else { Level::V4 })
     }
 
-    /// The target number of copies of each chunk: three, or fewer if fewer disks accept chunks.
+    /// The target number of copies of each chunk: [`DataLayout::wanted_copies`], or fewer if fewer disks accept chunks.
     #[inline]
     pub fn copies(&self) -> usize {
-        self.disks.iter().filter(|disk| disk.accepts_chunks()).take(3).count()
+        self.disks.iter().filter(|disk| disk.accepts_chunks()).take(self.layout.wanted_copies()).count()
     }
 
     /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no

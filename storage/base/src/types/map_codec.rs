@@ -9,8 +9,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, Epoch, Generation, GroupEntry, NodeEntry,
-    StorageRule,
+    ClusterId, ClusterMap, ClusterSettings, DataLayout, DiskEntry, DiskId, Epoch, Generation, GroupEntry, Level,
+    NodeEntry, StorageRule,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -29,15 +29,38 @@ struct Encoded<'a> {
 enum Tail<'a> {
     NoOutAfter,
     OutAfter(u64),
-    Level3 { out_after_ms: Option<u64>, layout: Cow<'a, DataLayout> },
-    Level4 { out_after_ms: Option<u64>, layout: Cow<'a, DataLayout>, storage_rule: StorageRule },
+    Level3 {
+        out_after_ms: Option<u64>,
+        layout: Cow<'a, DataLayout>,
+    },
+    Level4 {
+        out_after_ms: Option<u64>,
+        layout: Cow<'a, DataLayout>,
+        storage_rule: StorageRule,
+    },
+    Level5 {
+        out_after_ms: Option<u64>,
+        layout: Cow<'a, DataLayout>,
+        storage_rule: StorageRule,
+        extra_copies: u8,
+        shares: Cow<'a, [(DiskId, u16)]>,
+    },
 }
 
 impl Serialize for ClusterMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout, storage_rule } = self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
-        let tail = if *storage_rule != StorageRule::default() {
+        let tail = if layout.level() >= Level::V5 {
+            let (extra_copies, shares) = (layout.extra_copies, Cow::from(&layout.shares));
+            Tail::Level5 {
+                out_after_ms,
+                layout: Cow::Borrowed(layout),
+                storage_rule: *storage_rule,
+                extra_copies,
+                shares,
+            }
+        } else if *storage_rule != StorageRule::default() {
             Tail::Level4 { out_after_ms, layout: Cow::Borrowed(layout), storage_rule: *storage_rule }
         } else if *layout == DataLayout::default() {
             out_after_ms.map_or(Tail::NoOutAfter, Tail::OutAfter)
@@ -58,6 +81,10 @@ impl<'de> Deserialize<'de> for ClusterMap {
             Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default(), StorageRule::default()),
             Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned(), StorageRule::default()),
             Tail::Level4 { out_after_ms, layout, storage_rule } => (out_after_ms, layout.into_owned(), storage_rule),
+            Tail::Level5 { out_after_ms, layout, storage_rule, extra_copies, shares } => {
+                let layout = DataLayout { extra_copies, shares: shares.into_owned(), ..layout.into_owned() };
+                (out_after_ms, layout, storage_rule)
+            }
         };
         Ok(Self {
             cluster: map.cluster,
@@ -78,7 +105,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::types::{Compression, Dedup, DiskId, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
+    use crate::types::{Compression, Dedup, Form, Leaver, Row, Scheme, ShardTable, Slot, Table};
 
     #[test]
     fn the_default_layout_keeps_the_encoding_of_level_1() {
@@ -89,6 +116,17 @@ mod tests {
             let old = postcard::to_stdvec(&fields).unwrap();
             assert_eq!(postcard::to_stdvec(&map).unwrap(), old);
             assert_eq!(postcard::from_bytes(&old), Ok(map));
+        }
+    }
+
+    #[test]
+    fn the_fields_of_level_5_are_encoded_and_need_that_level() {
+        let default = DataLayout::default;
+        let shares = vec![(DiskId([1; 16]), 250)];
+        for layout in [DataLayout { extra_copies: 1, ..default() }, DataLayout { shares, ..default() }] {
+            let map = ClusterMap { layout, ..ClusterMap::default() };
+            assert_eq!(map.level(), Level::V5);
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
         }
     }
 
@@ -115,6 +153,7 @@ mod tests {
             copies: Some(table.clone()),
             shards: None,
             retiring: vec![ShardTable { scheme, table }],
+            ..DataLayout::default()
         };
         let map = ClusterMap { layout, ..ClusterMap::default() };
         let bytes = postcard::to_stdvec(&map).unwrap();

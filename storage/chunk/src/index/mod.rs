@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use cairn_storage_base::ballast;
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
 use rocksdb::{DB, Direction, IteratorMode, WriteBatch, WriteOptions};
@@ -131,7 +132,11 @@ impl Entry {
 impl Index {
     /// Opens the index, or creates an empty one.
     pub fn open(path: &Path, options: &crate::Options) -> Result<Self, ChunkError> {
-        let db = DB::open(&database_options(options), path)?;
+        let mut settings = database_options(options);
+        if ballast::free(path).is_ok_and(|free| free < options.reserve_bytes / 2) {
+            settings = settings.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS)?;
+        }
+        let db = DB::open(&settings, path)?;
         let has_worklists = db.get(work::note_key(work::ENABLED))?.is_some().into();
         Ok(Self {
             has_worklists,

@@ -460,6 +460,11 @@ impl Peers {
         self.report_of(disk).map(|(news, _)| news.free)
     }
 
+    /// Returns a disk's capacity and free bytes, as of its last heartbeat.
+    pub fn capacity_and_free(&self, disk: DiskId) -> Option<(u64, u64)> {
+        self.report_of(disk).map(|(news, _)| (news.capacity, news.free))
+    }
+
     /// Returns the time since the disk was last known to be up. Zero on a node of a large cluster that is not a relay, or
     /// has only just become one: it may not have heard from the disk's node yet.
     pub fn silent_for(&self, disk: DiskId) -> Duration {

@@ -8,13 +8,17 @@
 //! survives without the earlier state writes that made it safe.
 //!
 //! Two checks detect the loss of acknowledged writes between starts. First, each batch of the writer records the
-//! replica's last log id, which must match the last entry found (`log_store`). Second, every few seconds the fsynced
-//! sequence number is saved in the *promise file* next to the database. A database that opens with a lower number has
+//! replica's last log id, which must match the last entry found (`log_store`). Second, the fsynced sequence number
+//! is saved next to the database (`promise`). A database that opens with a lower number has
 //! lost writes, and none of its replicas is started. If the groups continue without them, the node creates new replicas
 //! on the disk.
 
+mod ballast_use;
 pub(crate) mod damage;
 pub(crate) mod keys;
+mod log_format;
+mod promise;
+pub(crate) mod salvage;
 pub(crate) mod writer;
 
 use std::collections::HashSet;
@@ -25,8 +29,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, io};
 
-use cairn_storage_base::durable;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
+use cairn_storage_base::{ballast, durable};
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
@@ -34,7 +38,9 @@ use rocksdb::{
 };
 use tokio::sync::{Semaphore, watch};
 
+use self::ballast_use::BallastUse;
 use self::damage::Damage;
+use self::promise::RecentPromise;
 use self::writer::{Writer, WriterStatistics};
 use crate::consensus::codec::{self, FormatError, ReplicaRecord};
 
@@ -55,6 +61,9 @@ pub enum OpenError {
         "the metadata at {path} has lost writes that were acknowledged: expected sequence {promised}, found {found}"
     )]
     LostWrites { path: PathBuf, promised: u64, found: u64 },
+    /// A record in the middle of a log file is damaged. RocksDB would drop it and all later ones as an interrupted write.
+    #[error("the metadata at {path} cannot be opened: Corruption: bad record at offset {offset} of {file}")]
+    BadRecord { path: PathBuf, file: PathBuf, offset: u64 },
     #[error("the metadata at {path} cannot be opened: {source}")]
     Database { path: PathBuf, source: rocksdb::Error },
     #[error("the metadata at {path} cannot be opened: {source}")]
@@ -65,7 +74,7 @@ impl OpenError {
     /// Whether data is missing or corrupt, so that retrying cannot help.
     pub fn is_loss(&self) -> bool {
         match self {
-            Self::LostWrites { .. } => true,
+            Self::LostWrites { .. } | Self::BadRecord { .. } => true,
             Self::Database { source, .. } => {
                 source.kind() == rocksdb::ErrorKind::Corruption || damage::is_missing_file(source)
             }
@@ -108,6 +117,7 @@ pub struct DiskDb {
     /// The groups of which a replica was started on this instance.
     started_groups: Mutex<HashSet<GroupId>>,
     pub(crate) damage: Damage,
+    pub(crate) ballast: BallastUse,
 }
 
 /// The maximum number of concurrent queries per disk.
@@ -124,7 +134,7 @@ impl DiskDb {
         durable::create_dir(path).map_err(io)?;
         damage::undo_interrupted_swap(path).map_err(io)?;
         check_format(path)?;
-        let promised = read_promise(path)?;
+        let promised = promise::read(path)?;
 
         let DiskDbOptions { cache, write_buffers, column_families, reserve } = options;
         let mut families = vec![
@@ -137,13 +147,24 @@ impl DiskDb {
         // Existing data is not compacted until there is known to be space. A new database has none, and enabling its
         // compactions later would rewrite RocksDB's options file once for each family, which is half the cost of a start.
         let is_new = !path.join("db").try_exists().map_err(io)?;
-        let families = families.into_iter().map(|(name, mut options)| {
-            bound_compactions(&mut options, reserve);
+        for (_, options) in &mut families {
+            bound_compactions(options, reserve);
             options.set_disable_auto_compactions(!is_new);
-            ColumnFamilyDescriptor::new(name, options)
-        });
-        let db = DB::open_cf_descriptors(&database_options(write_buffers, reserve), path.join("db"), families)
-            .map_err(|source| OpenError::Database { path: path.to_owned(), source })?;
+        }
+        let descriptors = || families.iter().map(|(name, options)| ColumnFamilyDescriptor::new(*name, options.clone()));
+        let failed = |source| OpenError::Database { path: path.to_owned(), source };
+        let mut options = database_options(write_buffers, reserve);
+        if !is_new && has_torn_tail(path)? && promised > 0 {
+            // Opening for writing deletes the logs, with the records after the bad one that a salvage could restore.
+            let probe = DB::open_cf_descriptors_read_only(&options, path.join("db"), descriptors(), false);
+            if let Some(found) = probe.ok().map(|db| db.latest_sequence_number()).filter(|found| *found < promised) {
+                return Err(OpenError::LostWrites { path: path.to_owned(), promised, found });
+            }
+        }
+        if ballast::free(path).is_ok_and(|free| free < reserve / 2) {
+            options = options.get_options_from_string(ballast::FRUGAL_ROCKSDB_OPTIONS).map_err(failed)?;
+        }
+        let db = DB::open_cf_descriptors(&options, path.join("db"), descriptors()).map_err(failed)?;
         let (opened, found) = (Instant::now(), db.latest_sequence_number());
         if found < promised {
             return Err(OpenError::LostWrites { path: path.to_owned(), promised, found });
@@ -152,7 +173,7 @@ impl DiskDb {
         durable::sync_dir(path).map_err(io)?;
 
         let db = Arc::new(db);
-        let writer = Writer::start(disk, db.clone()).map_err(io)?;
+        let writer = Writer::start(disk, db.clone(), RecentPromise::open(path)).map_err(io)?;
         remove_leftovers(&path.join("incoming")).map_err(io)?;
         let damage = Damage::load(path, &names);
         let (path, noted) = (path.to_owned(), AtomicU64::new(promised));
@@ -174,6 +195,7 @@ impl DiskDb {
             opened,
             started_groups: Mutex::default(),
             damage,
+            ballast: BallastUse::default(),
         }))
     }
 
@@ -253,6 +275,12 @@ impl DiskDb {
         let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
         // Take the smaller estimate: memtables grow in blocks, and write-ahead logs also hold flushed data.
         self.memtable_bytes().min(logs.filter_map(|log| log.metadata().ok()).map(|log| log.len()).sum())
+    }
+
+    /// Returns the size of the database's files. Blocks the thread.
+    pub fn stored_bytes(&self) -> u64 {
+        let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     }
 
     fn memtable_bytes(&self) -> u64 {
@@ -342,7 +370,7 @@ impl DiskDb {
             return;
         }
         let synced = self.synced();
-        match durable::write_atomic(&promise_path(&self.path), &promise_bytes(synced), durable::PRIVATE) {
+        match promise::write(&self.path, synced) {
             Ok(()) => self.noted.store(synced, Ordering::Relaxed),
             Err(error) => self.writer.fail(&format!("failed to record the last synced write: {error}")),
         }
@@ -475,28 +503,19 @@ fn check_format(path: &Path) -> Result<(), OpenError> {
     }
 }
 
-fn promise_path(path: &Path) -> PathBuf {
-    path.join("promise")
-}
-
-/// Encodes the promise file, which records the last fsynced write: a version byte and the big-endian sequence number.
-fn promise_bytes(sequence: u64) -> [u8; 9] {
-    let mut bytes = [1; 9];
-    bytes[1..].copy_from_slice(&sequence.to_be_bytes());
-    bytes
-}
-
-fn read_promise(path: &Path) -> Result<u64, OpenError> {
-    match fs::read(promise_path(path)) {
-        Ok(bytes) => match bytes.split_first() {
-            Some((1, sequence)) => {
-                sequence.try_into().map(u64::from_be_bytes).map_err(|_| OpenError::Format(path.to_owned()))
+/// Whether a log file of the database ends in a bad record, as it may after a crash. Fails if one is provably damaged.
+fn has_torn_tail(path: &Path) -> Result<bool, OpenError> {
+    let io = |source| OpenError::Io { path: path.to_owned(), source };
+    let mut is_torn = false;
+    for file in log_format::files(&path.join("db")).map_err(io)? {
+        match log_format::first_bad_record(&file).map_err(io)? {
+            Some(bad) if bad.is_followed => {
+                return Err(OpenError::BadRecord { path: path.to_owned(), file, offset: bad.offset });
             }
-            _ => Err(OpenError::Format(path.to_owned())),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        Err(source) => Err(OpenError::Io { path: path.to_owned(), source }),
+            bad => is_torn |= bad.is_some(),
+        }
     }
+    Ok(is_torn)
 }
 
 fn remove_leftovers(path: &Path) -> io::Result<()> {

@@ -15,6 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, WriteBatch};
 use tokio::sync::{Notify, watch};
 
+use super::promise::RecentPromise;
 use super::writer_families;
 
 /// One write to a replica's Raft log, or to its records in the state column family.
@@ -84,6 +85,7 @@ pub(crate) struct Writer {
     thread: Mutex<Option<JoinHandle<()>>>,
     failure: watch::Sender<Option<Arc<str>>>,
     synced_sequence: AtomicU64,
+    promise: RecentPromise,
     statistics: WriterStatistics,
     /// Whether the disk is so full that all optional writes are rejected or postponed; see `group::space`.
     pub(crate) is_exhausted: AtomicBool,
@@ -109,7 +111,7 @@ impl Drop for PanicGuard<'_> {
 }
 
 impl Writer {
-    pub(crate) fn start(disk: DiskId, db: Arc<DB>) -> io::Result<Arc<Self>> {
+    pub(crate) fn start(disk: DiskId, db: Arc<DB>, promise: RecentPromise) -> io::Result<Arc<Self>> {
         let writer = Arc::new(Self {
             disk,
             queue: Mutex::default(),
@@ -118,6 +120,7 @@ impl Writer {
             thread: Mutex::default(),
             failure: watch::Sender::new(None),
             synced_sequence: AtomicU64::new(0),
+            promise,
             statistics: WriterStatistics::default(),
             is_exhausted: AtomicBool::new(false),
             #[cfg(test)]
@@ -327,6 +330,7 @@ impl Writer {
             let started = Instant::now();
             db.flush_wal(true).map_err(io::Error::other)?;
             self.synced_sequence.store(sequence, Ordering::Relaxed);
+            self.promise.note(sequence);
             self.statistics.syncs.fetch_add(1, Ordering::Relaxed);
             metrics::histogram!("cairn_meta_sync_seconds").record(started.elapsed());
             metrics::histogram!("cairn_meta_sync_requests").record(requests.len() as f64);

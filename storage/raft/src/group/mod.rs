@@ -3,6 +3,7 @@
 mod append_size;
 mod export;
 mod heartbeat;
+mod lag;
 mod membership;
 pub(crate) mod message;
 pub(crate) mod network;

@@ -84,6 +84,7 @@ pub(crate) struct Inner {
     ended: Mutex<BTreeMap<(GroupId, ReplicaId), Ended>>,
     upkeep: Mutex<Option<AbortHandle>>,
     pub(crate) rooms: Arc<SpaceLevels>,
+    pub(super) lags: Mutex<super::lag::Lags>,
     /// Held while a disk's damaged metadata is repaired.
     pub(crate) repair_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -166,6 +167,7 @@ impl Replicas {
             ended: Mutex::default(),
             upkeep: Mutex::default(),
             rooms: Arc::default(),
+            lags: Mutex::default(),
             repair_turn: Arc::default(),
         });
         let task = tokio::spawn(upkeep::run(Arc::downgrade(&inner)));

@@ -51,6 +51,7 @@ async fn maintain(inner: &Weak<Inner>) {
                 note_leader(&replica, &mut leaders);
             }
         }
+        inner.lags.lock().sample(inner.all().iter().map(|replica| &**replica));
         if round.is_multiple_of(ROUNDS_PER_PROMISE) {
             note_promises(&inner);
         }

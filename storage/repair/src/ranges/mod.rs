@@ -15,6 +15,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_storage_api::cluster::report::DiskWork;
 use cairn_storage_api::status::RangeReport;
 use cairn_storage_base::types::{ClusterMap, DiskId};
 use cairn_storage_chunk::ChunkStore;
@@ -67,6 +68,15 @@ impl RangeProgress {
             released: self.relocate.released(),
             retired: self.relocate.retired(),
             is_refilling: self.fill.is_refilling(),
+        }
+    }
+
+    pub fn work(&self, map: &ClusterMap, disk: DiskId) -> DiskWork {
+        DiskWork {
+            converting: self.relocate.converting(),
+            incomplete: self.relocate.incomplete(),
+            is_refilling: self.fill.lacks_pieces(map, disk),
+            stranded_rows: self.fill.stranded(),
         }
     }
 

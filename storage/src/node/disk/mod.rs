@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
+use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::durable;
@@ -160,6 +161,8 @@ pub struct LocalDisk {
     down: AtomicBool,
     /// Cancels the disk's background tasks.
     pub stop: CancellationToken,
+    /// The size of the metadata database when it was last measured.
+    pub metadata_bytes: Arc<AtomicU64>,
     /// Number of chunks that the last scan found to be assigned to other disks.
     pub misplaced: AtomicU64,
     /// The placement generation (`World::generation`) in which a scan found each of this disk's chunks on all of its
@@ -207,6 +210,7 @@ impl LocalDisk {
         let scans = metadata_scans.clone();
         let scan = move || scans.scan(true).map(|damage| damage.map(|damage| damage.ranges)).boxed();
         let scrub = Arc::new(Scrub::open(&directory.path).with_metadata(scan));
+        let metadata_bytes = Arc::new(AtomicU64::new(db.stored_bytes()));
         Ok(Arc::new(Self {
             scrub,
             metadata_scans,
@@ -222,6 +226,7 @@ impl LocalDisk {
             db,
             down: AtomicBool::new(false),
             stop,
+            metadata_bytes,
             misplaced: AtomicU64::new(0),
             settled: AtomicU64::new(u64::MAX),
             map: memory.map.clone(),
@@ -262,6 +267,12 @@ impl LocalDisk {
             return (self.ranges.misplaced(), self.ranges.is_settled(map, self.id()));
         }
         (self.misplaced.load(Ordering::Acquire), self.settled.load(Ordering::Acquire) == generation)
+    }
+
+    pub fn space(&self, reserve: u64) -> DiskSpace {
+        let chunk::Usage { capacity, free, bytes: chunk_bytes, .. } = self.store.usage();
+        let metadata_bytes = self.metadata_bytes.load(Ordering::Relaxed);
+        DiskSpace { file_system: self.file_system, capacity, free, reserve, chunk_bytes, metadata_bytes }
     }
 
     pub fn id(&self) -> DiskId {

@@ -180,7 +180,7 @@ impl Inner {
     }
 
     /// Returns the cluster as this node sees it. A disk that is known only through relays appears as not settled.
-    pub(super) fn own_overview(&self) -> Overview {
+    pub fn own_overview(&self) -> Overview {
         let own = self.own_state();
         let mut nodes = vec![NodeNews {
             id: self.node,

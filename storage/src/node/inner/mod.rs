@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, RepairService, ServiceError};
 use cairn_storage_api::cluster::report::{NodeReport, OLD_COPY};
+use cairn_storage_api::cluster::space::Purpose;
 use cairn_storage_api::status::{EndedNews, LevelReport, MAX_WHY_LEN, Overview};
 use cairn_storage_base::types::{
     ChunkId, ClusterId, ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, Levels, NodeEntry, NodeId, Pressure,
@@ -266,6 +267,15 @@ impl Inner {
         self.local.read().get(&id).cloned()
     }
 
+    /// Whether background work may store `len` more bytes on a disk.
+    fn has_space(&self, id: DiskId, len: u32, purpose: Purpose) -> bool {
+        let own = self.open_disk(id).map(|disk| disk.store.usage()).map(|usage| (usage.capacity, usage.free));
+        // If the free space is unknown, let the disk decide. Other nodes are assumed to use the same reserve.
+        own.or_else(|| self.peers.lock().capacity_and_free(id)).is_none_or(|(capacity, free)| {
+            free >= purpose.limit(capacity, self.options.reserve_bytes).saturating_add(len.into())
+        })
+    }
+
     /// Lists the Raft groups whose leader is on one of this node's open disks.
     fn locally_led_groups(&self, map: &ClusterMap) -> Vec<Lead> {
         let lead =
@@ -396,12 +406,11 @@ impl World for View {
     }
 
     fn has_room(&self, id: DiskId, len: u32) -> bool {
-        let free = match self.inner.open_disk(id) {
-            Some(disk) => Some(disk.store.usage().free),
-            None => self.inner.peers.lock().free(id),
-        };
-        // If the free space is unknown, let the disk decide. Other nodes are assumed to use the same reserve.
-        free.is_none_or(|free| free >= self.inner.options.reserve_bytes.saturating_add(len.into()))
+        self.inner.has_space(id, len, Purpose::Repair)
+    }
+
+    fn has_space_for_move(&self, id: DiskId, len: u32) -> bool {
+        self.inner.has_space(id, len, Purpose::Move)
     }
 
     fn release(&self, disk: DiskId, chunk: ChunkId, epoch: Epoch) -> BoxFuture<'_, Result<bool, DiskError>> {

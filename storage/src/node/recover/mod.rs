@@ -6,6 +6,7 @@
 //! left to a run on that node.
 
 mod peers;
+mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use cairn_storage_net::cluster::{Claim, Founding, Identity, Sibling, claim};
 use cairn_storage_raft::{LEADER_LEASE, ReplicaView, knowledge, make_only_voter};
 use futures::future::BoxFuture;
 use peers::{Peers, RemoteVoter};
+pub use salvage::{Salvage, Salvaging};
 
 use super::disk::{LocalDisk, Memory, Unusable};
 use super::options::NodeOptions;

@@ -1,10 +1,12 @@
 //! Space management task: tells the replicas which disks are low on free space, and reclaims metadata space on the
 //! local disks.
 
+mod cluster;
 mod read_only;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_storage_base::timer;
@@ -14,6 +16,7 @@ use futures::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::cluster::ClusterSpace;
 pub use self::read_only::serve_reads;
 use super::disk::LocalDisk;
 use super::inner::Inner;
@@ -109,9 +112,11 @@ impl SpaceTask {
                 None
             }));
         } else if let Some(urgency) = self.due(room, db.database().latest_sequence_number()) {
+            let metadata_bytes = disk.metadata_bytes.clone();
             self.work = Some(tokio::task::spawn_blocking(move || {
-                let began = Instant::now();
-                Some((db.reclaim(urgency), began.elapsed()))
+                let (began, result) = (Instant::now(), db.reclaim(urgency));
+                metadata_bytes.store(db.stored_bytes(), Ordering::Relaxed);
+                Some((result, began.elapsed()))
             }));
         }
     }

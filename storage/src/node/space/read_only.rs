@@ -58,7 +58,10 @@ async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFault
 fn can_reopen(disk: &LocalDisk, reserve: u64) -> bool {
     // Stop background work; otherwise RocksDB resumes by itself, using the files whose writes failed.
     disk.db.database().cancel_all_background_work(false);
-    let needed = (reserve / 4).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD);
-    ballast::release_if_short(disk.path(), reserve.max(2 * needed)).is_ok()
-        && ballast::can_allocate(disk.path(), needed)
+    let needed = ballast::space_to_reopen(reserve).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD);
+    let lacking = needed.saturating_sub(ballast::free(disk.path()).unwrap_or(0));
+    if lacking <= ballast::left_for_deletes(disk.path(), reserve) {
+        ballast::release_for_deletes(disk.path(), reserve, lacking);
+    }
+    ballast::can_allocate(disk.path(), needed)
 }

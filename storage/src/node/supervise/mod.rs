@@ -276,11 +276,12 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
     Ok(disk)
 }
 
-/// Refuses to reopen a disk with less than a quarter of its reserve free, because it would fail again at its first
-/// write.
+/// Refuses to reopen a disk that has so little free space that it would fail again at its first write.
 fn check_free_space(path: &Path, reserve: u64) -> Result<(), Absent> {
-    match ballast::release_if_short(path, reserve) {
-        Ok(free) if free < reserve / 4 => Err(Absent::NotThere(format!("it is full: {free} bytes are free"))),
+    match ballast::free(path) {
+        Ok(free) if free + ballast::left_for_deletes(path, reserve) < ballast::space_to_reopen(reserve) => {
+            Err(Absent::NotThere(format!("it is full: {free} bytes are free")))
+        }
         // The next step checks whether the directory exists.
         Ok(_) | Err(_) => Ok(()),
     }

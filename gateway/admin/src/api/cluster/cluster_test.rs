@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use cairn_storage_api::status::NodeNews;
-use cairn_storage_base::types::{ClusterId, DiskEntry, Epoch, NodeEntry, ReplicaId};
+use cairn_storage_base::types::{ClusterId, DiskEntry, Epoch, GroupId, NodeEntry, ReplicaId};
 
 use super::*;
 
@@ -54,28 +54,18 @@ fn refused(overview: &Overview, target: Target, change: Change) -> Code {
 }
 
 #[test]
-fn a_cluster_is_healthy_only_when_all_of_it_is() {
-    let figures = HashMap::from([(GroupId(0), GroupStatistics::default())]);
+fn a_removed_disk_is_taken_back_only_while_it_is_open() {
     let mut overview = overview();
-    assert_eq!(render(&overview, &figures)["health"], "healthy");
-    assert_eq!(render(&overview, &figures)["disks"][0]["used"], 6);
-    assert_eq!(render(&overview, &HashMap::new())["health"], "unavailable");
-    assert_eq!(render(&overview, &figures)["seconds_left"], Value::Null);
-    let queued = GroupStatistics { queued_repairs: 9, ..GroupStatistics::default() };
-    assert_eq!(render(&overview, &HashMap::from([(GroupId(0), queued)]))["seconds_left"], 90);
+    let target = Target::Disk(disk(2));
+    overview.map = Arc::new(changed(&overview.map, &overview, target, Change::Remove { force: true }).unwrap());
+    for target in [target, Target::Node(NodeId(2))] {
+        assert_eq!(
+            changed(&overview.map, &overview, target, Change::Undrain).unwrap().disks[1].state,
+            DiskState::Active
+        );
+    }
     overview.nodes[1].up = false;
-    assert_eq!(render(&overview, &figures)["health"], "degraded");
-    assert_eq!(render(&overview, &figures)["disks"][1]["up"], false);
-}
-
-#[test]
-fn the_last_heartbeat_of_a_removed_node_does_not_count() {
-    let figures = HashMap::from([(GroupId(0), GroupStatistics::default())]);
-    let mut overview = overview();
-    (overview.nodes[1].up, overview.nodes[1].disks[0].misplaced) = (false, 9);
-    let removed = changed(&overview.map, &overview, Target::Node(NodeId(2)), Change::Remove { force: true }).unwrap();
-    overview.map = Arc::new(removed);
-    assert_eq!(render(&overview, &figures)["health"], "healthy");
+    assert_eq!(refused(&overview, target, Change::Undrain), Code::OperationAborted);
 }
 
 #[test]
@@ -135,7 +125,7 @@ fn voters_that_will_share_one_of_several_machines_are_warned_of() {
         };
         let node = |id| NodeEntry { id: NodeId(id), address: String::new(), rack: String::new() };
         let (disks, nodes) = (nodes.iter().map(entry).collect(), (1..=nodes[nodes.len() - 1]).map(node).collect());
-        !warnings(&ClusterMap { disks, nodes, ..ClusterMap::default() }).is_empty()
+        !layout::warnings(&ClusterMap { disks, nodes, ..ClusterMap::default() }).is_empty()
     };
     assert!(warned(&[1, 1, 2, 3], 3) && warned(&[1, 1, 2], 0));
     assert!(!warned(&[1, 1, 2, 3], 0) && !warned(&[1, 1, 2, 3, 4], 4));

@@ -2,36 +2,38 @@
 
 use std::collections::HashSet;
 
-use cairn_storage_api::cluster::tolerance::Reached;
-use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, Form, Row};
-use serde_json::{Value, json};
+use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, Form, NodeId, Row};
 
-use crate::api::config::placement_name;
-
-/// The numbers of rows, in the current tables, that have each kind of unfinished work.
+/// The number of rows in the current tables, and of those that have each kind of unfinished work.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Work {
+pub struct Rows {
+    pub all: u64,
     /// A disk is fetching the row's pieces.
-    filling: usize,
+    pub filling: u64,
     /// A disk that is not out is handing the row's pieces over.
-    leaving: usize,
+    pub leaving: u64,
     /// A slot is assigned to a disk that takes no data.
-    vacant: usize,
+    pub vacant: u64,
 }
 
-impl Work {
-    fn of(map: &ClusterMap) -> Self {
+impl Rows {
+    pub fn of(map: &ClusterMap) -> Self {
         let disks = |is_wanted: fn(&DiskEntry) -> bool| -> HashSet<DiskId> {
             map.disks.iter().filter(|disk| is_wanted(disk)).map(|disk| disk.id).collect()
         };
         let (accepting, out) = (disks(DiskEntry::accepts_chunks), disks(|disk| disk.state == DiskState::Out));
-        let mut work = Self::default();
+        let mut rows = Self::default();
         for row in current_rows(map) {
-            work.filling += usize::from(row.slots.iter().any(|slot| slot.filling && accepting.contains(&slot.disk)));
-            work.leaving += usize::from(row.leaving.iter().any(|leaver| !out.contains(&leaver.disk)));
-            work.vacant += usize::from(row.slots.iter().any(|slot| !accepting.contains(&slot.disk)));
+            rows.all += 1;
+            rows.filling += u64::from(row.slots.iter().any(|slot| slot.filling && accepting.contains(&slot.disk)));
+            rows.leaving += u64::from(row.leaving.iter().any(|leaver| !out.contains(&leaver.disk)));
+            rows.vacant += u64::from(row.slots.iter().any(|slot| !accepting.contains(&slot.disk)));
         }
-        work
+        rows
+    }
+
+    pub fn is_moving(&self) -> bool {
+        self.filling + self.leaving + self.vacant > 0
     }
 }
 
@@ -43,45 +45,19 @@ fn accepting(map: &ClusterMap) -> usize {
     map.disks.iter().filter(|disk| disk.accepts_chunks()).count()
 }
 
-/// Adds the settings, the tolerance, the progress of conversion and rebalancing, and warnings to `status`. Lowers its
-/// `health` while a table has work left or a scheme is retiring.
-pub(super) fn add(status: &mut Value, map: &ClusterMap, reached: &Reached) {
-    let (layout, work) = (&map.layout, Work::of(map));
-    let in_effect = layout.scheme().map_or(Form::Copies, Form::Shards).to_string();
-    let pieces_left = status["misplaced"].as_u64().unwrap_or(0);
-    // Copies never retire, so their conversion shows only as misplaced pieces that no change of a row explains.
-    let is_coding_copies = layout.shards.is_some() && pieces_left > 0 && work == Work::default();
-    let retiring: Vec<String> = layout.retiring.iter().map(|shards| shards.scheme.to_string()).collect();
-    let conversion = (is_coding_copies || !retiring.is_empty())
-        .then(|| json!({ "to": in_effect, "retiring": retiring, "pieces_left": pieces_left }));
-    if status["health"] == "healthy"
-        && (work != Work::default() || conversion.is_some() || cairn_storage_balance::plan(map, &[]).is_some())
-    {
-        status["health"] = "degraded".into();
-    }
-    status["placement"] = placement_name(layout).into();
-    status["redundancy"] = layout.redundancy.to_string().into();
-    status["redundancy_in_effect"] = in_effect.into();
-    status["failures"] = layout.failures.into();
-    status["tolerance"] = json!({
-        "disks": reached.tolerance.disks,
-        "nodes": reached.tolerance.nodes,
-        "racks": reached.tolerance.racks,
-        "text": reached.text,
-        "shortfall": reached.shortfall,
-    });
-    status["conversion"] = conversion.into();
-    status["rows"] = current_rows(map).count().into();
-    status["rows_filling"] = work.filling.into();
-    status["rows_leaving"] = work.leaving.into();
-    if let Some(shown) = status["warnings"].as_array_mut() {
-        shown.extend(warnings(map).into_iter().map(Value::from));
-    }
+/// Returns a warning if the loss of one node stops the cluster. The check looks at the nodes that can take voters, not at
+/// the current voters, so the warning appears before any voter moves.
+fn crowding(map: &ClusterMap) -> Option<String> {
+    let nodes: HashSet<NodeId> = map.disks.iter().filter(|disk| disk.accepts_chunks()).map(|disk| disk.node).collect();
+    let crowded = "fewer than three nodes take data, so one machine gets two voters of a group and two copies of a chunk, \
+                   and its loss stops the cluster: add a node, or undrain one";
+    // The operator of a single machine needs no such warning.
+    (map.nodes.len() > 1 && nodes.len() < map.copies().min(3)).then(|| crowded.to_owned())
 }
 
-/// Returns warnings about a scheme for which the cluster lacks disks.
-pub(super) fn warnings(map: &ClusterMap) -> Vec<String> {
-    let mut warnings = Vec::new();
+/// Returns warnings about a layout for which the cluster lacks nodes or disks.
+pub fn warnings(map: &ClusterMap) -> Vec<String> {
+    let mut warnings = Vec::from_iter(crowding(map));
     if let Form::Shards(scheme) = map.layout.redundancy
         && map.layout.scheme() != Some(scheme)
     {
@@ -104,7 +80,7 @@ pub(super) fn warnings(map: &ClusterMap) -> Vec<String> {
         ));
     } else if let Some(Err(why)) = map.layout.scheme().map(|scheme| cairn_storage_balance::check_scheme(map, scheme)) {
         warnings.push(format!("new data is stored as copies, because {why}"));
-    } else if map.layout.shards.is_some() && Work::of(map).vacant > 0 && cairn_storage_balance::plan(map, &[]).is_none()
+    } else if map.layout.shards.is_some() && Rows::of(map).vacant > 0 && cairn_storage_balance::plan(map, &[]).is_none()
     {
         warnings.push(
             "some shards are assigned to disks that take no data, and no other disk can take them now: if this lasts, \
@@ -169,21 +145,10 @@ pub(super) fn why_needed(map: &ClusterMap, disk: DiskId) -> Option<String> {
 mod tests {
     use std::sync::Arc;
 
-    use cairn_storage_base::placement::Tolerance;
     use cairn_storage_base::types::{Leaver, Slot};
 
     use super::*;
     use crate::api::samples::{coded_map, disk};
-
-    fn shown(map: &ClusterMap, misplaced: u64) -> Value {
-        let mut status = json!({ "health": "healthy", "misplaced": misplaced, "warnings": [] });
-        add(
-            &mut status,
-            map,
-            &Reached { tolerance: Tolerance::default(), text: "survives".to_owned(), shortfall: None },
-        );
-        status
-    }
 
     fn shard_row(map: &mut ClusterMap) -> &mut Row {
         &mut Arc::make_mut(&mut map.layout.shards.as_mut().unwrap().table).rows_mut()[0]
@@ -200,19 +165,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_degraded_while_rows_move_or_a_scheme_retires() {
-        let status = shown(&replacing(DiskState::Draining), 9);
-        assert_eq!([&status["rows"], &status["rows_filling"], &status["rows_leaving"]], [2, 1, 1]);
-        assert_eq!((&status["health"], &status["conversion"]), (&json!("degraded"), &Value::Null));
-        assert_eq!(shown(&replacing(DiskState::Out), 0)["rows_leaving"], 0);
+    fn a_disk_that_is_out_hands_nothing_over() {
+        assert_eq!(Rows::of(&replacing(DiskState::Draining)), Rows { all: 2, filling: 1, leaving: 1, vacant: 0 });
+        assert_eq!(Rows::of(&replacing(DiskState::Out)).leaving, 0);
+    }
 
+    #[test]
+    fn a_disk_is_needed_while_its_scheme_retires() {
         let mut map = coded_map();
-        assert_eq!(shown(&map, 0)["conversion"], Value::Null);
-        assert_eq!(shown(&map, 7)["conversion"], json!({ "to": "4+2", "retiring": [], "pieces_left": 7 }));
         (map.layout.retiring, map.layout.redundancy) = (map.layout.shards.take().into_iter().collect(), Form::Copies);
-        let status = shown(&map, 0);
-        assert_eq!(status["conversion"], json!({ "to": "copies", "retiring": ["4+2"], "pieces_left": 0 }));
-        assert_eq!(status["health"], "degraded");
         assert!(why_needed(&map, disk(5)).unwrap().contains("4+2 shards"));
     }
 
@@ -221,13 +182,9 @@ mod tests {
         let mut map = coded_map();
         assert!(warnings(&map).is_empty());
         map.disks[5].state = DiskState::Removed;
-        let status = shown(&map, 0);
-        assert!(status["warnings"][0].as_str().unwrap().contains("needs 6 disks, but only 5"), "{status}");
-        assert_eq!(status["health"], "degraded");
+        assert!(warnings(&map)[0].contains("needs 6 disks, but only 5"));
         map.layout.shards = None;
-        let status = shown(&map, 0);
-        assert!(status["warnings"][0].as_str().unwrap().contains("4+2 is waiting for disks"), "{status}");
-        assert_eq!([&status["redundancy"], &status["redundancy_in_effect"]], ["4+2", "copies"]);
+        assert!(warnings(&map)[0].contains("4+2 is waiting for disks"));
     }
 
     #[test]

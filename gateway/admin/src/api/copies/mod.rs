@@ -40,7 +40,8 @@ pub async fn locate(client: &Client, map: &ClusterMap, chunks: &[ChunkId], verif
     all
 }
 
-async fn locate_once(client: &Client, map: &ClusterMap, chunks: &[ChunkId], verify: bool) -> Vec<Copies> {
+/// Like [`locate`], under exactly this map. A conversion can hide a chunk from it.
+pub async fn locate_once(client: &Client, map: &ClusterMap, chunks: &[ChunkId], verify: bool) -> Vec<Copies> {
     let present: Vec<DiskId> =
         map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| disk.id).collect();
     let is_present: HashSet<DiskId> = present.iter().copied().collect();

@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 
 use cairn_storage_api::client::blocks::can_rebuild;
-use cairn_storage_base::types::{ChunkId, DiskId, Form};
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
 
 /// The state of a copy or shard on one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +117,22 @@ impl Copies {
         let left: Vec<&Piece> = self.all().filter(|piece| !is_lost(piece.disk)).collect();
         let forms: HashSet<Form> = left.iter().map(|piece| piece.id.form()).collect();
         forms.into_iter().filter_map(|form| spare(form, left.iter().copied())).max()
+    }
+
+    /// Returns the failures that the chunk survives in its best form; `None` if it has too few intact pieces.
+    pub fn tolerance(&self, map: &ClusterMap) -> Option<Tolerance> {
+        let forms: HashSet<Form> = self.all().map(|piece| piece.id.form()).collect();
+        let of_form = |form: Form| {
+            // Two shards on one disk, or one shard on two disks, count once.
+            let (mut disks, mut ids) = (Vec::new(), HashSet::new());
+            for piece in self.all().filter(|piece| piece.state == Copy::Whole && piece.id.form() == form) {
+                if !disks.contains(&piece.disk) && (form == Form::Copies || ids.insert(piece.id)) {
+                    disks.push(piece.disk);
+                }
+            }
+            Tolerance::of(map, &disks, if let Form::Shards(scheme) = form { scheme.data() } else { 1 })
+        };
+        forms.into_iter().filter_map(of_form).max_by_key(|it| (it.nodes, it.disks, it.racks))
     }
 
     /// The disks that have an intact piece.

@@ -6,7 +6,7 @@ use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, 
 
 use super::{Facts, Problem, join};
 use crate::cluster::controller::Observed;
-use crate::cluster::report::DiskReport;
+use crate::cluster::report::{DiskReport, LaggingVoter};
 
 const RESTORE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
 
@@ -185,4 +185,30 @@ pub(super) fn voters(facts: &Facts<'_>) -> Vec<Problem> {
         }
     };
     stopped.into_iter().map(explain).collect()
+}
+
+/// Returns a problem for each disk that is up and has voters that lag.
+pub(super) fn lagging(facts: &Facts<'_>) -> Vec<Problem> {
+    let mut disks: BTreeMap<DiskId, Vec<&LaggingVoter>> = BTreeMap::new();
+    for lag in facts.lagging() {
+        let mut voters = facts.map().group(lag.group).into_iter().flat_map(|group| &group.replicas);
+        let found = voters.find(|one| one.0 == lag.replica && voter(facts, lag.group, **one) == Voter::Running);
+        if let Some((_, disk)) = found {
+            disks.entry(*disk).or_default().push(lag);
+        }
+    }
+    let explain = |(disk, lags): (DiskId, Vec<&LaggingVoter>)| {
+        let entries: u64 = lags.iter().map(|lag| lag.entries).sum();
+        let seconds = lags.iter().map(|lag| lag.seconds).max().unwrap_or(0);
+        Problem::new(
+            "voter-lagging",
+            format!(
+                "Disk {} has been behind in {} for {seconds} s, and lacks {entries} log entries.",
+                facts.describe(disk),
+                name(lags.iter().map(|lag| lag.group))
+            ),
+            "If that number does not fall, check the disk's free space and speed, and the network to its node.",
+        )
+    };
+    disks.into_iter().map(explain).collect()
 }

@@ -2,16 +2,21 @@
 
 use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry};
 
-use super::{Facts, Problem, join};
-use crate::cluster::controller::Observed;
+use super::{Facts, Problem, advice_if_lost, join};
 use crate::cluster::report::OLD_COPY;
 
 /// Returns a problem for each node that is down.
-pub(super) fn nodes(facts: &Facts<'_>) -> Vec<Problem> {
-    facts.map().nodes.iter().filter(|node| !facts.is_node_up(node.id)).map(|node| node_down(facts, node)).collect()
+pub(super) fn nodes(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
+    facts
+        .map()
+        .nodes
+        .iter()
+        .filter(|node| !facts.is_node_up(node.id))
+        .map(|node| node_down(facts, node, may_remove))
+        .collect()
 }
 
-fn node_down(facts: &Facts<'_>, node: &NodeEntry) -> Problem {
+fn node_down(facts: &Facts<'_>, node: &NodeEntry, may_remove: bool) -> Problem {
     let NodeEntry { id, address, .. } = node;
     let disks = facts.map().disks.iter().filter(|disk| disk.node == *id && disk.state != DiskState::Removed);
     let paths = join(disks.filter_map(|disk| facts.report(disk.id)).map(|report| &report.path));
@@ -19,7 +24,7 @@ fn node_down(facts: &Facts<'_>, node: &NodeEntry) -> Problem {
         true => format!("Node {id} at {address}"),
         false => format!("Node {id} at {address} ({paths})"),
     };
-    let advice_if_lost = facts.advice_if_lost(&format!("cairn node remove {id} --force"));
+    let advice_if_lost = advice_if_lost(may_remove, &format!("cairn node remove {id} --force"));
     let is_up = |other: &&NodeEntry| facts.is_node_up(other.id);
     if let Some(new) = facts.map().nodes.iter().filter(is_up).find(|other| other.address == *address) {
         return Problem::new(
@@ -62,12 +67,12 @@ fn node_down(facts: &Facts<'_>, node: &NodeEntry) -> Problem {
 }
 
 /// Returns the problems of disks and data directories on the nodes that are up.
-pub(super) fn disks(facts: &Facts<'_>) -> Vec<Problem> {
+pub(super) fn disks(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
     let mut problems = Vec::new();
     let in_use = |disk: &&DiskEntry| disk.state != DiskState::Removed && facts.is_node_up(disk.node);
     for disk in facts.map().disks.iter().filter(in_use) {
         if let Some(why) = facts.down_reason(disk.id) {
-            problems.push(disk_down(facts, disk.id, why));
+            problems.push(disk_down(facts, disk.id, why, may_remove));
         } else if disk.state == DiskState::Draining {
             problems.push(draining(facts, disk));
         } else if facts.report(disk.id).is_some_and(|report| report.full) {
@@ -76,6 +81,12 @@ pub(super) fn disks(facts: &Facts<'_>) -> Vec<Problem> {
                 format!("Disk {} is full, and takes no new data.", facts.describe(disk.id)),
                 "Add a disk, free space on its file system, or delete objects. `cairn gc status` shows when deleted \
                  space returns, and `cairn gc run` collects what is due.",
+            ));
+        } else if facts.report(disk.id).and_then(|report| report.space).is_some_and(|space| space.is_nearly_full()) {
+            problems.push(Problem::new(
+                "disk-nearly-full",
+                format!("Disk {} is nearly full, so its remaining space is left to clients.", facts.describe(disk.id)),
+                "Add a disk, free space on its file system, or delete objects.",
             ));
         }
     }
@@ -86,7 +97,11 @@ pub(super) fn disks(facts: &Facts<'_>) -> Vec<Problem> {
                 (Some(disk), ..) if disk.state == DiskState::Removed => problems.push(Problem::new(
                     "directory-unused",
                     format!("{place} holds disk {}, which was removed from the cluster.", disk.id),
-                    "Restart the node without this directory, or empty it first to use it as a new disk.",
+                    format!(
+                        "`cairn disk undrain {}` takes it back with its data. Otherwise restart the node without this \
+                         directory.",
+                        disk.id
+                    ),
                 )),
                 (_, None, Some(why)) => problems.push(Problem::new(
                     "directory-unused",
@@ -100,9 +115,9 @@ pub(super) fn disks(facts: &Facts<'_>) -> Vec<Problem> {
     problems
 }
 
-fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str) -> Problem {
+fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Problem {
     let cause = format!("Disk {} is down: {why}.", facts.describe(disk));
-    let advice_if_lost = facts.advice_if_lost(&format!("cairn disk remove {disk} --force"));
+    let advice_if_lost = advice_if_lost(may_remove, &format!("cairn disk remove {disk} --force"));
     let report = facts.report(disk);
     if report.is_some_and(|report| report.replaced_by.is_some()) {
         let action = format!(
@@ -149,12 +164,10 @@ fn draining(facts: &Facts<'_>, disk: &DiskEntry) -> Problem {
         };
         return Problem::new("disk-drained", format!("Disk {name} is drained."), action);
     }
-    let is_blocked = map.disks.iter().any(|other| other.state != DiskState::Removed && !facts.is_up(other.id));
-    let wait = if is_blocked { "The drain may not finish while other disks are down." } else { "No action needed." };
     Problem::new(
         "disk-draining",
         format!("Disk {name} is draining: {replicas} metadata replicas and at least {misplaced} chunks have to move."),
-        format!("{wait} `cairn disk undrain {id}` cancels it."),
+        format!("`cairn disk undrain {id}` cancels the drain."),
     )
 }
 

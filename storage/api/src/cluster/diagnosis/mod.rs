@@ -8,18 +8,19 @@ mod members;
 
 use std::fmt;
 
-use cairn_storage_base::types::{ClusterMap, DiskId, GroupId, NodeId, ReplicaId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupId, NodeId, ReplicaId};
 use serde::Serialize;
 
 use super::controller::{self, Observed, Standing};
-use super::tolerance::{self, Reached};
-use crate::cluster::report::{AddressConflict, DiskReport, NodeReport};
+use super::space::Spaces;
+use super::tolerance::{self, Evidence, Reached};
+use crate::cluster::report::{AddressConflict, DiskReport, LaggingVoter, NodeReport};
 use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
 
 /// Something that makes reads or writes fail, or puts them at risk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// A stable name for scripts, listed in `docs/operations/index.md`.
+    /// A stable name for scripts, listed in `docs/guide/runbooks.md`.
     pub kind: &'static str,
     pub cause: String,
     /// What the operator should do. Commands are in backticks.
@@ -57,9 +58,11 @@ impl<'a> Facts<'a> {
             .filter_map(|report| Some(address_conflict(&self.address(report.node), report.conflict.as_ref()?)));
         let mut problems: Vec<Problem> = conflicts.collect();
         problems.extend(groups::unavailable(self));
-        problems.extend(members::nodes(self));
-        problems.extend(members::disks(self));
+        let may_remove = self.may_remove();
+        problems.extend(members::nodes(self, may_remove));
+        problems.extend(members::disks(self, may_remove));
         problems.extend(groups::voters(self));
+        problems.extend(groups::lagging(self));
         problems.extend(members::redundancy(self));
         problems
     }
@@ -84,13 +87,38 @@ impl<'a> Facts<'a> {
 
     /// Whether the controller has yet to add, move or drop a voter.
     pub fn has_pending_changes(&self) -> bool {
-        controller::plan(self.map(), self).is_some()
+        controller::plan_with_space(self.map(), self, &Spaces::new(self.overview, self.reports)).is_some()
     }
 
-    /// The failures that the cluster survives now. Voters that have stopped on a disk that is up do not count.
+    /// The failures that the cluster survives now, if all chunks are complete.
     pub fn tolerance(&self) -> Reached {
-        let runs = |group, replica| self.standing(group, replica) == Standing::Runs;
-        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs)
+        self.tolerance_given(&Evidence::default())
+    }
+
+    /// The failures that the cluster survives now. Voters that have stopped or lag do not count.
+    pub fn tolerance_given(&self, evidence: &Evidence) -> Reached {
+        let runs = |group, replica| {
+            self.standing(group, replica) == Standing::Runs
+                && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
+        };
+        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence)
+    }
+
+    /// Whether some ranges of chunks cannot be read from the disks that are up.
+    pub fn is_data_unavailable(&self) -> bool {
+        let has_chunks = self.overview.nodes.iter().flat_map(|node| &node.disks).any(|disk| disk.chunks > 0);
+        let mut reports =
+            self.reports.iter().filter(|report| self.is_node_up(report.node)).flat_map(|report| &report.disks);
+        let mut members = self.map().disks.iter().filter(|disk| disk.state != DiskState::Removed);
+        reports.any(|disk| disk.work.stranded_rows > 0) && members.any(|disk| !self.is_up(disk.id))
+            || has_chunks && tolerance::has_unreadable_range(self.map(), |disk| self.is_up(disk))
+    }
+
+    fn lagging(&self) -> impl Iterator<Item = &'a LaggingVoter> {
+        self.reports
+            .iter()
+            .filter(|report| !report.lagging.is_empty() && self.is_node_up(report.node))
+            .flat_map(|report| &report.lagging)
     }
 
     fn map(&self) -> &'a ClusterMap {
@@ -116,7 +144,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Describes a disk for the operator, as `ID (PATH on ADDRESS)`.
-    fn describe(&self, disk: DiskId) -> String {
+    pub fn describe(&self, disk: DiskId) -> String {
         let address = self.map().disk(disk).map(|entry| self.address(entry.node)).unwrap_or_default();
         match self.report(disk) {
             Some(report) => format!("{disk} ({} on {address})", report.path),
@@ -124,11 +152,16 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Returns the advice to run `command` if a node or disk is lost for good. Empty while a Raft group is unavailable,
-    /// because a removal would make that group's recovery lose more data.
-    fn advice_if_lost(&self, command: &str) -> String {
-        if self.unavailable.is_empty() { format!(" If it is lost for good, run `{command}`.") } else { String::new() }
+    /// Whether status may advise removing a lost node or disk. While a Raft group or some data is unavailable, a removal
+    /// would lose data.
+    fn may_remove(&self) -> bool {
+        self.unavailable.is_empty() && !self.is_data_unavailable()
     }
+}
+
+/// Returns the advice to run `command` if a node or disk is lost for good, or nothing unless `may_remove`.
+fn advice_if_lost(may_remove: bool, command: &str) -> String {
+    if may_remove { format!(" If it is lost for good, run `{command}`.") } else { String::new() }
 }
 
 impl Observed for Facts<'_> {

@@ -464,6 +464,17 @@ pub enum LockChange {
 }
 
 impl Command {
+    /// Whether a client sends the command to delete data. Such commands may use a full disk's ballast.
+    pub fn deletes(&self) -> bool {
+        matches!(
+            self,
+            Self::DeleteObjects { .. }
+                | Self::DeleteVersions { .. }
+                | Self::AbortUpload { .. }
+                | Self::SealBucket { .. }
+        ) || matches!(self, Self::History(command) if matches!(**command, super::history::HistoryCommand::DeleteSnapshot { .. }))
+    }
+
     /// Whether the command consumes space, and so is rejected while disks are full. Deletes, aborts, garbage
     /// collection, repair and cluster changes stay allowed because they free space. The match is exhaustive so that
     /// each new command must choose.

@@ -8,8 +8,8 @@
 //! partitioned replica but keep their data, and catch up when space is available again.
 //!
 //! Another program may still fill a disk entirely. Below [`write_floor`] the disk is *exhausted*: its replicas reject
-//! all commands, so that the database does not fail and they keep serving reads. If a write fails first, `read_only`
-//! takes over.
+//! all commands, so that the database does not fail and they keep serving reads. A delete then releases a part of the
+//! ballast, and is retried. If a write fails first, `read_only` takes over.
 
 mod blob_files;
 mod read_only;
@@ -74,8 +74,15 @@ impl DiskDb {
 
     /// Measures the file system's free space and updates [`DiskDb::is_exhausted`]. Blocks the thread.
     pub fn measure_space(&self) {
-        let Ok(free) = ballast::free(&self.path) else { return };
-        let is_exhausted = free < write_floor(self.reserve);
+        let (floor, directory) = (write_floor(self.reserve), self.path.parent().unwrap_or(&self.path));
+        let Ok(mut free) = ballast::free(&self.path) else { return };
+        if self.ballast.is_wanted.swap(false, Ordering::Relaxed) && free < floor {
+            ballast::release_for_deletes(directory, self.reserve, floor + floor / 4 - free);
+            free = ballast::free(&self.path).unwrap_or(free);
+        }
+        let is_enough = free + ballast::left_for_deletes(directory, self.reserve) >= floor;
+        self.ballast.is_enough.store(is_enough, Ordering::Relaxed);
+        let is_exhausted = free < floor;
         let (disk, path) = (self.disk(), self.path.display());
         match (self.writer().is_exhausted.swap(is_exhausted, Ordering::Relaxed), is_exhausted) {
             (false, true) => {
@@ -131,7 +138,8 @@ impl Replica {
         }
         // If this leader is about to transfer leadership, let the caller retry with the next leader.
         let hands_over = self.rooms.of(own) == SpaceLevel::Starved && self.rooms.majority_has_space(&self.membership());
-        Err(if hands_over { RequestFailure::Unavailable } else { RequestFailure::Full })
+        let may_succeed_soon = hands_over || command.deletes() && self.disk.ballast.request();
+        Err(if may_succeed_soon { RequestFailure::Unavailable } else { RequestFailure::Full })
     }
 
     /// Checks that the disk has enough space to append these entries.
@@ -158,6 +166,10 @@ impl Replica {
             && entries.iter().any(|entry| matches!(entry.payload, Payload::Normal(_)))
             && !blocks_new_leader()
         {
+            // The leader has accepted these entries, and its later deletes wait for them.
+            if !self.rooms.majority_has_space(&self.membership()) {
+                self.disk.ballast.request();
+            }
             return Err(no_space_error());
         }
         if self.rooms.of(self.disk.disk()) == SpaceLevel::Starved

@@ -39,6 +39,7 @@ impl Test {
             self.world.disk(disk_id(*disk)).chunks.lock().insert(id, data.clone());
         }
         self.world.cluster.referenced.lock().insert(id.hash);
+        self.world.cluster.references.lock().insert(id);
         id
     }
 
@@ -155,32 +156,51 @@ async fn a_shard_is_copied_from_a_leaver_or_else_encoded() {
     test.progress.done.lock().clear();
     assert_eq!(test.fill().await, Outcome::Finished);
     assert_eq!([encoded, partial, lost, marked].map(stored), [Some(expected[2].clone()), None, None, None]);
-    assert_eq!(*test.world.cluster.damaged.lock(), [lost.hash]);
+    // Both the listing and the audit find it, and the queue has one entry for each hash.
+    assert_eq!(HashSet::from_iter(test.world.cluster.damaged.lock().clone()), HashSet::from([lost.hash]));
 }
 
-#[test]
-fn a_row_waits_for_absent_disks_only_if_no_other_disk_has_its_data() {
-    let version = RowVersion { form: Form::Copies, rows: 1, number: 0, epoch: Epoch(1) };
+#[tokio::test]
+async fn a_row_waits_for_absent_disks_only_if_no_other_disk_has_its_data() {
     let stranded = row(&[1, 2], &[1, 2], &[(4, 0)]);
     let with_empty_leaver = row(&[1], &[1], &[(4, 0), (5, 0)]);
     let served = row(&[1, 2], &[1], &[(4, 0)]);
-    for (row, state, expected) in [
-        (&stranded, DiskState::Out, Next::Wait),
-        (&stranded, DiskState::Draining, Next::Wait),
-        (&stranded, DiskState::Removed, Next::Done),
-        (&with_empty_leaver, DiskState::Out, Next::Wait),
-        (&served, DiskState::Out, Next::Done),
-        (&served, DiskState::Draining, Next::Done),
+    for (row, holders, state, expected) in [
+        (&stranded, &[4][..], DiskState::Out, Outcome::Stuck),
+        (&stranded, &[4], DiskState::Draining, Outcome::Stuck),
+        (&stranded, &[4], DiskState::Removed, Outcome::Finished),
+        (&with_empty_leaver, &[4], DiskState::Out, Outcome::Stuck),
+        (&served, &[2, 4], DiskState::Out, Outcome::Finished),
+        (&served, &[2, 4], DiskState::Draining, Outcome::Finished),
     ] {
-        let mut map = (*Fake::with_ranges(6, row.clone(), None).client().map()).clone();
-        map.disks.iter_mut().find(|disk| disk.id == disk_id(4)).unwrap().state = state;
-        let mut listed = Listed::default();
-        let next = loop {
-            match listed.next(&map, version, row, disk_id(1), |disk| disk != disk_id(4)) {
-                Next::List(source) => listed.record(source, false),
-                next => break next,
-            }
-        };
-        assert_eq!(next, expected, "{state:?}");
+        let test = Test::new(row.clone(), None);
+        test.copy(0, 8, holders);
+        test.world.cluster.down.lock().insert(disk_id(4));
+        test.world.change_map(|map| map.disks[3].state = state);
+        assert_eq!(test.fill().await, expected, "{state:?}");
+        assert_eq!(test.progress.stranded(), u64::from(expected == Outcome::Stuck));
     }
+}
+
+#[tokio::test]
+async fn chunks_whose_copies_were_all_on_removed_disks_are_queued_as_lost() {
+    let test = Test::new(row(&[1, 2, 3], &[1, 2, 3], &[]), None);
+    let mut lost: Vec<_> = (0..2_000).map(|number| test.copy(number, 8, &[]).hash).collect();
+    test.copy(2_000, 8, &[6]);
+    assert_eq!(test.fill().await, Outcome::Finished);
+    let mut queued = test.world.cluster.damaged.lock().clone();
+    queued.sort_unstable();
+    lost.sort_unstable();
+    assert!(queued == lost, "{} of {} are queued", queued.len(), lost.len());
+}
+
+#[tokio::test]
+async fn a_row_whose_disks_have_returned_with_their_shards_does_not_wait_for_a_dead_leaver() {
+    let scheme = Scheme::new(2, 2).unwrap();
+    let test = Test::new(row(&[2, 3, 4], &[], &[]), Some((scheme, row(&[1, 2, 3, 4], &[1, 2, 3, 4], &[(5, 0)]))));
+    let (chunk, _) = test.world.stripe(0, scheme, &[5, 2, 3, 4]);
+    test.world.cluster.down.lock().insert(disk_id(5));
+    test.world.change_map(|map| map.disks[4].state = DiskState::Out);
+    assert_eq!(test.fill().await, Outcome::Finished);
+    assert!(test.has(chunk.piece(Form::Shards(scheme), 0).unwrap()));
 }

@@ -2,8 +2,10 @@
 //! whose index was rebuilt, fetches the pieces of all its rows once (a *refill*), although its slots are not filling.
 //!
 //! `sources` decides which disks to list for a row, `listing` pages through them, and `pull` stores the missing pieces.
+//! `audit` finds the chunks of which no disk has a piece.
 //! Progress is kept in memory only. After a restart, unfinished rows are listed again, and stored pieces are skipped.
 
+mod audit;
 mod budget;
 mod listing;
 mod pull;
@@ -23,6 +25,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::audit::Audit;
 use self::budget::Budget;
 use self::listing::Listing;
 use self::pull::Puller;
@@ -47,6 +50,8 @@ pub struct Progress {
     /// The rows that the task has finished, each with whether the disk's slot is still filling.
     done: Mutex<HashMap<RowVersion, bool>>,
     remaining: AtomicU64,
+    /// The unfinished rows in which the last audit found a chunk that only absent disks can restore.
+    stranded: Mutex<HashSet<RowVersion>>,
 }
 
 impl Progress {
@@ -60,9 +65,22 @@ impl Progress {
         self.remaining.load(Ordering::Relaxed)
     }
 
+    /// The number of rows with a chunk that only absent disks can restore.
+    pub fn stranded(&self) -> u64 {
+        self.stranded.lock().len() as u64
+    }
+
     /// Whether the disk may lack pieces of rows in which its slot is not filling.
     pub fn is_refilling(&self) -> bool {
         !self.has_note.load(Ordering::Acquire)
+    }
+
+    /// Whether a slot that is not filling has yet to be refilled.
+    pub fn lacks_pieces(&self, map: &ClusterMap, disk: DiskId) -> bool {
+        let done = self.done.lock();
+        self.is_refilling()
+            && takes_pieces(map, disk)
+            && slots(map, disk).any(|slot| !slot.is_filling && !done.contains_key(&slot.version))
     }
 
     pub fn is_settled(&self, map: &ClusterMap, disk: DiskId) -> bool {
@@ -188,6 +206,7 @@ impl<'a> Filler<'a> {
         let spare = |slot: &OwnSlot| spare_pieces(slot.version.form, slot.row, is_up);
         for equally_weak in pending.chunk_by(|left, right| spare(left) == spare(right)) {
             let mut by_source: BTreeMap<(DiskId, Form), Vec<(OwnSlot, Source)>> = BTreeMap::new();
+            let mut unproven: BTreeMap<Form, Vec<(OwnSlot, bool)>> = BTreeMap::new();
             let mut has_advanced = false;
             for slot in equally_weak {
                 match self.advance(map, slot, |_| ()) {
@@ -195,7 +214,17 @@ impl<'a> Filler<'a> {
                     Next::List(source) => {
                         by_source.entry((source.disk, slot.version.form)).or_default().push((*slot, source));
                     }
+                    Next::Audit { may_return } => {
+                        unproven.entry(slot.version.form).or_default().push((*slot, may_return))
+                    }
                     Next::Wait => {}
+                }
+            }
+            // Audit once the other rows are listed, so that all share one pass over the references.
+            for (form, rows) in unproven.iter().filter(|_| by_source.is_empty()) {
+                match self.audit(map, *form, rows).await {
+                    Ok(has_finished) => has_advanced |= has_finished,
+                    Err(error) => tracing::debug!(disk = %self.disk, %error, "failed to audit rows; will retry"),
                 }
             }
             let mut jobs = Vec::new();
@@ -217,6 +246,7 @@ impl<'a> Filler<'a> {
         let mut wanted: Vec<OwnSlot> = wanted.filter(|_| takes_pieces(map, self.disk)).collect();
         let filling: HashMap<RowVersion, bool> = wanted.iter().map(|slot| (slot.version, slot.is_filling)).collect();
         self.listed.lock().retain(|version, _| filling.contains_key(version));
+        self.progress.stranded.lock().retain(|version| filling.contains_key(version));
         let mut done = self.progress.done.lock();
         done.retain(|version, is_filling| filling.get(version).inspect(|now| *is_filling = **now).is_some());
         wanted.retain(|slot| !done.contains_key(&slot.version));
@@ -237,11 +267,53 @@ impl<'a> Filler<'a> {
         let listed = rows.entry(slot.version).or_default();
         change(listed);
         let next = listed.next(map, slot.version, slot.row, self.disk, |disk| self.world.client().is_up(disk));
+        drop(rows);
         if next == Next::Done {
-            rows.remove(&slot.version);
-            self.progress.done.lock().insert(slot.version, slot.is_filling);
+            self.finish(slot);
         }
         next
+    }
+
+    fn finish(&self, slot: &OwnSlot) {
+        self.listed.lock().remove(&slot.version);
+        self.progress.stranded.lock().remove(&slot.version);
+        self.progress.done.lock().insert(slot.version, slot.is_filling);
+    }
+
+    /// Looks for referenced chunks in `rows` that cannot be read. Each row comes with whether absent disks may return to
+    /// it: such a row then waits for them. In the others the chunks are lost, and are queued for repair so that the
+    /// status counts them. Returns whether any row was finished.
+    async fn audit(&self, map: &ClusterMap, form: Form, rows: &[(OwnSlot<'_>, bool)]) -> Result<bool, FillError> {
+        let Some(table) = map.layout.table(form) else { return Ok(false) };
+        let mut stranded = HashSet::new();
+        for group in map.metadata_groups() {
+            let spans = rows.iter().enumerate().filter(|(at, _)| !stranded.contains(at)).map(|(at, (slot, _))| {
+                let span = table.id_span(slot.version.number as usize, ChunkId { group, hash: [0; 32] });
+                (at, span.start().hash..=span.end().hash)
+            });
+            let mut audit = Audit::new(self.world.client(), map, group, spans.collect());
+            while let Some(unreadable) = audit.next_unreadable().await? {
+                let (waiting, lost): (Vec<_>, Vec<_>) = unreadable.into_iter().partition(|(at, _)| rows[*at].1);
+                for (at, _) in waiting {
+                    audit.skip(at);
+                    stranded.insert(at);
+                    self.progress.stranded.lock().insert(rows[at].0.version);
+                }
+                let lost = BTreeMap::from([(group, lost.into_iter().map(|(_, hash)| hash).collect())]);
+                self.puller(map).queue_repairs(lost).await?;
+                if self.is_outdated(map) {
+                    return Ok(false);
+                }
+            }
+        }
+        for (_, (slot, _)) in rows.iter().enumerate().filter(|(at, _)| !stranded.contains(at)) {
+            self.finish(slot);
+        }
+        Ok(stranded.len() < rows.len())
+    }
+
+    fn puller<'m>(&'m self, map: &'m ClusterMap) -> Puller<'m> {
+        Puller { world: self.world, map, disk: self.disk, budget: &self.budget, remaining: &self.progress.remaining }
     }
 
     /// Whether a newer cluster map has changed the disks or this disk's slots, so that the rows must be sorted again.
@@ -285,13 +357,7 @@ impl<'a> Filler<'a> {
             spans.extend(likes.map(|like| (at, table.id_span(slot.version.number as usize, like))));
         }
         let mut listing = Listing::new(spans);
-        let puller = Puller {
-            world: self.world,
-            map,
-            disk: self.disk,
-            budget: &self.budget,
-            remaining: &self.progress.remaining,
-        };
+        let puller = self.puller(map);
         let mut with_pieces = HashSet::new();
         while *finished < rows.len() && !self.is_outdated(map) {
             let page = listing.next_page(ranges).await.map_err(failed)?;

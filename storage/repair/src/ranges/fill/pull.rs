@@ -221,7 +221,7 @@ impl Puller<'_> {
     }
 
     /// Queues the chunks that an object or upload needs, so that status stays degraded until they are repaired.
-    async fn queue_repairs(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
+    pub async fn queue_repairs(&self, lost: BTreeMap<GroupId, Vec<[u8; 32]>>) -> Result<(), FillError> {
         let client = self.world.client();
         for (group, hashes) in lost {
             let failed = |error| FillError::Group(group, error);
@@ -238,7 +238,7 @@ impl Puller<'_> {
     }
 
     fn require_space(&self, len: u32) -> Result<(), FillError> {
-        if self.world.has_room(self.disk, len) { Ok(()) } else { Err(self.failed(DiskError::Full)) }
+        if self.world.has_space_for_move(self.disk, len) { Ok(()) } else { Err(self.failed(DiskError::Full)) }
     }
 
     fn failed(&self, error: DiskError) -> FillError {

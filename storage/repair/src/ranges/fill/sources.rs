@@ -6,8 +6,8 @@
 //! Disks that are leaving the row never count, because they may have lost their slots while filling, or have deleted
 //! pieces.
 //!
-//! A row whose chunks cannot be read without absent disks stays unfilled until those return or are removed. Otherwise
-//! those disks would count as unneeded.
+//! If the listings do not prove that, the row is compared with the metadata. A row with a chunk that cannot be read
+//! without absent disks stays unfilled until those return or are removed. Otherwise those disks would count as unneeded.
 
 use cairn_storage_api::status::RowVersion;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, Row};
@@ -39,6 +39,10 @@ fn full_holders(row: &Row, form: Form) -> Vec<DiskId> {
 pub enum Next {
     Done,
     List(Source),
+    /// All holders were listed, and may not have shown every chunk. If `may_return`, absent disks may have the others.
+    Audit {
+        may_return: bool,
+    },
     /// The remaining holders are down.
     Wait,
 }
@@ -82,12 +86,12 @@ impl Listed {
         let is_present = |disk| state(disk) == DiskState::Active || state(disk) == DiskState::Draining && is_up(disk);
         let (present, absent): (Vec<_>, Vec<_>) =
             full_holders(row, version.form).into_iter().partition(|disk| is_present(*disk));
-        let is_stranded = present.len() < to_read && absent.iter().any(|disk| state(*disk) != DiskState::Removed);
-        let done = if is_stranded { Next::Wait } else { Next::Done };
+        let may_return = present.len() < to_read && absent.iter().any(|disk| state(*disk) != DiskState::Removed);
+        let is_proven = self.witnesses >= needed && !may_return;
         // A disk that has lost its pieces lists all holders, since the others may have lost theirs in the same way.
         let is_refill = row.slots.iter().any(|slot| slot.disk == disk && !slot.filling);
-        if self.witnesses >= needed && !is_refill {
-            return done;
+        if is_proven && !is_refill {
+            return Next::Done;
         }
         let holders = row.holders().enumerate().map(|(at, (disk, position))| {
             let is_complete = row.slots.get(at).is_some_and(|slot| !slot.filling);
@@ -99,7 +103,7 @@ impl Listed {
         let mut left: Vec<Source> =
             holders.filter(|source| is_new((source.disk, source.position)) && is_present(source.disk)).collect();
         if left.is_empty() {
-            return done;
+            return if is_proven { Next::Done } else { Next::Audit { may_return } };
         }
         left.retain(|source| is_up(source.disk));
         if left.iter().any(|source| source.is_complete) {

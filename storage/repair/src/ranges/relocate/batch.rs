@@ -14,7 +14,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::RangeDisk;
-use super::decide::{Facts, Place, Plan, bound_gives_form, max_chunk_len};
+use super::decide::{Facts, Place, Plan, bound_gives_form, frees_space, max_chunk_len};
 use super::transfer::{Failure, Transfer};
 
 /// The most bytes of piece data in memory. A conversion holds up to three times its chunk's length.
@@ -110,11 +110,13 @@ impl Batch<'_> {
         let chunks: Vec<ChunkId> = wanted.iter().map(|at| pieces[*at].id.chunk()).collect();
         let located = locate(world.client(), self.map, &chunks, Search::Rows).await;
         let is_up = |disk| world.client().is_up(disk);
-        let has_room = |disk, len| world.has_room(disk, len);
         let mut jobs = Vec::new();
         for (at, located) in wanted.into_iter().zip(located) {
             let (map, disk, piece) = (self.map, self.disk.id, pieces[at]);
             let Some(chunk_len) = self.chunk_len(&piece, &located).await else { continue };
+            let is_repair = map.layout.belongs_on(&piece.id, piece.len, disk) || frees_space(map, &piece, chunk_len);
+            let has_room =
+                |disk, len| if is_repair { world.has_room(disk, len) } else { world.has_space_for_move(disk, len) };
             let facts = Facts { map, disk, piece, chunk_len, located: &located, is_up: &is_up, has_room: &has_room };
             let plan = facts.plan();
             if self.rules.may_defer && facts.defers(&plan) {

@@ -155,6 +155,15 @@ fn blocked() -> Plan {
     Plan { waits: true, ..Plan::default() }
 }
 
+/// Whether the chunk of `piece` takes less space in the form that it should have.
+pub fn frees_space(map: &ClusterMap, piece: &PieceInfo, chunk_len: u32) -> bool {
+    let [(now, of_now), (then, of_then)] = [piece.id.form(), map.layout.form_for(chunk_len)].map(|form| match form {
+        Form::Copies => (map.copies(), 1),
+        Form::Shards(scheme) => (scheme.width(), scheme.data()),
+    });
+    then * of_now < now * of_then
+}
+
 /// Returns an upper bound of the length of a piece's chunk, in bytes.
 pub fn max_chunk_len(piece: &PieceInfo) -> u32 {
     piece.id.shard().map_or(piece.len, |shard| trailer_offset(piece.len).saturating_mul(shard.scheme().data() as u32))

@@ -47,7 +47,7 @@ use tokio::time::Instant;
 
 use self::batch::Rules;
 use self::decide::{is_replaced, leaving_rows, rows_naming};
-use self::pass::{Schedule, Source, Tally, Worker};
+use self::pass::{Remaining, Schedule, Source, Tally, Worker};
 use super::RangeDisk;
 
 /// How often an idle source checks for changes.
@@ -66,7 +66,7 @@ struct State {
     emptied_at: Option<u64>,
     /// The number of pieces left in each source. The number for the rows is an estimate until they are listed.
     in_rows: u64,
-    in_worklist: u64,
+    in_worklist: Remaining,
     in_retiring: u64,
 }
 
@@ -81,7 +81,18 @@ impl Progress {
 
     pub fn remaining(&self) -> u64 {
         let state = self.0.lock();
-        state.in_rows + state.in_worklist + state.in_retiring
+        state.in_rows + state.in_worklist.pieces + state.in_retiring
+    }
+
+    /// The number of pieces whose chunks must change their form.
+    pub fn converting(&self) -> u64 {
+        let state = self.0.lock();
+        state.in_worklist.converting + state.in_retiring
+    }
+
+    /// The number of pieces whose chunks were found to lack another piece.
+    pub fn incomplete(&self) -> u64 {
+        self.0.lock().in_worklist.incomplete
     }
 
     /// Whether the disk has nothing left to relocate under `map`. `signals` is the current count of `placement_work`
@@ -196,12 +207,13 @@ async fn empty_worklist(worker: &Worker<'_>) {
         let is_empty = state.lock().emptied_at.is_some();
         if (is_new || !is_empty) && schedule.is_due(generation, is_new, started) {
             let rules = Rules { is_retiring: false, may_defer: schedule.may_defer(started) };
-            let on_count = |count: u64| state.lock().in_worklist = count;
+            let on_count = |count: Remaining| state.lock().in_worklist = count;
             let source = Source::Worklist { except };
             let tally = or_blocked(disk, worker.pass(&source, rules, Some(&on_count), &mut |_| {}).await);
             schedule.record(generation, tally, started, Instant::now());
             last = inputs;
-            on_count(tally.left());
+            let left = state.lock().in_worklist.with_total(tally.left());
+            on_count(left);
             state.lock().emptied_at = (tally.left() == 0).then_some(signals);
         }
         tokio::select! {
@@ -223,9 +235,9 @@ async fn retire_schemes(worker: &Worker<'_>) {
         };
         state.lock().retired.retain(is_current);
         let mut schemes = state.lock().unretired(&map);
-        let on_count = |count: u64| state.lock().in_retiring = count;
+        let on_count = |count: Remaining| state.lock().in_retiring = count.pieces;
         if schemes.is_empty() {
-            on_count(0);
+            state.lock().in_retiring = 0;
             schedule = Schedule::default();
         } else if schedule.is_due(generation, false, started) {
             schemes.sort_unstable();
@@ -245,7 +257,7 @@ async fn retire_schemes(worker: &Worker<'_>) {
             }
             let tally = or_blocked(disk, result);
             schedule.record(generation, tally, started, Instant::now());
-            on_count(tally.left());
+            state.lock().in_retiring = tally.left();
         }
         tick().await;
     }

@@ -93,6 +93,23 @@ impl Tally {
     }
 }
 
+/// The pieces that are left in a source.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Remaining {
+    pub pieces: u64,
+    /// How many of them have another form than their chunks should have.
+    pub converting: u64,
+    /// How many of them belong on this disk, and so are listed because their chunks lack another piece.
+    pub incomplete: u64,
+}
+
+impl Remaining {
+    /// Returns these counts after the total has changed to `pieces`.
+    pub fn with_total(self, pieces: u64) -> Self {
+        Self { pieces, converting: self.converting.min(pieces), incomplete: self.incomplete.min(pieces) }
+    }
+}
+
 /// Runs the passes of one disk.
 pub struct Worker<'a> {
     pub disk: &'a RangeDisk,
@@ -112,11 +129,11 @@ impl<'a> Worker<'a> {
         &self,
         source: &Source,
         rules: Rules,
-        on_count: Option<&(dyn Fn(u64) + Sync)>,
+        on_count: Option<&(dyn Fn(Remaining) + Sync)>,
         on_left: &mut (dyn FnMut(ChunkId) + Send),
     ) -> Result<Tally, DiskError> {
         let (mut tally, mut after) = (Tally::default(), None);
-        let (mut remaining, mut next_count) = (0, Instant::now());
+        let (mut remaining, mut next_count) = (Remaining::default(), Instant::now());
         loop {
             let Page { pieces, next } = self.page(source, after, BATCH_PIECES).await?;
             let mut rest = &pieces[..];
@@ -127,12 +144,12 @@ impl<'a> Worker<'a> {
                         remaining = self.count(source).await?;
                         next_count = started + COUNT_INTERVAL.max(started.elapsed() * 20);
                     }
-                    on_count(remaining.max(tally.left() + 1));
+                    on_count(remaining.with_total(remaining.pieces.max(tally.left() + 1)));
                 }
                 let (batch, later) = rest.split_at(self.batch_len(rest));
                 rest = later;
                 let result = self.batch(batch, rules, on_left).await?;
-                remaining = remaining.saturating_sub(result.finished);
+                remaining.pieces = remaining.pieces.saturating_sub(result.finished);
                 tally.add(result);
             }
             if next.is_none() {
@@ -194,11 +211,16 @@ impl<'a> Worker<'a> {
         off_thread(move || source.page(&store, after, limit)).await?
     }
 
-    async fn count(&self, source: &Source) -> Result<u64, DiskError> {
-        let (mut count, mut after) = (0, None);
+    async fn count(&self, source: &Source) -> Result<Remaining, DiskError> {
+        let (mut count, mut after, map) = (Remaining::default(), None, self.disk.world.client().map());
         loop {
             let page = self.page(source, after, COUNT_PAGE).await?;
-            count += page.pieces.len() as u64;
+            for (id, info, _) in &page.pieces {
+                let wanted = map.layout.form_for(if id.shard().is_some() { u32::MAX } else { info.len });
+                count.pieces += 1;
+                count.converting += u64::from(id.form() != wanted);
+                count.incomplete += u64::from(map.layout.belongs_on(id, info.len, self.disk.id));
+            }
             if page.next.is_none() {
                 return Ok(count);
             }

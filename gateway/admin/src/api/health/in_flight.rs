@@ -109,8 +109,8 @@ fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
 mod tests {
     use cairn_storage_api::status::PieceInfo;
 
-    use super::super::samples::{coded_map, disk};
     use super::*;
+    use crate::api::samples::{coded_map, disk};
 
     #[test]
     fn a_queued_chunk_has_arrived_once_one_form_is_complete() {

@@ -1,0 +1,123 @@
+//! The report's problems and warnings about unreadable and damaged data, and about file systems. No I/O.
+
+use std::collections::BTreeMap;
+
+use cairn_gateway_admin_types::status::Health;
+use cairn_storage_api::cluster::diagnosis::Facts;
+use cairn_storage_api::status::DiskCondition;
+use cairn_storage_base::types::DiskEntry;
+
+use super::Observation;
+use super::model::{Findings, counted};
+
+/// The most deleted or truncated segment files of a disk that a problem names.
+const NAMED_FILES: usize = 3;
+
+fn conditions(seen: &Observation) -> impl Iterator<Item = (&DiskEntry, &DiskCondition)> {
+    seen.members().filter_map(|disk| Some((disk, seen.conditions.get(&disk.id)?.as_ref()?)))
+}
+
+pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &Facts<'_>) {
+    let examined = &seen.examined;
+    let is_any_down = seen.members().any(|disk| !seen.is_up(disk.id));
+    if is_any_down && (examined.unreachable > 0 || facts.is_data_unavailable()) {
+        let subject = match examined.unreachable {
+            0 => "Some chunks".to_owned(),
+            count => format!("At least {}", counted(count, "chunk", "chunks")),
+        };
+        findings.add(
+            Health::Unavailable,
+            "data-unavailable",
+            format!("{subject} cannot be read without the disks that are down, so reads of their objects fail."),
+            "Bring those disks back, and do not remove or empty them. If they are lost for good, see \
+             \"Data is unavailable\" in the runbooks.",
+        );
+    } else if examined.unreachable > 0 {
+        let cause = format!(
+            "{} not found, and a disk did not respond.",
+            counted(examined.unreachable, "chunk was", "chunks were")
+        );
+        findings.add(Health::Degraded, "data-unchecked", cause, "Run `cairn status` again, or `cairn fsck`.");
+    }
+    if examined.lost > 0 {
+        findings.add(
+            Health::Degraded,
+            "data-lost",
+            format!("{} lost, and cannot be repaired from any disk in use.", counted(examined.lost, "chunk is", "chunks are")),
+            "If a removed disk is intact, take it back. Otherwise `cairn fsck` names the objects that need them: restore \
+             those from a backup, or delete them.",
+        );
+    } else if !is_any_down && facts.is_data_unavailable() {
+        findings.add(
+            Health::Degraded,
+            "data-lost",
+            "Some ranges have too few disks left to restore their chunks, so any object with a chunk there is lost.",
+            "If a removed disk is intact, take it back. Otherwise add disks, and restore or delete the objects that \
+             `cairn fsck` names.",
+        );
+    }
+    if examined.corrupt > 0 {
+        let cause = format!(
+            "{} a corrupt copy or shard, and can be repaired.",
+            counted(examined.corrupt, "chunk has", "chunks have")
+        );
+        findings.add(Health::Degraded, "data-corrupt", cause, "If this lasts, run `cairn fsck --repair`.");
+    }
+    for (disk, condition) in conditions(seen) {
+        add_metadata_problem(findings, disk, condition);
+        let files = &condition.lost_segments;
+        if condition.has_unqueued_loss || examined.has_repairs && !files.is_empty() {
+            let named = files[..files.len().min(NAMED_FILES)].join(", ");
+            let more = if files.len() > NAMED_FILES { " and more" } else { "" };
+            findings.add(
+                Health::Degraded,
+                "segments-lost",
+                format!(
+                    "Segment files of disk {} on node {} were deleted or truncated ({named}{more}).",
+                    disk.id, disk.node
+                ),
+                "Their chunks are repaired from other copies where there are any. Find out what changed the files.",
+            );
+        }
+    }
+}
+
+fn add_metadata_problem(findings: &mut Findings, disk: &DiskEntry, condition: &DiskCondition) {
+    let (families, path) = (condition.metadata.families.join(", "), &condition.path);
+    if families.is_empty() {
+        return;
+    }
+    let cause = format!("The metadata in {path} on node {} is damaged ({families}).", disk.node);
+    let action = match &condition.metadata.obstacle {
+        None => "It is being repaired.".to_owned(),
+        Some(obstacle) => format!(
+            "It is not repaired yet, because {obstacle}. `cairn fsck --verify` tries again, and names small objects \
+             that you can overwrite or delete. If the damage stays, copy the data out or restore from a backup."
+        ),
+    };
+    findings.add(Health::Degraded, "metadata-damaged", cause, action);
+}
+
+pub(super) fn file_system_warnings(seen: &Observation) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut paths: BTreeMap<(u64, u64), Vec<&str>> = BTreeMap::new();
+    for (disk, condition) in conditions(seen) {
+        paths.entry((disk.node.0, condition.file_system)).or_default().push(&condition.path);
+        if !condition.can_punch {
+            warnings.push(format!(
+                "the file system of {} on node {} cannot punch holes, so deleted data frees its space only when a whole \
+                 segment is unused: add a disk with ext4 or XFS, then `cairn disk drain {}`",
+                condition.path, disk.node.0, disk.id,
+            ));
+        }
+    }
+    for ((node, _), mut paths) in paths.into_iter().filter(|(_, paths)| paths.len() > 1) {
+        paths.sort_unstable();
+        warnings.push(format!(
+            "the disks {} of node {node} share one file system, so they fail together and each reports the same free space: \
+             give each its own device",
+            paths.join(", "),
+        ));
+    }
+    warnings
+}

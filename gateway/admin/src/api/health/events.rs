@@ -1,0 +1,26 @@
+//! The event queues of each target, summed over the Raft groups that respond.
+
+use std::collections::BTreeMap;
+
+use cairn_gateway_admin_types::status::EventQueue;
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::{Answer, Query};
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::GROUP_TIMEOUT;
+
+pub async fn waiting(client: &Client) -> Vec<EventQueue> {
+    let map = client.map();
+    let asked = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, Query::EventQueues)));
+    let mut targets: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+    for answer in join_all(asked).await {
+        let Ok(Ok(Answer::EventQueues(queues))) = answer else { continue };
+        for (target, queue) in queues {
+            let (waiting, lost) = targets.entry(target).or_default();
+            *waiting += queue.waiting();
+            *lost += queue.lost;
+        }
+    }
+    targets.into_iter().map(|(target, (waiting, lost))| EventQueue { target, waiting, lost }).collect()
+}

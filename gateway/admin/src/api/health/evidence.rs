@@ -1,0 +1,139 @@
+//! Finds the chunks that have fewer pieces than the placement tables suggest.
+//!
+//! A disk with a complete slot has a piece of every chunk in the slot's range, unless the chunk is queued for repair, or
+//! the disk knows that it has lost or damaged pieces. So looking up those chunks finds the weakest one without a scan.
+
+use std::collections::{BTreeSet, HashSet};
+
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::{GROUP_TIMEOUT, Observation};
+use crate::api::copies::{self, Copy};
+
+/// The most entries of a group's repair queue that are looked up. The same limit applies to its corrupt chunks.
+const MAX_EXAMINED: usize = 1000;
+
+/// The result of looking up the chunks in doubt. Only those that an object or upload needs are counted.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct Examined {
+    /// Whether the repair queues hold more than pieces in flight.
+    pub has_repairs: bool,
+    /// Chunks in which some block has no good copy on any disk, and that have too few intact shards.
+    pub lost: u64,
+    /// Chunks that the responding disks cannot restore, but that may have a piece on another.
+    pub unreachable: u64,
+    /// Chunks that have a corrupt piece and can be repaired.
+    pub corrupt: u64,
+    /// Chunks that were reported as damaged although all their pieces are listed as intact.
+    pub unexplained: u64,
+    /// Chunks in doubt that were not looked up.
+    pub skipped: u64,
+    /// The tolerance of the weakest chunk that was looked up.
+    pub weakest: Option<Tolerance>,
+}
+
+impl Examined {
+    fn add(self, other: Self) -> Self {
+        Self {
+            has_repairs: self.has_repairs || other.has_repairs,
+            lost: self.lost + other.lost,
+            unreachable: self.unreachable + other.unreachable,
+            corrupt: self.corrupt + other.corrupt,
+            unexplained: self.unexplained + other.unexplained,
+            skipped: self.skipped + other.skipped,
+            weakest: self.weakest.into_iter().chain(other.weakest).reduce(Tolerance::weakest),
+        }
+    }
+}
+
+impl Observation {
+    /// Returns the chunks of `group` of which a disk has listed a corrupt piece.
+    pub fn corrupt_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
+        let listed = self.conditions.values().flatten().flat_map(|condition| &condition.corrupt_sample);
+        listed.map(|piece| piece.chunk()).filter(|chunk| chunk.group == group).collect()
+    }
+
+    /// Returns the disks that may lack pieces of chunks which are neither queued for repair nor listed as corrupt.
+    pub fn disks_with_gaps(&self) -> HashSet<DiskId> {
+        let reports = self.reports.iter().flat_map(|report| &report.disks);
+        let refilling = reports.filter(|disk| disk.work.is_refilling && self.has_chunks()).filter_map(|disk| disk.disk);
+        let damaged = self.conditions.iter().filter(|(_, condition)| {
+            condition
+                .as_ref()
+                .is_some_and(|it| it.has_unqueued_loss || it.corrupt_copies > it.corrupt_sample.len() as u64)
+        });
+        refilling.chain(damaged.map(|(disk, _)| *disk)).collect()
+    }
+
+    /// Returns why chunks may lack pieces without being queued for repair, as the end of a sentence.
+    pub fn why_unchecked(&self) -> Option<String> {
+        let map = &self.overview.map;
+        if let Some(silent) = self.members().find(|disk| self.is_up(disk.id) && !self.conditions.contains_key(&disk.id))
+        {
+            return Some(format!("disk {} has not reported its damage", silent.id));
+        }
+        if self.work().any(|(_, work)| work.incomplete > 0) {
+            return Some("disks have found chunks that lack a piece, and have not completed them yet".to_owned());
+        }
+        (!map.layout.uses_ranges() && self.is_checking())
+            .then(|| "the disks are checking their chunks after a change of the cluster".to_owned())
+    }
+}
+
+/// Looks up the corrupt chunks and, if `has_repairs`, the oldest entries of the repair queues.
+pub(super) async fn examine(client: &Client, observation: &Observation, has_repairs: bool) -> Examined {
+    let groups = observation.overview.map.metadata_groups().map(|group| async move {
+        let corrupt = observation.corrupt_chunks(group);
+        let statistics = observation.statistics.get(&group).filter(|_| has_repairs);
+        let queued = statistics.map_or(0, |statistics| statistics.queued_repairs);
+        if corrupt.is_empty() && queued == 0 {
+            return Examined::default();
+        }
+        let count = corrupt.len() as u64;
+        let unexamined = Examined { corrupt: count, skipped: count + queued, ..Examined::default() };
+        let examined = timeout(GROUP_TIMEOUT, examine_group(client, observation, group, corrupt, queued)).await;
+        examined.ok().flatten().unwrap_or(unexamined)
+    });
+    join_all(groups).await.into_iter().fold(Examined { has_repairs, ..Examined::default() }, Examined::add)
+}
+
+/// Returns `None` if the Raft group does not respond.
+async fn examine_group(
+    client: &Client,
+    observation: &Observation,
+    group: GroupId,
+    corrupt: BTreeSet<ChunkId>,
+    queued: u64,
+) -> Option<Examined> {
+    let map = &*observation.overview.map;
+    let skipped = corrupt.len().saturating_sub(MAX_EXAMINED) as u64 + queued.saturating_sub(MAX_EXAMINED as u64);
+    let (mut chunks, mut reported): (BTreeSet<_>, _) =
+        (corrupt.into_iter().take(MAX_EXAMINED).collect(), HashSet::new());
+    if queued > 0 {
+        let query = Query::Repairs { limit: MAX_EXAMINED as u32 };
+        let Answer::Repairs(entries) = client.query(group, query).await.ok()? else { return None };
+        chunks.extend(entries.iter().map(|entry| ChunkId { group, hash: entry.hash }));
+        reported.extend(entries.iter().filter(|entry| entry.known.is_empty()).map(|entry| entry.hash));
+    }
+    let chunks: Vec<ChunkId> = chunks.into_iter().collect();
+    let found = copies::locate(client, map, &chunks, false).await;
+    let needed = client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
+    let each = found.iter().zip(needed).filter(|(_, is_needed)| *is_needed).map(|(copies, _)| {
+        let (is_recoverable, may_be_elsewhere) = (copies.is_recoverable(), copies.has(Copy::Unreachable));
+        let looks_intact = copies.homes.iter().all(|piece| matches!(piece.state, Copy::Whole | Copy::Unreachable));
+        Examined {
+            lost: (!is_recoverable && !may_be_elsewhere).into(),
+            unreachable: (!is_recoverable && may_be_elsewhere).into(),
+            corrupt: (is_recoverable && (!copies.is_readable() || copies.has(Copy::Corrupt))).into(),
+            unexplained: (looks_intact && !may_be_elsewhere && reported.contains(&copies.chunk.hash)).into(),
+            weakest: Some(copies.tolerance(map).unwrap_or_default()),
+            ..Examined::default()
+        }
+    });
+    Some(each.fold(Examined { skipped, ..Examined::default() }, Examined::add))
+}

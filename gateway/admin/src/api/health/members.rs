@@ -1,0 +1,121 @@
+//! The report's lists of nodes, disks and groups. No I/O.
+
+use cairn_gateway_admin_types::status::{self as shown, Disk, Group, Node, RefusedNode, Replica, StoppedReplica};
+use cairn_storage_api::cluster::diagnosis::Facts;
+use cairn_storage_api::cluster::report::DiskWork;
+use cairn_storage_api::cluster::space::Spaces;
+use cairn_storage_api::status::DiskNews;
+use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, ReplicaId};
+
+use super::Observation;
+
+impl Observation {
+    /// The disks that are not removed.
+    pub fn members(&self) -> impl Iterator<Item = &DiskEntry> {
+        self.overview.map.disks.iter().filter(|disk| disk.state != DiskState::Removed)
+    }
+
+    pub fn is_up(&self, disk: DiskId) -> bool {
+        self.heartbeats.get(&disk).is_some_and(|(is_up, _)| *is_up)
+    }
+
+    /// The last heartbeat of each disk that is not removed.
+    pub(super) fn news(&self) -> impl Iterator<Item = &DiskNews> {
+        self.members().filter_map(|disk| Some(&self.heartbeats.get(&disk.id)?.1))
+    }
+
+    /// The unfinished work of each disk that is up and not removed.
+    pub(super) fn work(&self) -> impl Iterator<Item = (DiskId, DiskWork)> {
+        let is_member = |disk| self.overview.map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed);
+        let disks =
+            self.reports.iter().flat_map(|report| &report.disks).filter(|disk| disk.work != DiskWork::default());
+        disks.filter_map(move |disk| Some((disk.disk.filter(|id| self.is_up(*id) && is_member(*id))?, disk.work)))
+    }
+
+    pub(super) fn has_chunks(&self) -> bool {
+        self.heartbeats.values().any(|(_, news)| news.chunks > 0)
+    }
+
+    /// Whether a disk has yet to check its pieces under the current cluster map.
+    pub(super) fn is_checking(&self) -> bool {
+        let (map, has_chunks) = (&self.overview.map, self.has_chunks());
+        self.overview.nodes.iter().filter(|node| node.up).any(|node| {
+            // An empty cluster has no placement to check.
+            let mut unchecked = node.disks.iter().filter(|disk| has_chunks && !disk.settled || node.epoch < map.epoch);
+            unchecked.any(|disk| disk.up && map.disk(disk.id).is_some_and(|entry| entry.state != DiskState::Removed))
+        })
+    }
+}
+
+pub(super) fn nodes(seen: &Observation) -> Vec<Node> {
+    let node = |NodeEntry { id, address, rack }: &NodeEntry| {
+        let news = seen.overview.nodes.iter().find(|news| news.id == *id);
+        let (up, version) = (news.is_some_and(|news| news.up), news.map(|news| news.version.clone()));
+        Node { id: id.0, address: address.clone(), rack: rack.clone(), up, version }
+    };
+    seen.overview.map.nodes.iter().map(node).collect()
+}
+
+pub(super) fn disks(seen: &Observation, facts: &Facts<'_>, spaces: &Spaces) -> Vec<Disk> {
+    let disk = |entry: &DiskEntry| {
+        let news = seen.heartbeats.get(&entry.id).map(|(_, news)| news);
+        let condition = seen.conditions.get(&entry.id).and_then(Option::as_ref);
+        Disk {
+            id: entry.id.to_string(),
+            node: entry.node.0,
+            state: match entry.state {
+                DiskState::Active => shown::DiskState::Active,
+                DiskState::Draining => shown::DiskState::Draining,
+                DiskState::Out => shown::DiskState::Out,
+                DiskState::Removed => shown::DiskState::Removed,
+            },
+            up: seen.is_up(entry.id),
+            path: facts.report(entry.id).map(|report| report.path.clone()),
+            reason: facts.down_reason(entry.id).map(str::to_owned),
+            weight: entry.weight,
+            capacity: news.map(|news| news.capacity),
+            used: news.map(|news| news.capacity.saturating_sub(news.free)),
+            nearly_full: spaces.is_nearly_full(entry.id),
+            chunks: news.map(|news| news.chunks),
+            misplaced: news.map(|news| news.misplaced),
+            checked: news.map(|news| news.settled),
+            corrupt_copies: condition.map(|condition| condition.corrupt_copies),
+            damaged_metadata: condition.map(|condition| condition.metadata.families.clone()),
+            lost_segments: condition.map(|condition| condition.lost_segments.clone()),
+        }
+    };
+    seen.members().map(disk).collect()
+}
+
+pub(super) fn groups(seen: &Observation) -> Vec<Group> {
+    let replica = |(replica, disk): (ReplicaId, DiskId)| Replica { replica: replica.0, disk: disk.to_string() };
+    let group = |entry: &GroupEntry| {
+        let leader = seen.overview.leaders.iter().find(|(group, ..)| *group == entry.id);
+        let statistics = seen.statistics.get(&entry.id);
+        let ended = seen.news().flat_map(|disk| {
+            disk.ended.iter().filter(|ended| ended.group == entry.id).map(|ended| StoppedReplica {
+                replica: ended.replica.0,
+                disk: disk.id.to_string(),
+                broken: ended.broken,
+                why: ended.why.clone(),
+            })
+        });
+        Group {
+            group: entry.id.0,
+            leader: leader.map(|(_, id, disk)| replica((*id, *disk))),
+            voters: entry.replicas.iter().copied().map(replica).collect(),
+            ended: ended.collect(),
+            changing: !entry.joining.is_empty() || !entry.leaving.is_empty(),
+            queued_repairs: statistics.map(|statistics| statistics.queued_repairs),
+            buckets: statistics.map(|statistics| statistics.buckets),
+            objects: statistics.map(|statistics| statistics.objects),
+            object_bytes: statistics.map(|statistics| statistics.object_bytes),
+        }
+    };
+    seen.overview.map.groups.iter().map(group).collect()
+}
+
+pub(super) fn refused(seen: &Observation) -> Vec<RefusedNode> {
+    let refused = seen.overview.refused.iter();
+    refused.map(|it| RefusedNode { node: it.node.0, address: it.address.clone(), why: it.why.clone() }).collect()
+}

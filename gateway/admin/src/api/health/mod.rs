@@ -1,0 +1,169 @@
+//! The cluster's health report, `GET /_cairn/admin/v1/status`.
+//!
+//! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
+//! without I/O. No chunk is read, and only chunks that are queued for repair or known to be damaged are looked up.
+
+mod damage;
+mod events;
+mod evidence;
+mod in_flight;
+mod members;
+mod metrics;
+mod model;
+#[cfg(test)]
+mod model_test;
+mod work;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQueue, Status};
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::client::{Client, backup};
+use cairn_storage_api::cluster::diagnosis::Problem;
+use cairn_storage_api::cluster::report::NodeReport;
+use cairn_storage_api::meta::query::GroupStatistics;
+use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
+use futures::future::{BoxFuture, join_all};
+use tokio::time::timeout;
+
+use self::evidence::Examined;
+pub use self::metrics::export_metrics;
+use super::replication;
+
+/// Timeout for a Raft group, so that a group without a leader does not block the status of the others.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The facts from which the report is computed.
+pub(super) struct Observation {
+    pub overview: Overview,
+    /// Whether each disk is up, with its last heartbeat in `overview`.
+    heartbeats: HashMap<DiskId, (bool, DiskNews)>,
+    /// Nodes of older releases send none.
+    pub reports: Vec<NodeReport>,
+    /// Of the groups that respond.
+    pub statistics: HashMap<GroupId, GroupStatistics>,
+    /// Of the disks that respond; `None` for a disk whose release does not report damage.
+    pub conditions: HashMap<DiskId, Option<DiskCondition>>,
+    /// The bytes of the pieces on all disks, if all respond.
+    physical_bytes: Option<u64>,
+    /// The epoch of the root group's cluster map, which may be newer than that of `overview`.
+    newest_epoch: Option<Epoch>,
+    level: Level,
+    examined: Examined,
+    /// A problem of the responding gateway that makes its requests fail.
+    own_problem: Option<Problem>,
+    events: Vec<EventQueue>,
+    replication: Vec<ReplicationQueue>,
+    backup: Option<Backup>,
+}
+
+/// Returns the cluster's health report.
+///
+/// # Errors
+/// No storage node responds.
+#[inline(never)]
+pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3Error>> {
+    Box::pin(report(gateway, gateway.client(pass)))
+}
+
+async fn report(gateway: &Gateway, client: &Client) -> Result<Status, S3Error> {
+    let (observation, events, (replication, _), backup) = tokio::join!(
+        observe(client),
+        events::waiting(client),
+        replication::backlogs(gateway, client),
+        timeout(GROUP_TIMEOUT, backup::status(client)),
+    );
+    let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
+        running: !backup.holds.is_empty(),
+        last_completed_ms: backup.last_completed.map(|last| last.time_ms),
+    });
+    let own_problem = gateway.master_key_problem();
+    let mut observation = Observation { own_problem, events, replication, backup, ..observation? };
+    // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
+    let status = model::evaluate(&observation);
+    let is_in_flight = status.queued_repairs == 0
+        || status.health == Health::Healthy && in_flight::are_only_in_flight(client, &observation.overview.map).await;
+    observation.examined = evidence::examine(client, &observation, !is_in_flight).await;
+    Ok(if observation.examined == Examined::default() { status } else { model::evaluate(&observation) })
+}
+
+/// Gathers the facts about nodes, disks and groups. Looks up no chunk.
+pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
+    let overview = client.overview().await?;
+    let map = overview.map.clone();
+    let statistics = join_all(map.groups.iter().map(|group| async {
+        match timeout(GROUP_TIMEOUT, client.query(group.id, Query::Statistics)).await {
+            Ok(Ok(Answer::Statistics(statistics))) => Some((group.id, statistics)),
+            _ => None,
+        }
+    }));
+    let newest = timeout(GROUP_TIMEOUT, client.query(ROOT_GROUP, Query::Map));
+    let (statistics, newest, reports, conditions, physical_bytes) =
+        tokio::join!(statistics, newest, client.reports(), conditions(client, &map), physical_bytes(client, &map));
+    let statistics: HashMap<_, _> = statistics.into_iter().flatten().collect();
+    // By now the nodes may have detected which node failed.
+    let overview =
+        if statistics.len() == map.groups.len() { overview } else { client.overview().await.unwrap_or(overview) };
+    let newest_epoch = if let Ok(Ok(Answer::Map(Some(map)))) = newest { Some(map.epoch) } else { None };
+    let level = client.level();
+    Ok(Observation {
+        reports,
+        statistics,
+        conditions,
+        physical_bytes,
+        newest_epoch,
+        level,
+        ..Observation::of(overview)
+    })
+}
+
+impl Observation {
+    /// Returns an observation in which nothing else has responded.
+    fn of(overview: Overview) -> Self {
+        let mut heartbeats = HashMap::new();
+        for (node, disk) in overview.nodes.iter().flat_map(|node| node.disks.iter().map(move |disk| (node, disk))) {
+            // A disk that was moved is also in the last heartbeat of its former node.
+            if !matches!(heartbeats.get(&disk.id), Some((true, _))) {
+                heartbeats.insert(disk.id, (node.up && disk.up, disk.clone()));
+            }
+        }
+        Self {
+            heartbeats,
+            overview,
+            reports: Vec::new(),
+            statistics: HashMap::new(),
+            conditions: HashMap::new(),
+            physical_bytes: None,
+            newest_epoch: None,
+            level: Level::V1,
+            examined: Examined::default(),
+            own_problem: None,
+            events: Vec::new(),
+            replication: Vec::new(),
+            backup: None,
+        }
+    }
+}
+
+async fn conditions(client: &Client, map: &ClusterMap) -> HashMap<DiskId, Option<DiskCondition>> {
+    let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
+    let queries = up.map(|disk| async move {
+        let service = client.repair_disk(disk.id)?;
+        Some((disk.id, timeout(DISK_TIMEOUT, service.condition()).await.ok()?.ok()?))
+    });
+    join_all(queries).await.into_iter().flatten().collect()
+}
+
+async fn physical_bytes(client: &Client, map: &ClusterMap) -> Option<u64> {
+    let queries = map.disks.iter().filter(|disk| disk.state != DiskState::Removed).map(|disk| async move {
+        let service = client.repair_disk(disk.id).filter(|_| client.is_up(disk.id))?;
+        timeout(DISK_TIMEOUT, service.chunk_bytes()).await.ok()?.ok()?
+    });
+    join_all(queries).await.into_iter().try_fold(0u64, |sum, bytes| sum.checked_add(bytes?))
+}

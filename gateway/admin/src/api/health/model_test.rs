@@ -1,0 +1,195 @@
+use std::sync::Arc;
+
+use cairn_gateway_admin_types::status::{Condition, Conversion};
+use cairn_storage_api::cluster::report::{DiskReport, LaggingVoter};
+use cairn_storage_api::cluster::space::DiskSpace;
+use cairn_storage_api::status::{DiskNews, NodeNews};
+use cairn_storage_base::placement::Tolerance;
+use cairn_storage_base::types::{DataLayout, GroupEntry, NodeId, ReplicaId};
+
+use super::*;
+use crate::api::samples::{coded_map, disk};
+
+const GIB: u64 = 1 << 30;
+
+/// A healthy node with six disks at 4+2, which survives two failures.
+fn healthy() -> Observation {
+    let mut map = coded_map();
+    map.layout = DataLayout { failures: 2, redundancy: map.layout.redundancy, ..DataLayout::default() };
+    map.groups = vec![GroupEntry::new(ROOT_GROUP, (0..5).map(|at| (ReplicaId(at.into()), disk(at))).collect())];
+    let map = Arc::new(cairn_storage_balance::initial(map));
+    let (capacity, free) = (100 * GIB, 50 * GIB);
+    let news = |at| {
+        let (lives, ended) = (Vec::new(), Vec::new());
+        DiskNews {
+            id: disk(at),
+            lives,
+            began: 0,
+            synced: 0,
+            up: true,
+            capacity,
+            free,
+            chunks: 5,
+            misplaced: 0,
+            settled: true,
+            ended,
+        }
+    };
+    let (id, version, disks) = (NodeId(1), String::new(), (0..6).map(news).collect());
+    let node = NodeNews { id, up: true, version, epoch: map.epoch, settled_per_minute: 0, disks };
+    let report = |at: u8| {
+        let space = DiskSpace { file_system: at.into(), capacity, free, reserve: GIB, ..DiskSpace::default() };
+        DiskReport { disk: Some(disk(at)), space: Some(space), ..DiskReport::default() }
+    };
+    let condition = |at: u8| DiskCondition { file_system: at.into(), can_punch: true, ..DiskCondition::default() };
+    Observation {
+        reports: vec![NodeReport { node: id, disks: (0..6).map(report).collect(), ..NodeReport::default() }],
+        statistics: HashMap::from([(ROOT_GROUP, GroupStatistics::default())]),
+        conditions: (0..6).map(|at| (disk(at), Some(condition(at)))).collect(),
+        ..Observation::of(Overview { map, nodes: vec![node], leaders: Vec::new(), refused: Vec::new() })
+    }
+}
+
+fn after(change: impl FnOnce(&mut Observation)) -> Status {
+    let mut seen = healthy();
+    change(&mut seen);
+    seen.heartbeats = Observation::of(seen.overview.clone()).heartbeats;
+    model::evaluate(&seen)
+}
+
+fn kinds(status: &Status) -> Vec<&str> {
+    status.problems.iter().map(|problem| problem.kind.as_str()).collect()
+}
+
+fn queue(seen: &mut Observation, chunks: u64) {
+    seen.statistics.insert(ROOT_GROUP, GroupStatistics { queued_repairs: chunks, ..GroupStatistics::default() });
+    seen.examined.has_repairs = true;
+}
+
+fn set_free(seen: &mut Observation, at: usize, free: u64) {
+    let report = &mut seen.reports[0].disks[at];
+    report.space = report.space.map(|space| DiskSpace { free, ..space });
+    report.full = report.space.is_some_and(|space| space.is_full());
+}
+
+fn stop(seen: &mut Observation, disks: &[usize]) {
+    disks.iter().for_each(|at| seen.overview.nodes[0].disks[*at].up = false);
+}
+
+#[test]
+fn a_complete_cluster_is_healthy_and_has_the_tolerance_of_its_layout() {
+    let status = after(|_| {});
+    assert_eq!((status.health, status.condition, status.tolerance.disks), (Health::Healthy, Condition::Good, 2));
+    assert_eq!((kinds(&status), status.disks[0].used), (vec![], Some(50 * GIB)));
+    assert_eq!(after(|seen| seen.statistics.clear()).health, Health::Unavailable);
+}
+
+#[test]
+fn the_tolerance_is_that_of_the_weakest_chunk_disk_or_voter() {
+    let changes: [fn(&mut Observation); 5] = [
+        |seen| {
+            queue(seen, 20);
+            seen.examined.weakest = Some(Tolerance { disks: 1, ..Tolerance::default() });
+        },
+        |seen| seen.conditions.get_mut(&disk(5)).unwrap().as_mut().unwrap().has_unqueued_loss = true,
+        |seen| {
+            seen.reports[0].disks[5].work.is_refilling = true;
+            seen.overview.nodes[0].disks[5].settled = false;
+        },
+        |seen| {
+            seen.reports[0].lagging.push(LaggingVoter {
+                group: ROOT_GROUP,
+                replica: ReplicaId(1),
+                entries: 9,
+                seconds: 5,
+            })
+        },
+        |seen| stop(seen, &[5]),
+    ];
+    for change in changes {
+        let status = after(change);
+        assert_eq!((status.health, status.tolerance.disks), (Health::Degraded, 1), "{:?}", kinds(&status));
+    }
+    assert_eq!(after(|seen| stop(seen, &[4, 5])).condition, Condition::NoTolerance);
+}
+
+#[test]
+fn an_unknown_tolerance_is_not_healthy() {
+    let changes: [fn(&mut Observation); 4] = [
+        |seen| seen.examined.skipped = 1,
+        |seen| seen.examined.unexplained = 1,
+        |seen| seen.reports[0].disks[0].work.incomplete = 1,
+        |seen| drop(seen.conditions.remove(&disk(0))),
+    ];
+    for change in changes {
+        let Status { health, condition, tolerance, .. } = after(change);
+        assert_eq!((health, condition, tolerance.disks), (Health::Degraded, Condition::ToleranceUnknown, 0));
+        assert!(tolerance.unknown && tolerance.text.starts_with("unknown"), "{tolerance:?}");
+    }
+}
+
+#[test]
+fn unreadable_data_makes_the_cluster_unavailable_and_no_removal_is_offered() {
+    let status = after(|seen| stop(seen, &[3, 4, 5]));
+    assert_eq!((status.health, status.condition), (Health::Unavailable, Condition::DataUnavailable));
+    assert!(status.problems.iter().all(|problem| !problem.action.contains("--force")), "{:?}", status.problems);
+    assert!(after(|seen| stop(seen, &[5])).problems.iter().any(|problem| problem.action.contains("--force")));
+}
+
+#[test]
+fn work_has_its_time_left_or_the_reason_why_it_is_stuck() {
+    let working = |per_minute: u64, change: fn(&mut Observation)| {
+        let status = after(|seen| {
+            queue(seen, 9);
+            seen.overview.nodes[0].settled_per_minute = per_minute;
+            change(seen);
+        });
+        let work = status.problems.iter().find(|problem| problem.kind.starts_with("work-")).unwrap();
+        (work.kind.clone(), status.seconds_left, work.cause.contains(&disk(5).to_string()))
+    };
+    assert_eq!(working(6, |_| {}), ("work-running".to_owned(), Some(90), false));
+    assert_eq!(working(0, |_| {}), ("work-stalled".to_owned(), None, false));
+    assert_eq!(working(6, |seen| set_free(seen, 5, 3 * GIB)), ("work-blocked".to_owned(), None, true));
+    assert_eq!(working(6, |seen| stop(seen, &[5])), ("work-blocked".to_owned(), None, true));
+}
+
+#[test]
+fn only_pieces_of_another_form_are_called_a_conversion() {
+    let misplaced = |converting| {
+        let status = after(|seen| {
+            seen.overview.nodes[0].disks[0].misplaced = 7;
+            seen.reports[0].disks[0].work.converting = converting;
+        });
+        status.conversion
+    };
+    assert_eq!(misplaced(0), None);
+    assert_eq!(misplaced(4), Some(Conversion { to: "4+2".to_owned(), retiring: Vec::new(), pieces_left: 4 }));
+}
+
+#[test]
+fn full_disks_are_reported_by_their_effect_on_writes() {
+    let filled = |disks: usize, free: u64| {
+        let status = after(|seen| (0..disks).for_each(|at| set_free(seen, 5 - at, free)));
+        (status.health, status.condition)
+    };
+    assert_eq!(filled(1, 3 * GIB), (Health::Healthy, Condition::NearlyFull));
+    assert_eq!(filled(1, GIB), (Health::Degraded, Condition::NearlyFull));
+    assert_eq!(filled(6, GIB), (Health::Degraded, Condition::WritesFail));
+}
+
+#[test]
+fn failing_replication_is_a_problem_of_a_healthy_cluster() {
+    let status = after(|seen| seen.replication.push(ReplicationQueue { failed: 1, ..ReplicationQueue::default() }));
+    assert_eq!((status.health, status.condition), (Health::Healthy, Condition::NeedsAttention));
+    assert_eq!(kinds(&status), ["replication-failing"]);
+}
+
+#[test]
+fn file_systems_that_are_shared_or_cannot_punch_holes_are_warned_of() {
+    let status = after(|seen| {
+        let condition = DiskCondition { path: "/d".to_owned(), file_system: 0, ..DiskCondition::default() };
+        seen.conditions.insert(disk(1), Some(condition));
+    });
+    let [holes, shared] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
+    assert!(holes.contains("/d on node 1 cannot punch holes") && shared.contains("/d of node 1 share one file system"));
+}

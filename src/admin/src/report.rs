@@ -1,0 +1,205 @@
+//! Renders the cluster's health report as the text of `cairn status`. It draws no conclusions of its own.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use cairn_gateway_admin_types::status::{Conversion, EventQueue, Health, RefusedNode, ReplicationQueue, Space, Status};
+
+/// Width of a disk usage bar, in characters.
+const BAR: usize = 20;
+
+pub(crate) fn render(status: &Status) -> String {
+    let mut out = heading(status) + &nodes(status) + "\n" + &disks(status) + "\n" + &groups(status);
+    out += &space(status.space);
+    out += &progress(status);
+    for EventQueue { target, waiting, lost } in status.events.iter().filter(|queue| queue.waiting + queue.lost > 0) {
+        out += &format!("\n{waiting} events are queued for {target}; {lost} were lost\n");
+    }
+    if !status.replication.is_empty() {
+        out += "\n";
+        out.extend(status.replication.iter().map(replication));
+    }
+    for RefusedNode { node, address, why } in &status.refused {
+        out += &format!("\nNode {node} at {address} is refused: {why}\n");
+    }
+    let hints = hints(status);
+    if !hints.is_empty() {
+        out += "\nWhat to do next:\n";
+        out.extend(hints.iter().map(|hint| format!("- {hint}\n")));
+    }
+    out
+}
+
+fn heading(status: &Status) -> String {
+    let color = match status.health {
+        Health::Healthy => 32,
+        Health::Degraded => 33,
+        Health::Unavailable => 31,
+    };
+    let (name, copies) = (status.health.name(), status.copies);
+    let health = if std::io::stdout().is_terminal() { format!("\x1b[{color}m{name}\x1b[0m") } else { name.to_owned() };
+    let protection = match status.scheme() {
+        Some(scheme) => format!("erasure coding {scheme}, and {copies} copies of each short chunk"),
+        None => format!("{copies} copies of each chunk"),
+    };
+    // Older releases report no tolerance.
+    let tolerance = if status.tolerance.text.is_empty() { "unknown" } else { &status.tolerance.text };
+    format!("Cluster {} is {health}; {protection}\nTolerance: {tolerance}\n", status.cluster)
+}
+
+fn figure(value: Option<impl ToString>) -> String {
+    value.map_or("?".to_owned(), |value| value.to_string())
+}
+
+fn up(is_up: bool) -> &'static str {
+    if is_up { "up" } else { "DOWN" }
+}
+
+pub(crate) fn nodes(status: &Status) -> String {
+    let mut out = format!("{:<18}{:<26}{:<16}{:<8}VERSION\n", "NODE", "ADDRESS", "RACK", "UP");
+    for node in &status.nodes {
+        let version = figure(node.version.as_ref());
+        out += &format!("{:<18}{:<26}{:<16}{:<8}{version}\n", node.id, node.address, node.rack, up(node.up));
+    }
+    out
+}
+
+pub(crate) fn disks(status: &Status) -> String {
+    let mut out = format!("{:<34}{:<18}{:<10}{:<6}{:<30}{:<10}PATH\n", "DISK", "NODE", "STATE", "UP", "USED", "CHUNKS");
+    for disk in &status.disks {
+        let fill = disk.used.zip(disk.capacity.filter(|capacity| *capacity > 0)).map(|(used, capacity)| {
+            let share = used as f64 / capacity as f64;
+            let cells = ((share * BAR as f64).round() as usize).min(BAR);
+            format!("[{}{}] {:>3.0}%", "#".repeat(cells), ".".repeat(BAR - cells), share * 100.0)
+        });
+        let moving = disk.misplaced.filter(|count| *count > 0).map(|count| format!(" ({count} to move)"));
+        let reason = disk.reason.as_ref().map(|reason| format!(" ({reason})"));
+        out += &format!(
+            "{:<34}{:<18}{:<10}{:<6}{:<30}{:<10}{}{}{}\n",
+            disk.id,
+            disk.node,
+            disk.state.name(),
+            up(disk.up),
+            figure(fill),
+            figure(disk.chunks),
+            figure(disk.path.as_ref()),
+            reason.unwrap_or_default(),
+            moving.unwrap_or_default(),
+        );
+    }
+    out
+}
+
+fn groups(status: &Status) -> String {
+    let mut out = "GROUP  LEADER ON DISK                     VOTERS  OBJECTS     STORED      TO REPAIR\n".to_owned();
+    for group in &status.groups {
+        out += &format!(
+            "{:<7}{:<35}{:<8}{:<12}{:<12}{}\n",
+            group.group,
+            group.leader.as_ref().map_or("none", |leader| &leader.disk),
+            format!("{}{}", group.voters.len(), if group.changing { "*" } else { "" }),
+            figure(group.objects),
+            figure(group.object_bytes.map(ByteSize)),
+            figure(group.queued_repairs),
+        );
+    }
+    out
+}
+
+/// Empty if the cluster has no objects, or a size is unknown.
+fn space(Space { logical_bytes, physical_bytes, unreduced_bytes }: Space) -> String {
+    let [Some(logical @ 1..), Some(physical), Some(unreduced)] = [logical_bytes, physical_bytes, unreduced_bytes]
+    else {
+        return String::new();
+    };
+    let [logical, physical, unreduced] = [logical, physical, unreduced].map(ByteSize);
+    format!(
+        "\nObjects: {logical}. Chunks on the disks: {physical}; without deduplication and compression about {unreduced}.\n"
+    )
+}
+
+fn duration(seconds: u64) -> humantime::FormattedDuration {
+    humantime::format_duration(Duration::from_secs(seconds))
+}
+
+fn progress(status: &Status) -> String {
+    let Status { misplaced, settled_per_minute, rows, rows_filling, rows_leaving, .. } = status;
+    let (mut out, repairs) = (String::new(), status.repairs_left());
+    if repairs + misplaced > 0 {
+        let left = status.seconds_left.map(|seconds| format!(", about {} left", duration(seconds))).unwrap_or_default();
+        out += &format!("\n{repairs} chunks to repair, {misplaced} to move; {settled_per_minute} a minute{left}\n");
+    }
+    if let Some(Conversion { to, retiring, pieces_left }) = &status.conversion {
+        let from = if retiring.is_empty() { "copies".to_owned() } else { retiring.join(" and ") };
+        out += &format!("\nConverting from {from} to {to}: at least {pieces_left} copies and shards left\n");
+    }
+    if rows_filling + rows_leaving > 0 {
+        out += &format!(
+            "\nRebalancing: of {rows} ranges, {rows_filling} are being filled and {rows_leaving} handed over\n"
+        );
+    }
+    out
+}
+
+fn replication(queue: &ReplicationQueue) -> String {
+    let ReplicationQueue { bucket, target, destination, entries, failed, .. } = queue;
+    let mut facts = Vec::new();
+    if *entries > 0 {
+        let (bytes, lag) = (ByteSize(queue.bytes), duration(queue.lag_ms / 1000));
+        facts.push(format!("{entries} queued ({bytes}), {failed} failed, {lag} behind"));
+    }
+    facts.extend(queue.scanning.then(|| "scanning".to_owned()));
+    let state = if facts.is_empty() { "up to date".to_owned() } else { facts.join(", ") };
+    let error = queue.last_error.as_ref().map(|error| format!("  Last error: {error}\n")).unwrap_or_default();
+    format!("Replication of {bucket} to {target}/{destination}: {state}\n{error}")
+}
+
+/// Returns the advice listed under "What to do next".
+fn hints(status: &Status) -> Vec<String> {
+    let mut hints: Vec<_> =
+        status.problems.iter().map(|problem| format!("{}\n  {}", problem.cause, problem.action)).collect();
+    hints.extend(status.warnings.iter().chain(&status.tolerance.shortfall).cloned());
+    let Status { level, newest_level, .. } = status;
+    if level < newest_level {
+        hints.push(format!(
+            "the cluster is at level {level} of {newest_level}: once every node and gateway runs this release, run \
+             `cairn upgrade finish`"
+        ));
+    }
+    hints
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_status_shows_failures_progress_and_advice() {
+        let status = json!({
+            "health": "degraded", "condition": "of-a-later-release", "copies": 3, "redundancy_in_effect": "4+2",
+            "queued_repairs": 2, "misplaced": 1, "settled_per_minute": 6, "seconds_left": 90,
+            "tolerance": { "text": "survives the loss of any 2 nodes" },
+            "conversion": { "to": "4+2", "retiring": ["2+2"], "pieces_left": 7 }, "rows": 512, "rows_filling": 3,
+            "nodes": [{ "id": 7, "address": "a:1", "rack": "r", "up": false, "version": null }],
+            "disks": [{ "id": "d2", "node": 8, "state": "draining", "up": true, "used": 5, "capacity": 10 }],
+            "problems": [{ "cause": "It is down.", "action": "Start it." }],
+            "refused": [{ "node": 9, "address": "b:1", "why": "it is older" }],
+        });
+        let shown = render(&serde_json::from_value(status).unwrap());
+        for part in [
+            "erasure coding 4+2, and 3 copies of each short chunk\nTolerance: survives the loss of any 2 nodes\n",
+            "DOWN",
+            "[##########..........]  50%",
+            "2 chunks to repair, 1 to move; 6 a minute, about 1m 30s left",
+            "Converting from 2+2 to 4+2: at least 7",
+            "of 512 ranges, 3 are being filled",
+            "- It is down.\n  Start it.\n",
+            "Node 9 at b:1 is refused: it is older",
+        ] {
+            assert!(shown.contains(part), "{part} is not in\n{shown}");
+        }
+    }
+}

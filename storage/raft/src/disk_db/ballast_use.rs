@@ -1,0 +1,20 @@
+//! Lets deletes ask for a part of an exhausted disk's ballast, which `group::space` releases.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The use of an exhausted disk's ballast for deletes.
+#[derive(Default)]
+pub(crate) struct BallastUse {
+    /// Whether a delete was rejected since the last measurement.
+    pub(crate) is_wanted: AtomicBool,
+    /// Whether the rest of the ballast would end the exhaustion.
+    pub(crate) is_enough: AtomicBool,
+}
+
+impl BallastUse {
+    /// Requests space for a delete, and returns whether it is expected to come.
+    pub(crate) fn request(&self) -> bool {
+        self.is_wanted.store(true, Ordering::Relaxed);
+        self.is_enough.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,85 @@
+//! Checks rows against the metadata, when their holders cannot show that every chunk was found. A chunk whose pieces
+//! were all on lost disks appears in no disk's listing; only its reference remains.
+
+use std::ops::RangeInclusive;
+
+use cairn_storage_api::client::{Client, ServiceError};
+use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::types::{ChunkId, ClusterMap, GroupId};
+use cairn_storage_erasure::locate::{Search, locate};
+
+use super::FillError;
+
+/// The most references that are read, and looked up on the disks, at a time.
+const PAGE: u32 = 512;
+/// Bounds the product of the chunks and the disks in one search.
+const LOOKUPS_AT_A_TIME: usize = 1 << 14;
+
+type Hash = [u8; 32];
+
+/// Pages through the references of one metadata group that lie in some hash ranges.
+pub struct Audit<'a> {
+    client: &'a Client,
+    map: &'a ClusterMap,
+    group: GroupId,
+    /// The ranges that are not finished, each with the caller's number for it. Disjoint, and in descending order.
+    spans: Vec<(usize, RangeInclusive<Hash>)>,
+    after: Option<Hash>,
+}
+
+impl<'a> Audit<'a> {
+    /// `spans` must be disjoint.
+    pub fn new(
+        client: &'a Client,
+        map: &'a ClusterMap,
+        group: GroupId,
+        mut spans: Vec<(usize, RangeInclusive<Hash>)>,
+    ) -> Self {
+        spans.sort_unstable_by(|(_, left), (_, right)| right.start().cmp(left.start()));
+        Self { client, map, group, spans, after: None }
+    }
+
+    /// Skips the rest of a range.
+    pub fn skip(&mut self, number: usize) {
+        self.spans.retain(|(other, _)| *other != number);
+    }
+
+    /// Checks the next page. Returns the needed chunks in it that the disks which are up cannot restore, each with the
+    /// number of its range, or `None` after the last page.
+    pub async fn next_unreadable(&mut self) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
+        let Some((_, first)) = self.spans.last() else { return Ok(None) };
+        let group = self.group;
+        let failed = |error| FillError::Group(group, error);
+        let query = Query::References { after: self.after.max(predecessor(*first.start())), limit: PAGE };
+        let Answer::References(hashes) = self.client.query(group, query).await.map_err(failed)? else {
+            return Err(failed(ServiceError::Refused("unexpected response to a query of references".to_owned())));
+        };
+        let Some(last) = hashes.last().copied() else { return Ok(None) };
+        let mut wanted = Vec::new();
+        for hash in hashes {
+            while self.spans.pop_if(|(_, span)| *span.end() < hash).is_some() {}
+            wanted.extend(self.spans.last().filter(|(_, span)| span.contains(&hash)).map(|(at, _)| (*at, hash)));
+        }
+        self.after = Some(last);
+        // A conversion can hide a chunk from one lookup, and a stand-in disk from those in its rows.
+        for search in [Search::Rows, Search::Everywhere] {
+            let chunks: Vec<ChunkId> = wanted.iter().map(|(_, hash)| ChunkId { group, hash: *hash }).collect();
+            let mut located = Vec::new();
+            for batch in chunks.chunks((LOOKUPS_AT_A_TIME / self.map.disks.len().max(1)).max(1)) {
+                located.extend(locate(self.client, self.map, batch, search).await);
+            }
+            let mut located = located.into_iter();
+            wanted.retain(|_| located.next().is_none_or(|located| located.readable_forms().is_empty()));
+        }
+        let needed = self.client.needed(group, wanted.iter().map(|(_, hash)| *hash).collect()).await.map_err(failed)?;
+        Ok(Some(wanted.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect()))
+    }
+}
+
+/// Returns the highest hash below `hash`, if there is one.
+fn predecessor(mut hash: Hash) -> Option<Hash> {
+    let at = hash.iter().rposition(|byte| *byte > 0)?;
+    hash[at] -= 1;
+    hash[at + 1..].fill(0xff);
+    Some(hash)
+}

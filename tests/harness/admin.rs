@@ -1,0 +1,55 @@
+//! Runs admin commands against a [`Server`].
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::{Server, cairn};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(90);
+
+impl Server {
+    /// Runs an admin command, and returns its output or its error.
+    pub async fn admin(&self, arguments: &[&str]) -> Result<String, String> {
+        let mut command = cairn();
+        command.args(arguments).args(["--endpoint", &self.url()]);
+        let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it ends").expect("it runs");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    pub async fn status(&self) -> Value {
+        let response = self.s3().send("GET", "/_cairn/admin/v1/status", "", Vec::new()).await.expect("a response");
+        serde_json::from_slice(&response.bytes().await.expect("a body")).unwrap_or_default()
+    }
+
+    /// Returns the first status for which `holds` is true.
+    pub async fn status_when(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        let deadline = Instant::now() + STATUS_TIMEOUT;
+        loop {
+            let status = self.status().await;
+            if holds(&status) {
+                return status;
+            }
+            if Instant::now() > deadline {
+                panic!(
+                    "{what}: not within {STATUS_TIMEOUT:?}\n{}",
+                    self.admin(&["status"]).await.unwrap_or_else(|error| error)
+                );
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Waits until the cluster is healthy and no repair is queued.
+    pub async fn settled(&self) -> Value {
+        self.status_when("healthy", |status| status["health"] == "healthy" && status["queued_repairs"] == 0).await
+    }
+
+    /// Returns the id of the disk in the directory at `index`.
+    pub fn disk_id(&self, index: usize) -> String {
+        let identity = std::fs::read(self.disks[index].join("cairn.json")).expect("an identity");
+        let identity: Value = serde_json::from_slice(&identity).expect("JSON");
+        identity["disk"].as_str().expect("an id").to_owned()
+    }
+}

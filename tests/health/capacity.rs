@@ -1,0 +1,161 @@
+//! Background work and commands leave clients the space that they need, and data moves away from full disks.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use super::{BUCKET, MIB, by_votes, count_unreadable, has_problem, put_all, start_on_small_disks, unplug};
+use crate::full::take_space;
+use crate::harness::{LoopDisk, Server, body, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_rebuild_that_does_not_fit_pauses_and_clients_go_on_writing() {
+    let Some((server, _volumes)) = start_on_small_disks(&[256; 4], &["--out-after", "2s"]).await else { return };
+    put_all(&server.s3(), 0..240, MIB).await;
+    let lost = by_votes(&server).await[0];
+    let refusal = server.admin(&["disk", "drain", &server.disk_id(lost)]).await.expect_err("the drain is refused");
+    assert!(refusal.contains("of space is missing"), "{refusal}");
+    unplug(&server, lost);
+    server
+        .status_when("the rebuild pauses", |status| status["problems"].to_string().contains("No more data is moved"))
+        .await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    put_all(&server.s3(), 240..245, MIB).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_conversion_that_does_not_fit_is_refused_and_a_forced_one_can_be_undone() {
+    let arguments = ["--redundancy", "4+2", "--repair-rate", "16MiB"];
+    let Some((server, _volumes)) = start_on_small_disks(&[160; 6], &arguments).await else { return };
+    put_all(&server.s3(), 0..280, MIB).await;
+    server.settled().await;
+    let refusal = server.admin(&["config", "set", "redundancy", "copies"]).await.expect_err("it is refused");
+    assert!(refusal.contains("of space is missing") && refusal.contains("--force"), "{refusal}");
+    server.admin(&["config", "set", "redundancy", "copies", "--force"]).await.expect("it starts");
+    server.status_when("the conversion pauses", |status| has_problem(status, "work-blocked")).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    put_all(&server.s3(), 280..283, MIB).await;
+    server.admin(&["config", "set", "redundancy", "4+2"]).await.expect("it is undone");
+    server.wait_until_healthy_with(6 * 283, TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_voters_move_from_disks_full_of_small_objects_to_new_ones() {
+    let Some((mut server, _volumes)) = start_on_small_disks(&[96; 3], &["--reserve", "32MiB"]).await else { return };
+    let s3 = server.s3();
+    let put =
+        async |key: u64| s3.try_put(BUCKET, &key.to_string(), body(key, 16_000)).await.is_ok_and(|it| it.is_success());
+    let mut stored = 0;
+    while !futures::future::join_all((stored..stored + 16).map(&put)).await.contains(&false) {
+        stored += 16;
+    }
+    server.terminate().await;
+    for name in ["large1", "large2", "large3"] {
+        server.add_disk(name);
+    }
+    server.restart().await;
+    let old = [0, 1, 2].map(|index| server.disk_id(index));
+    server
+        .status_when("the voters have moved", |status| {
+            !old.iter().any(|disk| status["groups"][1].to_string().contains(disk))
+        })
+        .await;
+    put_all(&s3, stored..2 * stored, 16_000).await;
+    assert_eq!(count_unreadable(&s3, 0..100, 16_000).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_chunks_move_off_a_full_disk_so_that_a_conversion_can_finish() {
+    let Some((server, volumes)) = start_on_small_disks(&[320; 6], &[]).await else { return };
+    put_all(&server.s3(), 0..240, MIB).await;
+    take_space(&volumes[by_votes(&server).await[0]].0.join("filler"), 15 << 20);
+    server.status_when("the disk is full", |status| status["health"] != "healthy").await;
+    server.admin(&["config", "set", "redundancy", "4+2"]).await.expect("the conversion starts");
+    server.wait_until_healthy_with(6 * 240, TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_chunks_that_fall_back_to_copies_keep_no_shards() {
+    let arguments = ["--redundancy", "4+2", "--failures", "2"];
+    let Some((server, volumes)) = start_on_small_disks(&[128; 6], &arguments).await else { return };
+    take_space(&volumes[by_votes(&server).await[0]].0.join("filler"), 12 << 20);
+    server.status_when("the disk is full", |status| has_problem(status, "disk-full")).await;
+    put_all(&server.s3(), 0..20, MIB).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    // The first write learns that the disk is full.
+    let pieces = server.metric("cairn_chunk_chunks", "").await;
+    assert!((60.0..=68.0).contains(&pieces), "{pieces} pieces");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_has_grown_gets_a_larger_weight() {
+    let Some((server, volumes)) = start_on_small_disks(&[1024], &[]).await else { return };
+    assert_eq!(server.settled().await["disks"][0]["weight"], 1);
+    assert!(
+        Command::new("mount").args(["-o", "remount,size=16g"]).arg(&volumes[0].0).status().expect("it runs").success()
+    );
+    server.status_when("the weight follows", |status| status["disks"][0]["weight"] == 16).await;
+}
+
+/// Starts a server on one image of this file system.
+async fn start_on_image(file_system: &str, arguments: &[&str]) -> Option<(Server, LoopDisk)> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let Some(volume) = LoopDisk::mount_as(file_system, &directory, "volume", 640) else {
+        eprintln!("skipped: an image of {file_system} cannot be mounted here");
+        return None;
+    };
+    let arguments = [&["--metadata-groups", "1"], arguments].concat();
+    let server = Server::start_on(directory, vec![volume.path.join("disk")], &arguments).await;
+    server.s3().create_bucket(BUCKET).await;
+    Some((server, volume))
+}
+
+fn free_mib(volume: &LoopDisk) -> u64 {
+    rustix::fs::syncfs(fs::File::open(&volume.path).expect("the mount point")).expect("it is synced");
+    let space = rustix::fs::statvfs(&volume.path).expect("its free space");
+    (space.f_bavail * space.f_frsize) >> 20
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_deleting_nine_in_ten_objects_frees_their_space_on_each_file_system() {
+    for file_system in ["ext4", "xfs", "btrfs"] {
+        let Some((server, volume)) = start_on_image(file_system, &["--gc-grace", "2s"]).await else { continue };
+        let s3 = server.s3();
+        put_all(&s3, 0..100, MIB).await;
+        let before = free_mib(&volume);
+        for key in (0..100).filter(|key| key % 10 != 0) {
+            s3.delete(BUCKET, &key.to_string()).await;
+        }
+        eventually(&format!("{file_system} gains the space"), TIMEOUT, async || free_mib(&volume) >= before + 80).await;
+    }
+}
+
+/// Takes all free space again and again, as a program does that writes until it fails.
+async fn fill_completely(files: &[PathBuf]) {
+    for file in files {
+        take_space(file, 0);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_another_program_fills_takes_deletes_and_starts_again() {
+    for file_system in cairn_storage_testing::scaled(&["ext4"][..], &["ext4", "xfs"]) {
+        let Some((mut server, volume)) = start_on_image(file_system, &["--reserve", "128MiB"]).await else { continue };
+        let s3 = server.s3();
+        put_all(&s3, 0..4, MIB).await;
+        // XFS creates no file once it is full.
+        let fillers: Vec<PathBuf> = (0..16).map(|number| volume.path.join(format!("filler{number}"))).collect();
+        fillers.iter().for_each(|path| fs::write(path, []).expect("an empty file"));
+        fill_completely(&fillers[..8]).await;
+        s3.delete(BUCKET, "0").await;
+        server.kill();
+        fill_completely(&fillers[8..]).await;
+        server.restart().await;
+        assert_eq!(count_unreadable(&s3, 1..4, MIB).await, 0);
+        s3.delete(BUCKET, "1").await;
+    }
+}

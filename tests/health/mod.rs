@@ -1,0 +1,69 @@
+//! Tests of one server with several disks: the status is true, background work leaves space for clients, and no command
+//! or damage leads to a dead end.
+
+mod capacity;
+mod removal;
+mod reports;
+mod salvage;
+
+use serde_json::Value;
+
+use crate::harness::{S3, Server, SmallDisk, body};
+
+const BUCKET: &str = "data";
+const MIB: usize = 1 << 20;
+
+/// Starts a server with one metadata group and a bucket, on a tmpfs of each size in MiB.
+async fn start_on_small_disks(sizes: &[u32], arguments: &[&str]) -> Option<(Server, Vec<SmallDisk>)> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mount = |(size, number): (&u32, u32)| SmallDisk::mount(directory.path().join(format!("volume{number}")), *size);
+    let Some(volumes) = sizes.iter().zip(0..).map(mount).collect::<Option<Vec<_>>>() else {
+        eprintln!("skipped: a tmpfs cannot be mounted here");
+        return None;
+    };
+    let paths = volumes.iter().map(|volume| volume.0.join("disk")).collect();
+    let server = Server::start_on(directory, paths, &[&["--metadata-groups", "1"], arguments].concat()).await;
+    server.s3().create_bucket(BUCKET).await;
+    Some((server, volumes))
+}
+
+/// Starts a server with one metadata group and a bucket, on directories of one file system.
+async fn start(disks: usize, arguments: &[&str]) -> Server {
+    let server = Server::start(disks, &[&["--metadata-groups", "1"], arguments].concat()).await;
+    server.s3().create_bucket(BUCKET).await;
+    server
+}
+
+async fn put_all(s3: &S3, keys: std::ops::Range<u64>, len: usize) {
+    for key in keys {
+        s3.put(BUCKET, &key.to_string(), body(key, len)).await;
+    }
+}
+
+/// Returns how many of the objects cannot be read.
+async fn count_unreadable(s3: &S3, keys: std::ops::Range<u64>, len: usize) -> usize {
+    let mut unreadable = 0;
+    for key in keys {
+        unreadable += usize::from(s3.try_get(BUCKET, &key.to_string()).await != Ok(Some(body(key, len))));
+    }
+    unreadable
+}
+
+fn has_problem(status: &Value, kind: &str) -> bool {
+    status["problems"].as_array().into_iter().flatten().any(|problem| problem["kind"] == kind)
+}
+
+/// Returns the indexes of the server's disks, those without a voter first.
+async fn by_votes(server: &Server) -> Vec<usize> {
+    let groups = server.settled().await["groups"].to_string();
+    let mut indexes: Vec<usize> = (0..server.disks().len()).collect();
+    indexes.sort_by_key(|index| groups.matches(&server.disk_id(*index)).count());
+    indexes
+}
+
+/// Moves a disk's directory away, so that the disk goes down.
+#[allow(clippy::disallowed_methods, reason = "a test takes a disk away; nothing needs to be durable")]
+fn unplug(server: &Server, index: usize) {
+    let path = &server.disks()[index];
+    std::fs::rename(path, path.with_extension("away")).expect("a directory is moved");
+}

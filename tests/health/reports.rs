@@ -1,0 +1,114 @@
+//! The status follows the data, not the plan.
+
+use std::fs;
+use std::time::Duration;
+
+use super::{BUCKET, MIB, by_votes, count_unreadable, has_problem, put_all, start, start_on_small_disks, unplug};
+use crate::full::take_space;
+use crate::harness::{eventually, segments};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_that_lack_a_shard_on_a_full_disk_lower_the_tolerance() {
+    let Some((server, volumes)) = start_on_small_disks(&[128; 6], &["--redundancy", "4+2"]).await else { return };
+    let full = &volumes[by_votes(&server).await[0]].0;
+    assert!(server.status().await["tolerance"]["text"].as_str().is_some_and(|text| text.contains("any 2 disks")));
+    take_space(&full.join("filler"), 12 << 20);
+    server.status_when("the disk is full", |status| has_problem(status, "disk-full")).await;
+    put_all(&server.s3(), 0..5, MIB).await;
+    let report = server.admin(&["status"]).await.expect("a status");
+    // Once the disks have listed the incomplete chunks themselves, the status cannot tell whether all are queued.
+    assert!(report.contains("any 1 disk") || report.contains("Tolerance: unknown"), "{report}");
+    assert!(!report.contains("any 2 disks"), "{report}");
+    assert!(report.contains("5 chunks have too few") && report.contains("left to clients"), "{report}");
+    assert!(!report.contains("No action needed") && !report.contains("Converting"), "{report}");
+    fs::remove_file(full.join("filler")).expect("the filler is removed");
+    assert!(server.settled().await["tolerance"]["text"].as_str().is_some_and(|text| text.contains("any 2 disks")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_deleted_segments_lower_the_tolerance() {
+    let server = start(6, &["--redundancy", "4+2", "--failures", "2", "--repair-rate", "1KiB"]).await;
+    put_all(&server.s3(), 0..20, MIB).await;
+    assert_eq!(server.settled().await["tolerance"]["disks"], 2);
+    segments(&server.disks()[0]).into_iter().for_each(|path| fs::remove_file(path).expect("a segment is deleted"));
+    let status = server.status_when("the loss is seen", |status| has_problem(status, "segments-lost")).await;
+    let tolerance = &status["tolerance"];
+    assert!(tolerance["disks"] == 1 || tolerance["disks"] == 0 && tolerance["unknown"] == true, "{status:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_the_metrics_follow_the_status() {
+    let server = start(6, &["--redundancy", "4+2", "--failures", "2"]).await;
+    put_all(&server.s3(), 0..2, MIB).await;
+    let metrics_are = async |state: &str, disks: f64| {
+        server.metric("cairn_health", state).await == 1.0 && server.metric("cairn_tolerance", "disks").await == disks
+    };
+    eventually("the metrics are healthy", Duration::from_secs(60), || metrics_are("\"healthy", 2.0)).await;
+    unplug(&server, 0);
+    eventually("the metrics are degraded", Duration::from_secs(60), || metrics_are("degraded", 1.0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_whose_data_cannot_be_read_is_unavailable_and_offers_no_removal() {
+    let server = start(6, &["--redundancy", "4+2"]).await;
+    put_all(&server.s3(), 0..2, MIB).await;
+    by_votes(&server).await[..3].iter().for_each(|index| unplug(&server, *index));
+    let status = server.status_when("data is unavailable", |status| has_problem(status, "data-unavailable")).await;
+    assert_eq!(count_unreadable(&server.s3(), 0..2, MIB).await, 2);
+    assert!(status["health"] == "unavailable" && !status["problems"].to_string().contains("--force"), "{status:#}");
+    assert!(!status["tolerance"].to_string().contains("replace"), "{status:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_chunks_of_which_no_disk_has_a_copy_are_reported_as_lost() {
+    let mut server = start(6, &[]).await;
+    put_all(&server.s3(), 0..200, 20_000).await;
+    let emptied = by_votes(&server).await;
+    server.terminate().await;
+    for index in &emptied[..3] {
+        fs::remove_dir_all(server.disks()[*index].join("chunks")).expect("the chunks are deleted");
+    }
+    server.restart().await;
+    let lost = count_unreadable(&server.s3(), 0..200, 20_000).await;
+    assert!(lost > 0);
+    let status = server.status_when("the loss is counted", |status| status["lost_chunks"] == lost).await;
+    assert_eq!([&status["health"], &status["condition"]], ["degraded", "data-lost"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_objects_are_deleted() {
+    let mut server = start(6, &[]).await;
+    let s3 = server.s3();
+    put_all(&s3, 0..150, 20_000).await;
+    let order = by_votes(&server).await;
+    let dead: Vec<String> = order[..3].iter().map(|index| server.disk_id(*index)).collect();
+    server.terminate().await;
+    for path in order[..3].iter().map(|index| &server.disks()[*index]) {
+        fs::remove_dir_all(path).and_then(|()| fs::create_dir(path)).expect("the disk is replaced");
+    }
+    server.restart().await;
+    let lost = count_unreadable(&s3, 0..150, 20_000).await;
+    assert!(lost > 0);
+    server.status_when("data is unavailable", |status| has_problem(status, "data-unavailable")).await;
+    for disk in &dead {
+        server.admin(&["disk", "remove", disk, "--accept-data-loss"]).await.expect("the disk is given up");
+    }
+    let status = server.status_when("the loss is counted", |status| status["lost_chunks"] == lost).await;
+    assert_eq!([&status["health"], &status["condition"]], ["degraded", "data-lost"]);
+    for key in 0..150 {
+        s3.delete(BUCKET, &key.to_string()).await;
+    }
+    server.settled().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_short_chunks_have_one_copy_more_than_the_scheme_has_parity_shards() {
+    let server = start(6, &["--redundancy", "2+3"]).await;
+    put_all(&server.s3(), 0..10, 20_000).await;
+    server.wait_until_healthy_with(40, Duration::from_secs(90)).await;
+    for (scheme, copies) in [("2+2", 30), ("2+4", 50)] {
+        server.admin(&["config", "set", "redundancy", scheme]).await.expect("the scheme is changed");
+        server.wait_until_healthy_with(copies, Duration::from_secs(90)).await;
+    }
+    assert_eq!(count_unreadable(&server.s3(), 0..10, 20_000).await, 0);
+}

@@ -1,0 +1,87 @@
+//! One directory, a kill, and damage in the metadata's write-ahead log or MANIFEST.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::{BUCKET, count_unreadable, put_all, start};
+use crate::harness::{Server, body, cairn};
+
+/// Small enough to be stored in the metadata.
+const LEN: usize = 2_000;
+const OBJECTS: u64 = 40;
+
+/// Stores the objects, kills the server at once, and returns it with the largest database file whose name matches.
+async fn killed(name: &str) -> (Server, PathBuf) {
+    let mut server = start(1, &[]).await;
+    put_all(&server.s3(), 0..OBJECTS, LEN).await;
+    server.kill();
+    let files = fs::read_dir(server.disks()[0].join("meta/db")).expect("a database").map(|file| file.expect("a file"));
+    let matching = files.filter(|file| file.file_name().to_string_lossy().contains(name));
+    let file = matching.max_by_key(|file| file.metadata().expect("its size").len()).expect("a file").path();
+    (server, file)
+}
+
+/// Returns the offset of an object's bytes in a write-ahead log.
+fn offset_of(log: &[u8], key: u64) -> usize {
+    let bytes = body(key, LEN);
+    // A block boundary may split the object, but not both of its ends.
+    let find = |needle: &[u8]| log.windows(needle.len()).position(|window| window == needle);
+    find(&bytes[..16]).or_else(|| find(&bytes[LEN - 16..])).expect("the object is in the log")
+}
+
+/// Checks that the server refuses to start and names the way out, then takes that way. Returns what `recover` printed.
+async fn recover(server: &mut Server) -> String {
+    server.spawn();
+    let ended = tokio::time::timeout(std::time::Duration::from_secs(30), server.ended()).await;
+    assert!(!ended.expect("the server does not start without acknowledged writes").success());
+    assert!(server.log_tail().contains("cairn recover"), "{}", server.log_tail());
+    let output = cairn().arg("recover").args(server.disks()).arg("--yes").output().expect("it runs");
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{printed}");
+    server.restart().await;
+    printed
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_in_the_log_or_the_manifest_is_corrected_and_the_original_is_kept() {
+    for name in [".log", "MANIFEST"] {
+        let (mut server, file) = killed(name).await;
+        let mut bytes = fs::read(&file).expect("the file is read");
+        let at = if name == ".log" { offset_of(&bytes, OBJECTS / 2) } else { bytes.len() / 2 };
+        bytes[at] ^= 4;
+        fs::write(&file, &bytes).expect("the file is written");
+        let printed = recover(&mut server).await;
+        assert!(
+            printed.contains(&format!("offset {at} of")) && printed.contains("No acknowledged write is lost"),
+            "{printed}"
+        );
+        assert_eq!(count_unreadable(&server.s3(), 0..OBJECTS, LEN).await, 0);
+        let kept = server.disks()[0].join("meta.damaged.1/db").join(file.file_name().expect("a name"));
+        assert!(fs::read(kept).expect("the original is kept") == bytes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_in_the_name_of_the_manifest_loses_nothing() {
+    let (mut server, file) = killed("CURRENT").await;
+    let mut bytes = fs::read(&file).expect("the file is read");
+    bytes[12] ^= 1;
+    fs::write(&file, &bytes).expect("the file is written");
+    assert!(recover(&mut server).await.contains("No acknowledged write is lost"));
+    assert_eq!(count_unreadable(&server.s3(), 0..OBJECTS, LEN).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_writes_before_a_lost_sector_of_the_log_are_salvaged_and_the_rest_is_reported() {
+    let (mut server, file) = killed(".log").await;
+    let mut bytes = fs::read(&file).expect("the log is read");
+    let at = offset_of(&bytes, OBJECTS / 2).next_multiple_of(512);
+    bytes[at..at + 512].fill(0);
+    fs::write(&file, &bytes).expect("the log is written");
+    let printed = recover(&mut server).await;
+    assert!(printed.contains("records cannot be read") && printed.contains("last write at"), "{printed}");
+    let s3 = server.s3();
+    assert_eq!(count_unreadable(&s3, 0..OBJECTS / 2, LEN).await, 0);
+    s3.put(BUCKET, "new", body(0, LEN)).await;
+    server.admin(&["fsck", "--verify"]).await.expect("the store is consistent");
+}
