@@ -8,6 +8,7 @@ mod check;
 pub mod clock;
 mod conversion;
 mod databases;
+mod drills;
 mod faults;
 mod history;
 mod join;
