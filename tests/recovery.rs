@@ -129,10 +129,8 @@ async fn in_full_one_volume_that_is_mounted_late_does_not_stop_the_next_start() 
     server.terminate().await;
     mount(&disk);
     server.restart().await;
-    status_with(&server.url(), &[&format!("{} on ", text(&disk)), "was removed from the cluster", "empty it"]).await;
-    server.terminate().await;
-    fs::remove_dir_all(&disk).and_then(|()| fs::create_dir(&disk)).expect("it is emptied");
-    server.restart().await;
+    let status = status_with(&server.url(), &[&format!("{} on ", text(&disk)), "was removed from the cluster"]).await;
+    server.admin(&suggested(&status, "disk undrain")).await.expect("the disk is taken back");
     assert_whole(&server).await;
 }
 
@@ -159,7 +157,11 @@ async fn recover_does_not_count_a_disk_whose_metadata_cannot_be_opened() {
     let mut server = stopped_server().await;
     let disks = server.disks().to_vec();
     fs::remove_dir_all(disks[0].join("meta")).expect("it is removed");
-    fs::write(disks[1].join("meta/db/CURRENT"), "damaged").expect("it is damaged");
+    // Too much damage for a salvage.
+    let files = fs::read_dir(disks[1].join("meta/db")).expect("a database").map(|file| file.expect("a file").path());
+    for manifest in files.filter(|file| text(file).contains("MANIFEST-")) {
+        fs::write(manifest, [0x55; 4096]).expect("it is damaged");
+    }
     let (is_done, output) = run(&["recover", "--yes", text(&disks[0]), text(&disks[1]), text(&disks[2])]).await;
     assert!(is_done && output.contains("Not counted"), "{output}");
     server.restart().await;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{BUCKET, MIB, by_votes, count_unreadable, has_problem, put_all, start_on_small_disks, unplug};
+use super::{BUCKET, MIB, by_votes, count_unreadable, fill, has_problem, put_all, start_on_small_disks, unplug};
 use crate::full::take_space;
 use crate::harness::{LoopDisk, Server, body, eventually};
 
@@ -81,8 +81,7 @@ async fn in_full_chunks_move_off_a_full_disk_so_that_a_conversion_can_finish() {
 async fn in_full_chunks_that_fall_back_to_copies_keep_no_shards() {
     let arguments = ["--redundancy", "4+2", "--failures", "2"];
     let Some((server, volumes)) = start_on_small_disks(&[128; 6], &arguments).await else { return };
-    take_space(&volumes[by_votes(&server).await[0]].0.join("filler"), 12 << 20);
-    server.status_when("the disk is full", |status| has_problem(status, "disk-full")).await;
+    fill(&server, &volumes[by_votes(&server).await[0]].0.join("filler")).await;
     put_all(&server.s3(), 0..20, MIB).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     // The first write learns that the disk is full.

@@ -6,8 +6,11 @@ mod removal;
 mod reports;
 mod salvage;
 
+use std::path::Path;
+
 use serde_json::Value;
 
+use crate::full::take_space;
 use crate::harness::{S3, Server, SmallDisk, body};
 
 const BUCKET: &str = "data";
@@ -59,6 +62,18 @@ async fn by_votes(server: &Server) -> Vec<usize> {
     let mut indexes: Vec<usize> = (0..server.disks().len()).collect();
     indexes.sort_by_key(|index| groups.matches(&server.disk_id(*index)).count());
     indexes
+}
+
+/// Fills a disk's file system to below the reserve of 16 MiB, and waits until the disk has measured that. A measurement
+/// in the middle of filling can already report the disk as full, although it still accepts short pieces.
+async fn fill(server: &Server, filler: &Path) {
+    take_space(filler, 12 << 20);
+    let free = |disk: &Value| Some(disk["capacity"].as_u64()? - disk["used"].as_u64()?);
+    let is_full = |status: &Value| {
+        let mut disks = status["disks"].as_array().into_iter().flatten();
+        has_problem(status, "disk-full") && disks.any(|disk| free(disk).is_some_and(|free| free < 16 << 20))
+    };
+    server.status_when("the disk is full", is_full).await;
 }
 
 /// Moves a disk's directory away, so that the disk goes down.

@@ -3,8 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use super::{BUCKET, MIB, by_votes, count_unreadable, has_problem, put_all, start, start_on_small_disks, unplug};
-use crate::full::take_space;
+use super::{BUCKET, MIB, by_votes, count_unreadable, fill, has_problem, put_all, start, start_on_small_disks, unplug};
 use crate::harness::{eventually, segments};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -12,8 +11,7 @@ async fn chunks_that_lack_a_shard_on_a_full_disk_lower_the_tolerance() {
     let Some((server, volumes)) = start_on_small_disks(&[128; 6], &["--redundancy", "4+2"]).await else { return };
     let full = &volumes[by_votes(&server).await[0]].0;
     assert!(server.status().await["tolerance"]["text"].as_str().is_some_and(|text| text.contains("any 2 disks")));
-    take_space(&full.join("filler"), 12 << 20);
-    server.status_when("the disk is full", |status| has_problem(status, "disk-full")).await;
+    fill(&server, &full.join("filler")).await;
     put_all(&server.s3(), 0..5, MIB).await;
     let report = server.admin(&["status"]).await.expect("a status");
     // Once the disks have listed the incomplete chunks themselves, the status cannot tell whether all are queued.
