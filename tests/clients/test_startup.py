@@ -235,6 +235,8 @@ def test_a_first_start_logs_only_that_its_disks_share_a_file_system(tmp_path):
         server.client().create_bucket(Bucket="first")
         output = server.log.read_text()
     logged = [line for line in output.splitlines() if re.search(" (INFO|WARN|ERROR) ", line)]
+    # Space pressure depends on how full the file system of the temporary directory is.
+    logged = [line for line in logged if "space pressure" not in line]
     assert "Cairn is ready." in output and all("share one file system" in line for line in logged), output
 
 
