@@ -2,7 +2,7 @@
 //!
 //! A report travels as JSON, and every field has a default, so that fields can be added without a cluster level.
 
-use cairn_storage_base::types::{ClusterId, DiskId, GroupId, NodeId, ReplicaId};
+use cairn_storage_base::types::{ChunkId, ClusterId, DiskId, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use super::space::DiskSpace;
@@ -11,6 +11,9 @@ use super::space::DiskSpace;
 pub const PATH: &str = "/v1/report";
 /// Internal route, GET: an array of the reports of all nodes.
 pub const ALL_PATH: &str = "/v1/reports";
+
+/// The most incomplete chunks that the report of a disk names.
+pub const MAX_NAMED_CHUNKS: u64 = 32;
 
 /// The message that tells the operator that a disk is a stale copy.
 pub const OLD_COPY: &str = "it is an older copy of a disk that others have seen since; it neither votes nor takes data. \
@@ -41,13 +44,15 @@ pub struct LaggingVoter {
 }
 
 /// What a disk's unfinished work consists of, under placement by ranges.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DiskWork {
     /// The pieces whose chunks must change their form.
     pub converting: u64,
     /// The pieces whose chunks were found to lack another piece.
     pub incomplete: u64,
+    /// Those chunks, and possibly some that were completed since. Empty if there are over [`MAX_NAMED_CHUNKS`].
+    pub incomplete_chunks: Vec<ChunkId>,
     /// Whether the disk has a new chunk store or index, and may lack pieces of slots that are not filling.
     pub is_refilling: bool,
     /// The rows that the disk cannot fill, because some of their chunks cannot be read without disks that are down.

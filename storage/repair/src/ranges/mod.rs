@@ -72,9 +72,11 @@ impl RangeProgress {
     }
 
     pub fn work(&self, map: &ClusterMap, disk: DiskId) -> DiskWork {
+        let (incomplete, incomplete_chunks) = self.relocate.incomplete();
         DiskWork {
             converting: self.relocate.converting(),
-            incomplete: self.relocate.incomplete(),
+            incomplete,
+            incomplete_chunks,
             is_refilling: self.fill.lacks_pieces(map, disk),
             stranded_rows: self.fill.stranded(),
         }

@@ -35,8 +35,8 @@ pub(super) struct Loss {
 /// Checks the removal that leads from `map` to `new`, and returns what it loses.
 ///
 /// # Errors
-/// `OperationAborted` if a Raft group would lose its majority, or if data would or might be lost and `accepts_loss` is
-/// not set.
+/// `OperationAborted` if a Raft group would lose its majority, if uploads would begin to fail for lack of space, or if
+/// data would or might be lost and `accepts_loss` is not set.
 pub(super) async fn check(
     client: &Client,
     map: &ClusterMap,
@@ -61,6 +61,12 @@ pub(super) async fn check(
                 group.id
             ));
         }
+    }
+    if seen.lacks_space_for_writes(new) && !seen.lacks_space_for_writes(map) {
+        return refuse(
+            "Too few of the remaining disks have space, so uploads would fail. Add a disk or free space first."
+                .to_owned(),
+        );
     }
     let mut loss = Loss::default();
     let search = Search { client, map, new, seen: &seen, removed };
@@ -123,7 +129,7 @@ impl Search<'_> {
                 return Err(unexpected("Repairs"));
             };
             if is_covered && queue.len() < MAX_QUEUE as usize {
-                let mut chunks: BTreeSet<ChunkId> = seen.corrupt_chunks(group);
+                let mut chunks: BTreeSet<ChunkId> = seen.named_chunks(group);
                 chunks.extend(queue.iter().map(|entry| ChunkId { group, hash: entry.hash }));
                 for page in Vec::from_iter(chunks).chunks(PAGE) {
                     lost.extend(self.lost_among(group, page.to_vec()).await?);

@@ -12,10 +12,10 @@ use super::GROUP_TIMEOUT;
 
 pub async fn waiting(client: &Client) -> Vec<EventQueue> {
     let map = client.map();
-    let asked = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, Query::EventQueues)));
+    let queries = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, Query::EventQueues)));
     let mut targets: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for answer in join_all(asked).await {
-        let Ok(Ok(Answer::EventQueues(queues))) = answer else { continue };
+    for response in join_all(queries).await {
+        let Ok(Ok(Answer::EventQueues(queues))) = response else { continue };
         for (target, queue) in queues {
             let (waiting, lost) = targets.entry(target).or_default();
             *waiting += queue.waiting();

@@ -9,14 +9,17 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
+
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::{GROUP_TIMEOUT, Observation};
-use crate::api::copies::{self, Copy};
+use super::{DISK_TIMEOUT, GROUP_TIMEOUT, Observation};
+use crate::api::copies::{self, Copies, Copy};
 
 /// The most entries of a group's repair queue that are looked up. The same limit applies to its corrupt chunks.
 const MAX_EXAMINED: usize = 1000;
+/// The most chunks of a group that are read, because only a read explains why they were reported as damaged.
+const MAX_VERIFIED: usize = 4;
 
 /// The result of looking up the chunks in doubt. Only those that an object or upload needs are counted.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +32,7 @@ pub struct Examined {
     pub unreachable: u64,
     /// Chunks that have a corrupt piece and can be repaired.
     pub corrupt: u64,
-    /// Chunks that were reported as damaged although all their pieces are listed as intact.
+    /// Chunks that were reported as damaged although all their pieces are listed as intact, and were not read.
     pub unexplained: u64,
     /// Chunks in doubt that were not looked up.
     pub skipped: u64,
@@ -53,9 +56,15 @@ impl Examined {
 
 impl Observation {
     /// Returns the chunks of `group` of which a disk has listed a corrupt piece.
-    pub fn corrupt_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
+    fn corrupt_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
         let listed = self.conditions.values().flatten().flat_map(|condition| &condition.corrupt_sample);
         listed.map(|piece| piece.chunk()).filter(|chunk| chunk.group == group).collect()
+    }
+
+    /// Returns the chunks of `group` that a disk has named as corrupt or as lacking a piece.
+    pub fn named_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
+        let incomplete = self.work().flat_map(|(_, work)| &work.incomplete_chunks).copied();
+        incomplete.filter(|chunk| chunk.group == group).chain(self.corrupt_chunks(group)).collect()
     }
 
     /// Returns the disks that may lack pieces of chunks which are neither queued for repair nor listed as corrupt.
@@ -70,33 +79,34 @@ impl Observation {
         refilling.chain(damaged.map(|(disk, _)| *disk)).collect()
     }
 
-    /// Returns why chunks may lack pieces without being queued for repair, as the end of a sentence.
+    /// Returns why chunks may lack pieces without being queued for repair or named, as the end of a sentence.
     pub fn why_unchecked(&self) -> Option<String> {
         let map = &self.overview.map;
         if let Some(silent) = self.members().find(|disk| self.is_up(disk.id) && !self.conditions.contains_key(&disk.id))
         {
             return Some(format!("disk {} has not reported its damage", silent.id));
         }
-        if self.work().any(|(_, work)| work.incomplete > 0) {
-            return Some("disks have found chunks that lack a piece, and have not completed them yet".to_owned());
+        if self.work().any(|(_, work)| work.incomplete > work.incomplete_chunks.len() as u64) {
+            return Some("disks have found more incomplete chunks than they can report".to_owned());
         }
         (!map.layout.uses_ranges() && self.is_checking())
             .then(|| "the disks are checking their chunks after a change of the cluster".to_owned())
     }
 }
 
-/// Looks up the corrupt chunks and, if `has_repairs`, the oldest entries of the repair queues.
+/// Looks up the chunks that disks report as corrupt or incomplete and, if `has_repairs`, the oldest entries of the repair queues.
 pub(super) async fn examine(client: &Client, observation: &Observation, has_repairs: bool) -> Examined {
     let groups = observation.overview.map.metadata_groups().map(|group| async move {
         let corrupt = observation.corrupt_chunks(group);
+        let named = observation.named_chunks(group);
         let statistics = observation.statistics.get(&group).filter(|_| has_repairs);
         let queued = statistics.map_or(0, |statistics| statistics.queued_repairs);
-        if corrupt.is_empty() && queued == 0 {
+        if named.is_empty() && queued == 0 {
             return Examined::default();
         }
-        let count = corrupt.len() as u64;
-        let unexamined = Examined { corrupt: count, skipped: count + queued, ..Examined::default() };
-        let examined = timeout(GROUP_TIMEOUT, examine_group(client, observation, group, corrupt, queued)).await;
+        let unexamined =
+            Examined { corrupt: corrupt.len() as u64, skipped: named.len() as u64 + queued, ..Examined::default() };
+        let examined = timeout(GROUP_TIMEOUT, examine_group(client, observation, group, named, queued)).await;
         examined.ok().flatten().unwrap_or(unexamined)
     });
     join_all(groups).await.into_iter().fold(Examined { has_repairs, ..Examined::default() }, Examined::add)
@@ -107,13 +117,12 @@ async fn examine_group(
     client: &Client,
     observation: &Observation,
     group: GroupId,
-    corrupt: BTreeSet<ChunkId>,
+    named: BTreeSet<ChunkId>,
     queued: u64,
 ) -> Option<Examined> {
     let map = &*observation.overview.map;
-    let skipped = corrupt.len().saturating_sub(MAX_EXAMINED) as u64 + queued.saturating_sub(MAX_EXAMINED as u64);
-    let (mut chunks, mut reported): (BTreeSet<_>, _) =
-        (corrupt.into_iter().take(MAX_EXAMINED).collect(), HashSet::new());
+    let skipped = named.len().saturating_sub(MAX_EXAMINED) as u64 + queued.saturating_sub(MAX_EXAMINED as u64);
+    let (mut chunks, mut reported): (BTreeSet<_>, _) = (named.into_iter().take(MAX_EXAMINED).collect(), HashSet::new());
     if queued > 0 {
         let query = Query::Repairs { limit: MAX_EXAMINED as u32 };
         let Answer::Repairs(entries) = client.query(group, query).await.ok()? else { return None };
@@ -123,17 +132,32 @@ async fn examine_group(
     let chunks: Vec<ChunkId> = chunks.into_iter().collect();
     let found = copies::locate(client, map, &chunks, false).await;
     let needed = client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
-    let each = found.iter().zip(needed).filter(|(_, is_needed)| *is_needed).map(|(copies, _)| {
+    let needed = found.into_iter().zip(needed).filter_map(|(copies, is_needed)| is_needed.then_some(copies));
+    let is_suspect = |copies: &Copies| {
+        let looks_intact = copies.homes.iter().all(|piece| piece.state == Copy::Whole);
+        looks_intact && !copies.has(Copy::Unreachable) && reported.contains(&copies.chunk.hash)
+    };
+    // A piece that gives I/O errors is still listed, and a repaired chunk stays queued until its batch is done.
+    let (suspects, mut found): (Vec<_>, Vec<_>) = needed.partition(is_suspect);
+    let suspects: Vec<ChunkId> = suspects.iter().map(|copies| copies.chunk).collect();
+    let mut unexplained = suspects.len() as u64;
+    if (1..=MAX_VERIFIED).contains(&suspects.len())
+        && let Ok(verified) = timeout(DISK_TIMEOUT, copies::locate(client, map, &suspects, true)).await
+    {
+        found.extend(verified);
+        unexplained = 0;
+    }
+    let each = found.iter().map(|copies| {
         let (is_recoverable, may_be_elsewhere) = (copies.is_recoverable(), copies.has(Copy::Unreachable));
-        let looks_intact = copies.homes.iter().all(|piece| matches!(piece.state, Copy::Whole | Copy::Unreachable));
         Examined {
             lost: (!is_recoverable && !may_be_elsewhere).into(),
             unreachable: (!is_recoverable && may_be_elsewhere).into(),
-            corrupt: (is_recoverable && (!copies.is_readable() || copies.has(Copy::Corrupt))).into(),
-            unexplained: (looks_intact && !may_be_elsewhere && reported.contains(&copies.chunk.hash)).into(),
+            corrupt: (is_recoverable
+                && (!copies.is_readable() || copies.has(Copy::Corrupt) || copies.has(Copy::Unreadable)))
+            .into(),
             weakest: Some(copies.tolerance(map).unwrap_or_default()),
             ..Examined::default()
         }
     });
-    Some(each.fold(Examined { skipped, ..Examined::default() }, Examined::add))
+    Some(each.fold(Examined { skipped, unexplained, ..Examined::default() }, Examined::add))
 }

@@ -1,11 +1,13 @@
 //! The report's lists of nodes, disks and groups. No I/O.
 
+use std::collections::HashSet;
+
 use cairn_gateway_admin_types::status::{self as shown, Disk, Group, Node, RefusedNode, Replica, StoppedReplica};
 use cairn_storage_api::cluster::diagnosis::Facts;
 use cairn_storage_api::cluster::report::DiskWork;
-use cairn_storage_api::cluster::space::Spaces;
+use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
 use cairn_storage_api::status::DiskNews;
-use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, ReplicaId};
+use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, ReplicaId};
 
 use super::Observation;
 
@@ -19,17 +21,36 @@ impl Observation {
         self.heartbeats.get(&disk).is_some_and(|(is_up, _)| *is_up)
     }
 
+    /// Whether, under `map`, full disks leave a group without a majority that has space, or a chunk without the disks
+    /// for its quorum.
+    pub fn lacks_space_for_writes(&self, map: &ClusterMap) -> bool {
+        let spaces = Spaces::new(&self.overview, &self.reports);
+        let is_member = |disk: DiskId| map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed);
+        let is_full = |disk: DiskId| is_member(disk) && spaces.of(disk).is_some_and(DiskSpace::is_full);
+        let has_space = |disk: DiskId| is_member(disk) && self.is_up(disk) && !is_full(disk);
+        let is_stuck = |group: &GroupEntry| {
+            2 * group.replicas.iter().filter(|(_, disk)| has_space(*disk)).count() <= group.replicas.len()
+        };
+        let nodes = |disks: &[&DiskEntry]| disks.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
+        let accepting: Vec<&DiskEntry> = map.disks.iter().filter(|disk| disk.accepts_chunks()).collect();
+        let writable: Vec<&DiskEntry> = accepting.iter().copied().filter(|disk| has_space(disk.id)).collect();
+        map.disks.iter().any(|disk| is_full(disk.id))
+            && (map.groups.iter().any(is_stuck)
+                || writable.len() < map.copies().min(2)
+                || nodes(&accepting) > 2 && nodes(&writable) < 2)
+    }
+
     /// The last heartbeat of each disk that is not removed.
     pub(super) fn news(&self) -> impl Iterator<Item = &DiskNews> {
         self.members().filter_map(|disk| Some(&self.heartbeats.get(&disk.id)?.1))
     }
 
     /// The unfinished work of each disk that is up and not removed.
-    pub(super) fn work(&self) -> impl Iterator<Item = (DiskId, DiskWork)> {
+    pub(super) fn work(&self) -> impl Iterator<Item = (DiskId, &DiskWork)> {
         let is_member = |disk| self.overview.map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed);
         let disks =
             self.reports.iter().flat_map(|report| &report.disks).filter(|disk| disk.work != DiskWork::default());
-        disks.filter_map(move |disk| Some((disk.disk.filter(|id| self.is_up(*id) && is_member(*id))?, disk.work)))
+        disks.filter_map(move |disk| Some((disk.disk.filter(|id| self.is_up(*id) && is_member(*id))?, &disk.work)))
     }
 
     pub(super) fn has_chunks(&self) -> bool {

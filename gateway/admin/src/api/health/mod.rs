@@ -1,7 +1,7 @@
 //! The cluster's health report, `GET /_cairn/admin/v1/status`.
 //!
 //! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
-//! without I/O. No chunk is read, and only chunks that are queued for repair or known to be damaged are looked up.
+//! without I/O. Only chunks that are queued for repair or known to be damaged are looked up, and only a few are read.
 
 mod damage;
 mod events;

@@ -3,13 +3,11 @@
 //! `health` follows from the problems alone: each comes with the health that it implies, and the worst one counts. So a
 //! cluster is never degraded without a stated cause.
 
-use std::collections::HashSet;
-
 use cairn_gateway_admin_types::status::{self as shown, Condition, Health, Space, Status};
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
-use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
+use cairn_storage_api::cluster::space::Spaces;
 use cairn_storage_api::cluster::tolerance::{Evidence, Reached};
-use cairn_storage_base::types::{DiskEntry, DiskId, Form, GroupEntry, GroupId, Level};
+use cairn_storage_base::types::{Form, GroupEntry, GroupId, Level};
 
 use super::{Observation, damage, members, work};
 use crate::api::cluster::layout;
@@ -84,7 +82,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         () if is_metadata_down => Condition::MetadataUnavailable,
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
         () if findings.has("data-lost") => Condition::DataLost,
-        () if lacks_space_for_writes(seen, &spaces) => Condition::WritesFail,
+        () if seen.lacks_space_for_writes(map) => Condition::WritesFail,
         () if reached.unknown.is_some() => Condition::ToleranceUnknown,
         () if reached.is_exhausted => Condition::NoTolerance,
         () if seen.members().any(|disk| spaces.is_nearly_full(disk.id)) => Condition::NearlyFull,
@@ -158,7 +156,7 @@ fn evidence(seen: &Observation) -> Evidence {
             Some(format!("repair has yet to verify {} reported as damaged", counted(count, "chunk", "chunks")))
         }
         (count, _) => {
-            Some(format!("{} for repair could not be examined", counted(count, "chunk queued", "chunks queued")))
+            Some(format!("{} repair could not be examined", counted(count, "chunk that needs", "chunks that need")))
         }
     };
     Evidence { with_gaps: seen.disks_with_gaps(), weakest_chunk: examined.weakest, unknown }
@@ -167,23 +165,6 @@ fn evidence(seen: &Observation) -> Evidence {
 fn tolerance(Reached { tolerance, text, shortfall, unknown, .. }: Reached) -> shown::Tolerance {
     let [disks, nodes, racks] = [tolerance.disks, tolerance.nodes, tolerance.racks].map(|count| count as u64);
     shown::Tolerance { disks, nodes, racks, unknown: unknown.is_some(), text, shortfall }
-}
-
-/// Whether full disks leave a group without a majority that has space, or a chunk without the disks for its quorum.
-fn lacks_space_for_writes(seen: &Observation, spaces: &Spaces) -> bool {
-    let map = &seen.overview.map;
-    let is_full = |disk: DiskId| spaces.of(disk).is_some_and(DiskSpace::is_full);
-    let has_space = |disk: DiskId| seen.is_up(disk) && !is_full(disk);
-    let is_stuck = |group: &GroupEntry| {
-        2 * group.replicas.iter().filter(|(_, disk)| has_space(*disk)).count() <= group.replicas.len()
-    };
-    let nodes = |disks: &[&DiskEntry]| disks.iter().map(|disk| disk.node).collect::<HashSet<_>>().len();
-    let accepting: Vec<&DiskEntry> = map.disks.iter().filter(|disk| disk.accepts_chunks()).collect();
-    let writable: Vec<&DiskEntry> = accepting.iter().copied().filter(|disk| has_space(disk.id)).collect();
-    seen.members().any(|disk| is_full(disk.id))
-        && (map.groups.iter().any(is_stuck)
-            || writable.len() < map.copies().min(2)
-            || nodes(&accepting) > 2 && nodes(&writable) < 2)
 }
 
 /// Replication does not affect `health`, on which restarts of the cluster wait.

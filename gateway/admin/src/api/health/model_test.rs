@@ -5,7 +5,7 @@ use cairn_storage_api::cluster::report::{DiskReport, LaggingVoter};
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_api::status::{DiskNews, NodeNews};
 use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{DataLayout, GroupEntry, NodeId, ReplicaId};
+use cairn_storage_base::types::{ChunkId, DataLayout, GroupEntry, NodeId, ReplicaId};
 
 use super::*;
 use crate::api::samples::{coded_map, disk};
@@ -126,6 +126,15 @@ fn an_unknown_tolerance_is_not_healthy() {
         assert_eq!((health, condition, tolerance.disks), (Health::Degraded, Condition::ToleranceUnknown, 0));
         assert!(tolerance.unknown && tolerance.text.starts_with("unknown"), "{tolerance:?}");
     }
+}
+
+#[test]
+fn chunks_that_a_disk_names_as_incomplete_are_looked_up_instead_of_being_unknown() {
+    let (mut seen, chunk) = (healthy(), ChunkId { group: GroupId(1), hash: [7; 32] });
+    let work = &mut seen.reports[0].disks[0].work;
+    (work.incomplete, work.incomplete_chunks) = (1, vec![chunk]);
+    assert_eq!((seen.why_unchecked(), seen.named_chunks(chunk.group)), (None, [chunk].into()));
+    assert!(seen.named_chunks(GroupId(2)).is_empty());
 }
 
 #[test]

@@ -90,9 +90,10 @@ impl Progress {
         state.in_worklist.converting + state.in_retiring
     }
 
-    /// The number of pieces whose chunks were found to lack another piece.
-    pub fn incomplete(&self) -> u64 {
-        self.0.lock().in_worklist.incomplete
+    /// The number of pieces whose chunks were found to lack another piece, and those chunks if they are few.
+    pub fn incomplete(&self) -> (u64, Vec<ChunkId>) {
+        let remaining = &self.0.lock().in_worklist;
+        (remaining.incomplete, remaining.incomplete_chunks.clone())
     }
 
     /// Whether the disk has nothing left to relocate under `map`. `signals` is the current count of `placement_work`

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
+use cairn_storage_api::cluster::report::MAX_NAMED_CHUNKS;
 use cairn_storage_base::types::{ChunkId, Form};
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, WorkItem, Worklist};
 use cairn_storage_erasure::locate::off_thread;
@@ -94,19 +95,27 @@ impl Tally {
 }
 
 /// The pieces that are left in a source.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Remaining {
     pub pieces: u64,
     /// How many of them have another form than their chunks should have.
     pub converting: u64,
     /// How many of them belong on this disk, and so are listed because their chunks lack another piece.
     pub incomplete: u64,
+    /// The chunks of those pieces when they were counted; empty if there were too many to report.
+    pub incomplete_chunks: Vec<ChunkId>,
 }
 
 impl Remaining {
     /// Returns these counts after the total has changed to `pieces`.
-    pub fn with_total(self, pieces: u64) -> Self {
-        Self { pieces, converting: self.converting.min(pieces), incomplete: self.incomplete.min(pieces) }
+    pub fn with_total(&self, pieces: u64) -> Self {
+        let incomplete_chunks = if pieces > 0 { self.incomplete_chunks.clone() } else { Vec::new() };
+        Self {
+            pieces,
+            converting: self.converting.min(pieces),
+            incomplete: self.incomplete.min(pieces),
+            incomplete_chunks,
+        }
     }
 }
 
@@ -219,7 +228,13 @@ impl<'a> Worker<'a> {
                 let wanted = map.layout.form_for(if id.shard().is_some() { u32::MAX } else { info.len });
                 count.pieces += 1;
                 count.converting += u64::from(id.form() != wanted);
-                count.incomplete += u64::from(map.layout.belongs_on(id, info.len, self.disk.id));
+                if map.layout.belongs_on(id, info.len, self.disk.id) {
+                    count.incomplete += 1;
+                    count.incomplete_chunks.push(id.chunk());
+                }
+            }
+            if count.incomplete > MAX_NAMED_CHUNKS {
+                count.incomplete_chunks.clear();
             }
             if page.next.is_none() {
                 return Ok(count);
