@@ -230,13 +230,20 @@ def test_the_banner_gives_the_path_of_a_binary_that_is_not_installed(tmp_path, i
         assert f"""\n  {"cairn" if installed else f"'{binary}'"} ls s3://""" in server.log.read_text()
 
 
-def test_a_first_start_logs_only_that_its_disks_share_a_file_system(tmp_path):
-    with started(tmp_path, "server", "disk1", "disk2", "disk3", *FREE_PORT) as server:
+@pytest.fixture
+def empty_file_system(tmp_path):
+    """A mount point with ample free space. A nearly full file system would add a warning of its own."""
+    if run("mount", "-t", "tmpfs", "-o", "size=4g", "tmpfs", tmp_path, ok=None).returncode != 0:
+        pytest.skip("mounting a file system needs root")
+    yield tmp_path
+    run("umount", "--lazy", tmp_path)
+
+
+def test_a_first_start_logs_only_that_its_disks_share_a_file_system(empty_file_system):
+    with started(empty_file_system, "server", "disk1", "disk2", "disk3", *FREE_PORT) as server:
         server.client().create_bucket(Bucket="first")
         output = server.log.read_text()
     logged = [line for line in output.splitlines() if re.search(" (INFO|WARN|ERROR) ", line)]
-    # Space pressure depends on how full the file system of the temporary directory is.
-    logged = [line for line in logged if "space pressure" not in line]
     assert "Cairn is ready." in output and all("share one file system" in line for line in logged), output
 
 

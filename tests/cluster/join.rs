@@ -52,8 +52,8 @@ async fn a_node_that_missed_megabytes_of_small_objects_catches_up() {
     assert_eq!(s3.get("missed", "key399").await, Some(body(399, 15_000)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn in_full_a_voter_behind_a_slow_link_is_reported_until_it_has_caught_up() {
+/// Starts three nodes, of which the last has missed 6 MB of log entries and has a link of 250 KiB/s.
+async fn start_with_a_slow_voter() -> Cluster {
     let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
     let s3 = cluster.s3();
     s3.create_bucket("missed").await;
@@ -66,6 +66,23 @@ async fn in_full_a_voter_behind_a_slow_link_is_reported_until_it_has_caught_up()
     }
     cluster.network.limit_rate(2, 250 << 10);
     cluster.restart(2);
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_voter_behind_a_slow_link_catches_up_and_completes_a_majority() {
+    let mut cluster = start_with_a_slow_voter().await;
+    cluster.terminate(1).await;
+    let s3 = cluster.s3();
+    eventually("the slow voter acknowledges a write", Duration::from_secs(120), async || {
+        s3.try_put("missed", "new", body(0, 10)).await.is_ok_and(|it| it.is_success())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_voter_behind_a_slow_link_is_reported_until_it_has_caught_up() {
+    let cluster = start_with_a_slow_voter().await;
     eventually("the lag is reported", Duration::from_secs(60), async || {
         let status = cluster.status().await.unwrap_or_default();
         status["problems"].to_string().contains("voter-lagging") && status["health"] == "degraded"

@@ -20,6 +20,7 @@ use tempfile::TempDir;
 pub use ports::free_port;
 pub use s3::S3;
 
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub const ROOT_ACCESS_KEY: &str = "ROOTROOTROOTROOTROOT";
 pub const ROOT_SECRET_KEY: &str = "a-secret-of-the-tests-that-is-long-enough";
 const CLUSTER_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -72,7 +73,7 @@ impl Server {
     /// Starts the process (again) and waits until it is ready.
     pub async fn restart(&mut self) {
         self.spawn();
-        self.wait_until_ready(Duration::from_secs(30)).await;
+        self.wait_until_ready(START_TIMEOUT).await;
     }
 
     /// Starts the process and does not wait.
@@ -97,15 +98,28 @@ impl Server {
         command
     }
 
+    /// Starts the process, and waits until it is ready or has ended.
+    pub async fn try_restart(&mut self) -> Result<(), ExitStatus> {
+        self.spawn();
+        self.ready_or_ended(START_TIMEOUT).await
+    }
+
     pub async fn wait_until_ready(&mut self, within: Duration) {
+        if let Err(status) = self.ready_or_ended(within).await {
+            panic!("the server ended with {status}:\n{}", self.log_tail());
+        }
+    }
+
+    async fn ready_or_ended(&mut self, within: Duration) -> Result<(), ExitStatus> {
         let url = format!("{}/_cairn/health/ready", self.url());
         let deadline = Instant::now() + within;
         loop {
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().expect("a child")) {
-                panic!("the server ended with {status}:\n{}", self.log_tail());
+                self.child = None;
+                return Err(status);
             }
             if responds_ok(&url).await {
-                return;
+                return Ok(());
             }
             assert!(Instant::now() < deadline, "not ready within {within:?}:\n{}", self.log_tail());
             tokio::time::sleep(Duration::from_millis(20)).await;

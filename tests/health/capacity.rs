@@ -1,29 +1,53 @@
 //! Background work and commands leave clients the space that they need, and data moves away from full disks.
 
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{BUCKET, MIB, by_votes, count_unreadable, fill, has_problem, put_all, start_on_small_disks, unplug};
 use crate::full::take_space;
 use crate::harness::{LoopDisk, Server, body, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
+/// Background work that has stored nothing for this long has paused.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+
+/// Waits until the number of pieces on the disks has stopped changing.
+async fn wait_until_moves_stop(server: &Server) {
+    let (deadline, mut pieces, mut since) = (Instant::now() + TIMEOUT, None, Instant::now());
+    while since.elapsed() < QUIET_PERIOD {
+        assert!(Instant::now() < deadline, "pieces are still moving after {TIMEOUT:?}");
+        let now = Some(server.metric("cairn_chunk_chunks", "").await);
+        if now != pieces {
+            (pieces, since) = (now, Instant::now());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_rebuild_that_does_not_fit_pauses_and_clients_go_on_writing() {
     let Some((server, _volumes)) = start_on_small_disks(&[256; 4], &["--out-after", "2s"]).await else { return };
-    put_all(&server.s3(), 0..240, MIB).await;
     let lost = by_votes(&server).await[0];
-    let refusal = server.admin(&["disk", "drain", &server.disk_id(lost)]).await.expect_err("the drain is refused");
-    assert!(refusal.contains("of space is missing"), "{refusal}");
+    put_all(&server.s3(), 0..220, MIB).await;
     unplug(&server, lost);
+    server.status_when("the disk is out", |status| status["disks"].to_string().contains(r#""state":"out""#)).await;
+    wait_until_moves_stop(&server).await;
+    put_all(&server.s3(), 220..225, MIB).await;
     server
-        .status_when("the rebuild pauses", |status| status["problems"].to_string().contains("No more data is moved"))
+        .status_when("the pause is reported", |status| status["problems"].to_string().contains("No more data is moved"))
         .await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    put_all(&server.s3(), 240..245, MIB).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_drain_that_does_not_fit_is_refused() {
+    let Some((server, _volumes)) = start_on_small_disks(&[256; 4], &[]).await else { return };
+    let disk = server.disk_id(by_votes(&server).await[0]);
+    put_all(&server.s3(), 0..220, MIB).await;
+    let refusal = server.admin(&["disk", "drain", &disk]).await.expect_err("the drain is refused");
+    assert!(refusal.contains("of space is missing"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,14 +56,18 @@ async fn in_full_a_conversion_that_does_not_fit_is_refused_and_a_forced_one_can_
     let Some((server, _volumes)) = start_on_small_disks(&[160; 6], &arguments).await else { return };
     put_all(&server.s3(), 0..280, MIB).await;
     server.settled().await;
-    let refusal = server.admin(&["config", "set", "redundancy", "copies"]).await.expect_err("it is refused");
-    assert!(refusal.contains("of space is missing") && refusal.contains("--force"), "{refusal}");
-    server.admin(&["config", "set", "redundancy", "copies", "--force"]).await.expect("it starts");
-    server.status_when("the conversion pauses", |status| has_problem(status, "work-blocked")).await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let unforced = server.admin(&["config", "set", "redundancy", "copies"]).await;
+    if unforced.is_err() {
+        server.admin(&["config", "set", "redundancy", "copies", "--force"]).await.expect("it starts");
+    }
+    wait_until_moves_stop(&server).await;
     put_all(&server.s3(), 280..283, MIB).await;
+    server.status_when("the pause is reported", |status| has_problem(status, "work-blocked")).await;
     server.admin(&["config", "set", "redundancy", "4+2"]).await.expect("it is undone");
     server.wait_until_healthy_with(6 * 283, TIMEOUT).await;
+    let refusal = unforced.expect_err("it is refused without --force");
+    assert!(refusal.contains("of space is missing") && refusal.contains("--force"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,8 +76,9 @@ async fn in_full_voters_move_from_disks_full_of_small_objects_to_new_ones() {
     let s3 = server.s3();
     let put =
         async |key: u64| s3.try_put(BUCKET, &key.to_string(), body(key, 16_000)).await.is_ok_and(|it| it.is_success());
+    let put_16 = async |first: u64| !futures::future::join_all((first..first + 16).map(&put)).await.contains(&false);
     let mut stored = 0;
-    while !futures::future::join_all((stored..stored + 16).map(&put)).await.contains(&false) {
+    while put_16(stored).await {
         stored += 16;
     }
     server.terminate().await;
@@ -57,13 +86,16 @@ async fn in_full_voters_move_from_disks_full_of_small_objects_to_new_ones() {
         server.add_disk(name);
     }
     server.restart().await;
+    for first in (stored..2 * stored).step_by(16) {
+        eventually("uploads succeed again", TIMEOUT, || put_16(first)).await;
+    }
     let old = [0, 1, 2].map(|index| server.disk_id(index));
     server
         .status_when("the voters have moved", |status| {
             !old.iter().any(|disk| status["groups"][1].to_string().contains(disk))
         })
         .await;
-    put_all(&s3, stored..2 * stored, 16_000).await;
+    put_all(&s3, 2 * stored..2 * stored + 100, 16_000).await;
     assert_eq!(count_unreadable(&s3, 0..100, 16_000).await, 0);
 }
 
@@ -82,8 +114,9 @@ async fn in_full_chunks_that_fall_back_to_copies_keep_no_shards() {
     let arguments = ["--redundancy", "4+2", "--failures", "2"];
     let Some((server, volumes)) = start_on_small_disks(&[128; 6], &arguments).await else { return };
     fill(&server, &volumes[by_votes(&server).await[0]].0.join("filler")).await;
+
     put_all(&server.s3(), 0..20, MIB).await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    wait_until_moves_stop(&server).await;
     // The first write learns that the disk is full.
     let pieces = server.metric("cairn_chunk_chunks", "").await;
     assert!((60.0..=68.0).contains(&pieces), "{pieces} pieces");
@@ -132,10 +165,23 @@ async fn in_full_deleting_nine_in_ten_objects_frees_their_space_on_each_file_sys
     }
 }
 
+/// Starts a server with four objects on an image, and returns it with empty files for [`fill_completely`].
+async fn start_with_fillers(file_system: &str) -> Option<(Server, LoopDisk, Vec<PathBuf>)> {
+    let (server, volume) = start_on_image(file_system, &["--reserve", "128MiB"]).await?;
+    put_all(&server.s3(), 0..4, MIB).await;
+    // XFS creates no file once it is full.
+    let fillers: Vec<PathBuf> = (0..16).map(|number| volume.path.join(format!("filler{number}"))).collect();
+    fillers.iter().for_each(|path| fs::write(path, []).expect("an empty file"));
+    Some((server, volume, fillers))
+}
+
 /// Takes all free space again and again, as a program does that writes until it fails.
 async fn fill_completely(files: &[PathBuf]) {
     for file in files {
         take_space(file, 0);
+        // Preallocation leaves the last few blocks.
+        let mut file = fs::File::options().append(true).open(file).expect("the filler");
+        while file.write_all(&[0; 1024]).is_ok() {}
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
@@ -143,12 +189,8 @@ async fn fill_completely(files: &[PathBuf]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_another_program_fills_takes_deletes_and_starts_again() {
     for file_system in cairn_storage_testing::scaled(&["ext4"][..], &["ext4", "xfs"]) {
-        let Some((mut server, volume)) = start_on_image(file_system, &["--reserve", "128MiB"]).await else { continue };
+        let Some((mut server, _volume, fillers)) = start_with_fillers(file_system).await else { continue };
         let s3 = server.s3();
-        put_all(&s3, 0..4, MIB).await;
-        // XFS creates no file once it is full.
-        let fillers: Vec<PathBuf> = (0..16).map(|number| volume.path.join(format!("filler{number}"))).collect();
-        fillers.iter().for_each(|path| fs::write(path, []).expect("an empty file"));
         fill_completely(&fillers[..8]).await;
         s3.delete(BUCKET, "0").await;
         server.kill();
@@ -157,4 +199,15 @@ async fn a_disk_that_another_program_fills_takes_deletes_and_starts_again() {
         assert_eq!(count_unreadable(&s3, 1..4, MIB).await, 0);
         s3.delete(BUCKET, "1").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_server_that_was_killed_on_a_filled_disk_starts_and_serves_reads() {
+    let Some((mut server, _volume, fillers)) = start_with_fillers("ext4").await else { return };
+    fill_completely(&fillers[..8]).await;
+
+    server.kill();
+    fill_completely(&fillers[8..]).await;
+    server.restart().await;
+    assert_eq!(count_unreadable(&server.s3(), 0..4, MIB).await, 0);
 }

@@ -52,8 +52,12 @@ async fn count_unreadable(s3: &S3, keys: std::ops::Range<u64>, len: usize) -> us
     unreadable
 }
 
+fn count_problems(status: &Value, kind: &str) -> usize {
+    status["problems"].as_array().into_iter().flatten().filter(|problem| problem["kind"] == kind).count()
+}
+
 fn has_problem(status: &Value, kind: &str) -> bool {
-    status["problems"].as_array().into_iter().flatten().any(|problem| problem["kind"] == kind)
+    count_problems(status, kind) > 0
 }
 
 /// Returns the indexes of the server's disks, those without a voter first.

@@ -1,6 +1,8 @@
 //! A removal loses no data unless the operator accepts that, and can be undone.
 
-use super::{MIB, by_votes, count_unreadable, has_problem, put_all, start, unplug};
+use super::{
+    MIB, by_votes, count_problems, count_unreadable, fill, has_problem, put_all, start, start_on_small_disks, unplug,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_loses_data_needs_consent_and_the_disk_can_be_taken_back() {
@@ -10,11 +12,10 @@ async fn a_removal_that_loses_data_needs_consent_and_the_disk_can_be_taken_back(
     let order = by_votes(&server).await;
     let running = server.disk_id(order[2]);
     order[..2].iter().for_each(|index| unplug(&server, *index));
-    server
-        .status_when("two disks are down", |status| status["problems"].to_string().matches("disk-down").count() == 2)
-        .await;
+    server.status_when("two disks are down", |status| count_problems(status, "disk-down") == 2).await;
 
-    let refusal = server.admin(&["disk", "remove", &running, "--force"]).await.expect_err("it is refused");
+    let forced = server.admin(&["disk", "remove", &running, "--force"]).await;
+    let refusal = forced.expect_err("a removal that makes every object unreadable is refused");
     assert!(refusal.contains("3 chunks cannot be read") && refusal.contains("--accept-data-loss"), "{refusal}");
     assert_eq!(count_unreadable(&s3, 0..3, MIB).await, 0);
 
@@ -37,6 +38,18 @@ async fn a_removal_that_would_stop_a_metadata_group_is_refused() {
     server
         .status_when("a disk is down", |status| has_problem(status, "disk-down") && status["health"] == "degraded")
         .await;
-    let refusal = server.admin(&["disk", "remove", &running, "--accept-data-loss"]).await.expect_err("it is refused");
-    assert!(refusal.contains("no majority"), "{refusal}");
+    for flag in ["--force", "--accept-data-loss"] {
+        let refusal = server.admin(&["disk", "remove", &running, flag]).await.expect_err("it is refused");
+        assert!(refusal.contains("no majority"), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_would_leave_too_few_disks_with_space_is_refused() {
+    let Some((server, volumes)) = start_on_small_disks(&[128; 3], &[]).await else { return };
+    server.settled().await;
+    fill(&server, &volumes[0].0.join("filler")).await;
+    let removal = server.admin(&["disk", "remove", &server.disk_id(1), "--force"]).await;
+    put_all(&server.s3(), 0..3, MIB).await;
+    assert!(removal.expect_err("it is refused").contains("uploads would fail"));
 }

@@ -3,8 +3,20 @@
 use std::fs;
 use std::time::Duration;
 
-use super::{BUCKET, MIB, by_votes, count_unreadable, fill, has_problem, put_all, start, start_on_small_disks, unplug};
-use crate::harness::{eventually, segments};
+use serde_json::Value;
+
+use super::{
+    BUCKET, MIB, by_votes, count_problems, count_unreadable, fill, has_problem, put_all, start, start_on_small_disks,
+    unplug,
+};
+use crate::harness::{Server, eventually, segments};
+
+/// Checks that the status counts `lost` chunks, and does not report a healthy cluster before that.
+async fn assert_reported_as_lost(server: &Server, lost: usize) {
+    let is_decided = |status: &Value| status["lost_chunks"] == lost || status["health"] == "healthy";
+    let status = server.status_when("the loss is counted", is_decided).await;
+    assert_eq!([&status["health"], &status["condition"]], ["degraded", "data-lost"], "{lost} objects are unreadable");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_that_lack_a_shard_on_a_full_disk_lower_the_tolerance() {
@@ -14,9 +26,7 @@ async fn chunks_that_lack_a_shard_on_a_full_disk_lower_the_tolerance() {
     fill(&server, &full.join("filler")).await;
     put_all(&server.s3(), 0..5, MIB).await;
     let report = server.admin(&["status"]).await.expect("a status");
-    // Once the disks have listed the incomplete chunks themselves, the status cannot tell whether all are queued.
-    assert!(report.contains("any 1 disk") || report.contains("Tolerance: unknown"), "{report}");
-    assert!(!report.contains("any 2 disks"), "{report}");
+    assert!(report.contains("any 1 disk") && !report.contains("any 2 disks"), "{report}");
     assert!(report.contains("5 chunks have too few") && report.contains("left to clients"), "{report}");
     assert!(!report.contains("No action needed") && !report.contains("Converting"), "{report}");
     fs::remove_file(full.join("filler")).expect("the filler is removed");
@@ -29,9 +39,12 @@ async fn in_full_deleted_segments_lower_the_tolerance() {
     put_all(&server.s3(), 0..20, MIB).await;
     assert_eq!(server.settled().await["tolerance"]["disks"], 2);
     segments(&server.disks()[0]).into_iter().for_each(|path| fs::remove_file(path).expect("a segment is deleted"));
-    let status = server.status_when("the loss is seen", |status| has_problem(status, "segments-lost")).await;
-    let tolerance = &status["tolerance"];
-    assert!(tolerance["disks"] == 1 || tolerance["disks"] == 0 && tolerance["unknown"] == true, "{status:#}");
+    let status = server.status_when("the loss is seen", |status| status["health"] != "healthy").await;
+    assert_eq!(status["tolerance"]["disks"], 1, "{}", status["tolerance"]);
+    assert!(has_problem(&status, "segments-lost"), "{status:#}");
+    // Repair has completed one chunk and waits for its rate, and the disks list the others themselves.
+    let status = server.status_when("the disks have found the gaps", |status| status["misplaced"] != 0).await;
+    assert_eq!(status["tolerance"]["disks"], 1, "{status:#}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,9 +64,10 @@ async fn a_cluster_whose_data_cannot_be_read_is_unavailable_and_offers_no_remova
     let server = start(6, &["--redundancy", "4+2"]).await;
     put_all(&server.s3(), 0..2, MIB).await;
     by_votes(&server).await[..3].iter().for_each(|index| unplug(&server, *index));
-    let status = server.status_when("data is unavailable", |status| has_problem(status, "data-unavailable")).await;
+    let status = server.status_when("three disks are down", |status| count_problems(status, "disk-down") == 3).await;
     assert_eq!(count_unreadable(&server.s3(), 0..2, MIB).await, 2);
     assert!(status["health"] == "unavailable" && !status["problems"].to_string().contains("--force"), "{status:#}");
+    assert!(has_problem(&status, "data-unavailable"), "{status:#}");
     assert!(!status["tolerance"].to_string().contains("replace"), "{status:#}");
 }
 
@@ -69,8 +83,7 @@ async fn in_full_chunks_of_which_no_disk_has_a_copy_are_reported_as_lost() {
     server.restart().await;
     let lost = count_unreadable(&server.s3(), 0..200, 20_000).await;
     assert!(lost > 0);
-    let status = server.status_when("the loss is counted", |status| status["lost_chunks"] == lost).await;
-    assert_eq!([&status["health"], &status["condition"]], ["degraded", "data-lost"]);
+    assert_reported_as_lost(&server, lost).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,12 +100,17 @@ async fn chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_
     server.restart().await;
     let lost = count_unreadable(&s3, 0..150, 20_000).await;
     assert!(lost > 0);
-    server.status_when("data is unavailable", |status| has_problem(status, "data-unavailable")).await;
+    let is_down = |status: &Value| status["disks"].to_string().matches(r#""up":false"#).count() == 3;
+    let before = server.status_when("the old disks are down", is_down).await;
+    let mut refusals = 0;
     for disk in &dead {
-        server.admin(&["disk", "remove", disk, "--accept-data-loss"]).await.expect("the disk is given up");
+        if server.admin(&["disk", "remove", disk, "--force"]).await.is_err() {
+            refusals += 1;
+            server.admin(&["disk", "remove", disk, "--accept-data-loss"]).await.expect("the disk is given up");
+        }
     }
-    let status = server.status_when("the loss is counted", |status| status["lost_chunks"] == lost).await;
-    assert_eq!([&status["health"], &status["condition"]], ["degraded", "data-lost"]);
+    assert_reported_as_lost(&server, lost).await;
+    assert!(refusals > 0 && has_problem(&before, "data-unavailable"), "{refusals} refusals after {before:#}");
     for key in 0..150 {
         s3.delete(BUCKET, &key.to_string()).await;
     }

@@ -31,34 +31,45 @@ fn offset_of(log: &[u8], key: u64) -> usize {
 
 /// Checks that the server refuses to start and names the way out, then takes that way. Returns what `recover` printed.
 async fn recover(server: &mut Server) -> String {
-    server.spawn();
-    let ended = tokio::time::timeout(std::time::Duration::from_secs(30), server.ended()).await;
-    assert!(!ended.expect("the server does not start without acknowledged writes").success());
-    assert!(server.log_tail().contains("cairn recover"), "{}", server.log_tail());
+    let Err(exit) = server.try_restart().await else {
+        let missing = count_unreadable(&server.s3(), 0..OBJECTS, LEN).await;
+        panic!("the server started, and {missing} acknowledged objects are missing");
+    };
+    assert!(!exit.success());
+    let log = server.log_tail();
     let output = cairn().arg("recover").args(server.disks()).arg("--yes").output().expect("it runs");
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{printed}");
+    assert!(log.contains("cairn recover"), "{log}");
     server.restart().await;
     printed
 }
 
+/// Flips a bit at the chosen offset of a database file, and checks that `recover` corrects it and keeps the original.
+async fn assert_flipped_bit_is_corrected(name: &str, offset: fn(&[u8]) -> usize) {
+    let (mut server, file) = killed(name).await;
+    let mut bytes = fs::read(&file).expect("the file is read");
+    let at = offset(&bytes);
+    bytes[at] ^= 4;
+    fs::write(&file, &bytes).expect("the file is written");
+    let printed = recover(&mut server).await;
+    assert_eq!(count_unreadable(&server.s3(), 0..OBJECTS, LEN).await, 0);
+    assert!(
+        printed.contains(&format!("offset {at} of")) && printed.contains("No acknowledged write is lost"),
+        "{printed}"
+    );
+    let kept = server.disks()[0].join("meta.damaged.1/db").join(file.file_name().expect("a name"));
+    assert!(fs::read(kept).expect("the original is kept") == bytes);
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_the_log_or_the_manifest_is_corrected_and_the_original_is_kept() {
-    for name in [".log", "MANIFEST"] {
-        let (mut server, file) = killed(name).await;
-        let mut bytes = fs::read(&file).expect("the file is read");
-        let at = if name == ".log" { offset_of(&bytes, OBJECTS / 2) } else { bytes.len() / 2 };
-        bytes[at] ^= 4;
-        fs::write(&file, &bytes).expect("the file is written");
-        let printed = recover(&mut server).await;
-        assert!(
-            printed.contains(&format!("offset {at} of")) && printed.contains("No acknowledged write is lost"),
-            "{printed}"
-        );
-        assert_eq!(count_unreadable(&server.s3(), 0..OBJECTS, LEN).await, 0);
-        let kept = server.disks()[0].join("meta.damaged.1/db").join(file.file_name().expect("a name"));
-        assert!(fs::read(kept).expect("the original is kept") == bytes);
-    }
+async fn a_flipped_bit_in_the_log_is_corrected_and_the_original_is_kept() {
+    assert_flipped_bit_is_corrected(".log", |log| offset_of(log, OBJECTS / 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_in_the_manifest_is_corrected_and_the_original_is_kept() {
+    assert_flipped_bit_is_corrected("MANIFEST", |manifest| manifest.len() / 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
