@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811
 
+import concurrent.futures
 import datetime
 import json
 import os
@@ -12,6 +13,7 @@ import pytest
 from conftest import BINARY, Keys, Process, Service, free_port
 from expect import error
 from own_client import Proxy
+from test_faults import admin
 from test_secrets import Store, store  # noqa: F401
 from tools import eventually, run
 
@@ -78,6 +80,16 @@ def test_gc_status_has_every_disk(cairn):
     shown = cairn("gc", "status")
     disks = cairn("disk", "list", "--json")
     assert len(disks) == 3 and all(disk["id"] in shown for disk in disks)
+
+
+def test_concurrent_changes_of_the_cluster_map_all_succeed(store):
+    service = store.start()
+    disk = store.cairn(service, "disk", "list")[0]["id"]
+    routes = [f"POST config/out-after?ms={700_000 + number}" for number in range(24)]
+    routes += [f"POST disks/{disk}/drain?force", f"POST disks/{disk}/undrain"] * 4
+    with concurrent.futures.ThreadPoolExecutor(len(routes)) as pool:
+        responses = pool.map(lambda route: admin(service.url, service.keys, route), routes)
+    assert [response.text for response in responses if not response.ok] == []
 
 
 def test_nodes_and_disks_are_undrained_and_a_drained_disk_is_removed(store):

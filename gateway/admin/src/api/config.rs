@@ -10,7 +10,7 @@
 //! `POST .../config/dedup`, `.../average-chunk` and `.../compression` with `?value=` change the default storage rule,
 //! which the JSON has as `"dedup"`, `"average_chunk"` (in bytes) and `"compression"`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
@@ -22,8 +22,9 @@ use serde_json::{Value, json};
 
 use super::storage_rules;
 
-/// The maximum number of attempts to change the cluster map when concurrent changes conflict.
-pub const ATTEMPTS: usize = 5;
+/// How long a change of the cluster map is retried while others get ahead of it. During a move the cluster itself
+/// changes the map many times a second.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for sending a changed grace time (how soon deleted data is collected) to a Raft group. After a timeout, the
 /// group's leader applies the setting later.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,13 +81,24 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
     Ok(render(gateway, pass, &map, &pressure).await)
 }
 
+/// Yields once for each attempt to change the cluster map. The time counts from the end of the first attempt.
+pub(super) fn attempts() -> impl Iterator<Item = ()> {
+    let mut first_conflict = None;
+    let is_in_time = move || first_conflict.get_or_insert_with(Instant::now).elapsed() < CONFLICT_TIMEOUT;
+    std::iter::once(()).chain(std::iter::repeat_with(is_in_time).take_while(|in_time| *in_time).map(drop))
+}
+
+pub(super) fn too_many_conflicts() -> S3Error {
+    S3Error::with(Code::OperationAborted, "The cluster map kept changing, so nothing was done. Try again.")
+}
+
 /// Applies `change` to the newest cluster map, and returns the committed result.
 async fn change_map(
     gateway: &Gateway,
     pass: Pass,
     change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
 ) -> Result<Box<ClusterMap>, S3Error> {
-    for _ in 0..ATTEMPTS {
+    for () in attempts() {
         let mut map = newest(gateway, pass).await?;
         change(&mut map)?;
         match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map }).await? {
@@ -95,7 +107,7 @@ async fn change_map(
             _ => return Err(unexpected("ReplaceMap")),
         }
     }
-    Err(Code::OperationAborted.into())
+    Err(too_many_conflicts())
 }
 
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.

@@ -56,7 +56,7 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, mode: M
     let setting = parse(name, value).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
     client.level().require(Level::V3, &format!("The setting {name}")).map_err(|error| refused(format!("{error}.")))?;
     let pressure = config::pressure(gateway, pass).await?;
-    for _ in 0..config::ATTEMPTS {
+    for () in config::attempts() {
         let map = config::newest(gateway, pass).await?;
         let new = changed(&map, setting).map_err(refused)?;
         let (object_bytes, spaces) = (object_bytes(client, &map).await?, capacity::spaces(client, &map).await?);

@@ -15,11 +15,8 @@ use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, NodeI
 use futures::future::BoxFuture;
 
 use self::removal::Loss;
-use super::capacity;
 use super::health::status;
-
-/// The maximum number of attempts to change the cluster map when concurrent changes conflict.
-const ATTEMPTS: usize = 5;
+use super::{capacity, config};
 
 /// A change to the state of disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +46,7 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
     let client = gateway.client(pass);
     // The disks as they were checked, with the result. The placement tables may change faster than a check runs.
     let mut checked = None;
-    for _ in 0..ATTEMPTS {
+    for () in config::attempts() {
         let Answer::Map(Some(map)) = gateway.root_query(pass, Query::Map).await.map_err(explain_outage)? else {
             return Err(unexpected("Map"));
         };
@@ -87,7 +84,7 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
             _ => return Err(unexpected("ReplaceMap")),
         }
     }
-    Err(Code::OperationAborted.into())
+    Err(config::too_many_conflicts())
 }
 
 fn explain_outage(error: S3Error) -> S3Error {
