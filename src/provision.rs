@@ -4,7 +4,6 @@
 //! and audited like any others, and do not depend on the listening address or on TLS.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,10 +12,9 @@ use cairn_cli_admin::declare::{Client, Converged, Declared, MAX_RESPONSE_LEN, ST
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::middleware::Service;
 use cairn_gateway::origin::Peer;
-use cairn_gateway::server::{Hooks, Limits};
+use cairn_gateway::server::Hooks;
 use cairn_storage::cluster::RootCredentials;
 use cairn_storage::cluster::identity::{self, Found};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 
@@ -54,11 +52,10 @@ impl Provisioning {
             "--apply and --bucket need the root user's keys, which this process does not know: \
              set CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY",
         )?;
-        let hooks =
-            Hooks { ready: Arc::new(|| async { true }.boxed()), metrics: None, limits: Limits::default(), tls: None };
+        let hooks = Hooks::default();
         let transport = InProcess(Service::new(gateway.clone(), hooks));
         let keys = (root.access_key.as_str(), root.secret_key.as_str());
-        let client = Client::at_startup(Box::new(transport), keys, &gateway.settings().region);
+        let client = Client::at_startup(Box::new(transport), keys, &gateway.settings().region)?;
         let changes = converge(&client, &self.0, |change| {
             tracing::info!(setting = change.setting, change = change.description, "applied a declared change");
         });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use cairn_gateway::gateway::Gateway;
 use cairn_storage::client::Client;
 use cairn_storage::cluster::diagnosis::Problem;
-use cairn_storage::meta::{Answer, Query};
+use cairn_storage::meta::queries;
 use cairn_storage::node::Node;
 use cairn_storage::types::ROOT_GROUP;
 
@@ -20,12 +20,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// requires a majority. A single-node cluster must also not be at the address of another cluster's member, which would
 /// mean that it was formed by accident.
 pub async fn can_serve(client: &Client) -> bool {
-    if !matches!(client.query(ROOT_GROUP, Query::Map).await, Ok(Answer::Map(Some(_)))) {
+    if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_))) {
         return false;
     }
     let map = client.map();
-    let queries = map.metadata_groups().map(|group| client.query(group, Query::Statistics));
-    if !futures::future::join_all(queries).await.iter().all(|response| matches!(response, Ok(Answer::Statistics(_)))) {
+    let queries = map.metadata_groups().map(|group| client.read(group, queries::Statistics {}));
+    if !futures::future::join_all(queries).await.iter().all(Result::is_ok) {
         return false;
     }
     map.nodes.len() > 1 || client.reports().await.iter().all(|report| report.conflict.is_none())

@@ -120,13 +120,13 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     // Loading the users shows whether the master key is right. If possible, do that before the first health check.
     let was_ready = node.is_ready();
     if was_ready {
-        shutdown.unless(logs.forget_users()).await;
+        shutdown.unless(logs.refresh_users()).await;
     }
     let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
     let started = async {
         if !was_ready {
             readiness::wait_for_node(&node).await;
-            logs.forget_users().await;
+            logs.refresh_users().await;
         }
         readiness::wait_for_master_key(&logs).await;
         let (root, _) = node.root_credentials();
@@ -240,7 +240,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     if let Some(root) = &root {
         gateway.set_status_credentials(root)?;
     }
-    shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.forget_users())).await;
+    shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.refresh_users())).await;
     match gateway.master_key_problem() {
         Some(problem) => println!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
         None => println!("Cairn's gateway serves S3 at {}.", endpoints.s3),
@@ -250,7 +250,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let started = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
-            logs.forget_users().await;
+            logs.refresh_users().await;
             readiness::wait_for_master_key(&logs).await;
         }
         if let Some(provisioning) = &provisioning {
@@ -356,7 +356,7 @@ fn build_gateway(
     }
     // Load the users early, to learn before the first request whether their secrets can be decrypted.
     let known = gateway.clone();
-    tokio::spawn(async move { known.forget_users().await });
+    tokio::spawn(async move { known.refresh_users().await });
     tokio::spawn(cairn_gateway::inventory::run(gateway.clone(), settings.lifecycle_day));
     tokio::spawn(cairn_gateway::admin::export_metrics(gateway.clone(), client.clone()));
     Ok((gateway.clone(), Sender::start(gateway, client, links)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use crate::harness::{S3, Server, body, cairn, eventually};
+use crate::harness::{S3, Server, body, eventually};
 
 const BUCKET: &str = "small";
 const OBJECTS: u64 = 450;
@@ -70,13 +70,6 @@ pub fn flip_record(disk: &Path, number: u64) {
     flip(disk, "sst", &key(number).as_bytes()[40..72]);
 }
 
-async fn run(server: &Server, arguments: &[&str]) -> (i32, String) {
-    let mut command = cairn();
-    command.args(arguments).args(["--endpoint", &server.url()]);
-    let output = tokio::process::Command::from(command).output().await.expect("it runs");
-    (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
 /// A server whose objects are in table and blob files, and not in its cache.
 async fn filled(disks: usize) -> Server {
     let mut server = Server::start(disks, &["--metadata-groups", "1"]).await;
@@ -88,8 +81,8 @@ async fn filled(disks: usize) -> Server {
 async fn wait_until_repaired(server: &Server, rebuilds: f64) {
     let is_rebuilt = async || server.metric("cairn_meta_rebuilds_total", "").await >= rebuilds;
     eventually("the damaged disks are rebuilt", TIMEOUT, is_rebuilt).await;
-    eventually("fsck is clean", TIMEOUT, async || run(server, &["fsck", "--verify"]).await.0 == 0).await;
-    eventually("all is healthy", TIMEOUT, async || run(server, &["status"]).await.1.contains("is healthy")).await;
+    eventually("fsck is clean", TIMEOUT, async || server.run(&["fsck", "--verify"]).await.0 == 0).await;
+    eventually("all is healthy", TIMEOUT, async || server.run(&["status"]).await.1.contains("is healthy")).await;
     for disk in server.disks() {
         assert!(!disk.join("meta/damaged").exists() && !disk.join("meta.lost").exists(), "{}", disk.display());
     }
@@ -102,15 +95,14 @@ async fn damage_on_every_disk_is_found_by_fsck_and_repaired_from_the_others() {
     // Cached blocks must not hide what is on the disks.
     assert_readable(&server.s3(), &[]).await;
     let voters = async |server: &Server| {
-        let status: serde_json::Value =
-            serde_json::from_str(&run(server, &["status", "--json"]).await.1).expect("JSON");
+        let status: serde_json::Value = serde_json::from_str(&server.run(&["status", "--json"]).await.1).expect("JSON");
         status["groups"][1]["voters"].clone()
     };
     let before = voters(&server).await;
     for (disk, number) in server.disks().iter().zip([10, 220, 430]) {
         flip_body(disk, number);
     }
-    let (code, report) = run(&server, &["fsck", "--verify"]).await;
+    let (code, report) = server.run(&["fsck", "--verify"]).await;
     assert!(
         code == 1 && report.contains("metadata") && report.contains(&format!("s3://small/{}", key(10))),
         "{report}"
@@ -131,7 +123,7 @@ async fn in_full_damaged_bodies_records_and_logs_on_every_disk_fail_no_object() 
     }
     server.restart().await;
     assert_readable(&server.s3(), &[]).await;
-    assert_eq!(run(&server, &["scrub", "start"]).await.0, 0);
+    assert_eq!(server.run(&["scrub", "start"]).await.0, 0);
     wait_until_repaired(&server, 6.0).await;
     assert_eq!(server.s3().list(BUCKET).await, (0..OBJECTS).map(key).collect::<Vec<_>>());
 }
@@ -157,11 +149,11 @@ async fn with_one_directory_only_the_damaged_object_fails() {
     server.restart().await;
     let (s3, disk) = (server.s3(), server.disks()[0].display().to_string());
     eventually("status names the damage", TIMEOUT, async || {
-        let status = run(&server, &["status"]).await.1;
+        let status = server.run(&["status"]).await.1;
         ["is degraded", "damaged", &disk, "only copy", "cairn fsck --verify"].iter().all(|part| status.contains(part))
     })
     .await;
-    let (code, report) = run(&server, &["fsck", "--verify"]).await;
+    let (code, report) = server.run(&["fsck", "--verify"]).await;
     assert!(code == 1 && report.contains(&format!("s3:/{path}")), "{report}");
     s3.put(BUCKET, &key(7), body(7, LENGTH)).await;
     wait_until_repaired(&server, 0.0).await;

@@ -15,10 +15,8 @@ const ARGUMENTS: &[&str] = &["--metadata-groups", "1"];
 
 /// Runs the binary. Returns whether it succeeded, and all its output.
 pub async fn run(arguments: &[&str]) -> (bool, String) {
-    let mut command = cairn();
-    command.args(arguments);
-    let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it ends").expect("it runs");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let (code, text) = crate::harness::admin::run(arguments).await;
+    (code == 0, text)
 }
 
 /// Waits until the output of `cairn status` has all `parts`, and returns it.

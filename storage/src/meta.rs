@@ -1,7 +1,8 @@
 //! The metadata state machine, with its commands, queries and records.
 
 pub use cairn_storage_api::meta::{
-    Answer, Batch, Command, Envelope, Outcome, Query, Rejection, RootCommand, Scope, notification, query,
+    Answer, Batch, Command, Envelope, Outcome, Query, Rejection, RootCommand, Scope, TypedCommand, TypedQuery,
+    commands, notification, queries, query,
 };
 pub use cairn_storage_meta::*;
 

@@ -255,11 +255,7 @@ impl Cluster {
 
     /// Runs an admin command and returns its exit code and combined output.
     pub async fn run(&self, arguments: &[&str]) -> (i32, String) {
-        let mut command = cairn();
-        command.args(arguments).args(["--endpoint", &self.url()]);
-        let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it ends").expect("it runs");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&said).into_owned())
+        crate::harness::admin::run(&[arguments, &["--endpoint", &self.url()]].concat()).await
     }
 
     /// Runs an admin command and returns its stdout on success or its stderr on failure.

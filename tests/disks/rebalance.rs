@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 
-use crate::harness::{Server, body, cairn, eventually};
+use crate::harness::{Server, body, eventually};
 
 const CHUNK_LEN: usize = 20 << 10;
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -16,13 +16,6 @@ fn disk_id(directory: &Path) -> String {
     let identity = fs::read(directory.join("cairn.json")).expect("an identity");
     let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
     identity["disk"].as_str().expect("the disk's id").to_owned()
-}
-
-async fn succeeds(server: &Server, arguments: &[&str]) -> bool {
-    let mut command = cairn();
-    command.args(arguments).args(["--endpoint", &server.url()]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await;
-    output.expect("it ends").expect("it runs").status.success()
 }
 
 /// Waits until a move of at least `minimum` copies has ended, and checks its cost since the server started. A
@@ -47,7 +40,7 @@ async fn check_move(server: &Server, what: &str, chunks: u64, minimum: f64, new_
 async fn add_and_lose_a_disk(chunks: u64) {
     let mut server = Server::start(12, &[]).await;
     // Space pressure causes a scan when it begins, and depends on the machine's free space.
-    assert!(succeeds(&server, &["config", "set", "gc-pressure", "off"]).await);
+    assert!(server.admin(&["config", "set", "gc-pressure", "off"]).await.is_ok());
     let s3 = &server.s3();
     s3.create_bucket("small").await;
     let put = |seed: u64| async move { s3.put("small", &seed.to_string(), body(seed, CHUNK_LEN)).await };
@@ -72,7 +65,7 @@ async fn add_and_lose_a_disk(chunks: u64) {
     assert!(server.terminate().await.success());
     server.destroy_disk(&lost);
     server.restart().await;
-    let remove = async || succeeds(&server, &["disk", "remove", &id, "--force"]).await;
+    let remove = async || server.admin(&["disk", "remove", &id, "--force"]).await.is_ok();
     eventually("the lost disk is removed", DEADLINE, remove).await;
     check_move(&server, "losing a disk", chunks, minimum, 0.0).await;
 

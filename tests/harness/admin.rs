@@ -8,14 +8,22 @@ use super::{Server, cairn};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Runs the binary, and returns its exit code and all its output.
+pub async fn run(arguments: &[&str]) -> (i32, String) {
+    let output = tokio::process::Command::from(cairn()).args(arguments).output().await.expect("it runs");
+    (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
 impl Server {
+    /// Runs an admin command, and returns its exit code and all its output.
+    pub async fn run(&self, arguments: &[&str]) -> (i32, String) {
+        run(&[arguments, &["--endpoint", &self.url()]].concat()).await
+    }
+
     /// Runs an admin command, and returns its output or its error.
     pub async fn admin(&self, arguments: &[&str]) -> Result<String, String> {
-        let mut command = cairn();
-        command.args(arguments).args(["--endpoint", &self.url()]);
-        let output = tokio::task::spawn_blocking(move || command.output()).await.expect("it ends").expect("it runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.success() { Ok(text) } else { Err(text) }
+        let (code, text) = self.run(arguments).await;
+        if code == 0 { Ok(text) } else { Err(text) }
     }
 
     pub async fn status(&self) -> Value {

@@ -1,6 +1,6 @@
 //! Starts, kills and restarts real `cairn` processes in a temporary directory, and talks S3 to them.
 
-mod admin;
+pub mod admin;
 mod disks;
 mod ports;
 pub mod s3;

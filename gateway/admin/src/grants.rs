@@ -1,21 +1,11 @@
 //! Grants API: bucket owners give users access to individual object keys. It is a JSON API under `/_cairn/grants`,
 //! signed like the admin API, and requires permission to read and change the bucket's policy.
-//!
-//! - `PUT /_cairn/grants/BUCKET` with `{"user", "key", "right", "until"}` creates a grant, replacing the user's grant
-//!   for exactly that key. `right` is `read` or `write`; `until` is an optional RFC 3339 time. A key that ends with `*`
-//!   matches all keys with that prefix.
-//! - `DELETE /_cairn/grants/BUCKET?user=NAME&key=KEY` revokes a grant and returns 204. `user` may be a user id.
-//! - `GET /_cairn/grants/BUCKET[?user=NAME][&key=KEY]` lists unexpired grants, optionally only those that cover `key`:
-//!   `{"grants": [{"bucket", "key", "right", "until", "user", "user_id"}], "next"}`. `user` is `null` for a deleted
-//!   user.
-//! - `GET /_cairn/grants[?after=BUCKET]...` lists the grants of the caller's buckets, or of all buckets if the caller
-//!   may list them all. Pass `next` as `after` to get the next page.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
-use axum::body::Body;
+use cairn_gateway_admin_types::identities::{self as shown, NewGrant};
 use cairn_gateway_core::audit::Subject;
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::bucket::grants::{Grant, Grants, Of, Right};
@@ -23,19 +13,19 @@ use cairn_gateway_core::gate::{self, Access, VisibleBuckets};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::gateway::document::Reservation;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::record::{DirectoryEntry, MAX_SETTING_LEN, Setting};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UserId, now_ms};
 use futures::future::BoxFuture;
-use http::{Method, Response, StatusCode};
+use http::Method;
 use rand::Rng;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use crate::api::{json_response, parse_expiry};
+use crate::api::parse_expiry;
+use crate::response::{json_response, no_content};
 
 /// The maximum number of buckets scanned per response.
 const BUCKETS_PER_PAGE: u32 = 100;
@@ -47,15 +37,6 @@ const GRANT_JSON_LEN: usize = 1_024;
 
 /// The maximum number of attempts to change a bucket's grants when concurrent changes conflict.
 const MAX_TRIES: usize = 10;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct GrantRequest {
-    user: String,
-    key: String,
-    right: Right,
-    until: Option<String>,
-}
 
 /// Handles a grants request for one bucket, or for all buckets if the request names none.
 #[inline(never)]
@@ -76,11 +57,11 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
     };
     match request.method {
         Method::GET => {
-            let (grants, _room) = ListFilter::of(gateway, &request).await?.list(gateway, &access).await?;
-            Ok(json_response(json!({ "grants": grants, "next": null })))
+            let (grants, _reservation) = ListFilter::of(gateway, &request).await?.list(gateway, &access).await?;
+            Ok(json_response(shown::Grants { grants, next: None }))
         }
         Method::PUT => {
-            let wanted: GrantRequest = {
+            let wanted: NewGrant = {
                 let document = request.read_document(gateway).await?;
                 serde_json::from_slice(&document).map_err(|_| {
                     let form =
@@ -89,10 +70,11 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
                 })?
             };
             request.trail.subject(Subject::User, &wanted.user);
-            let grant = Grant { right: wanted.right, until_ms: parse_expiry(wanted.until.as_deref())? };
+            let right = if wanted.right == shown::Right::Write { Right::Write } else { Right::Read };
+            let grant = Grant { right, until_ms: parse_expiry(wanted.until.as_deref())? };
             let user = find_user(gateway, &wanted.user, false).await?;
             change(gateway, &access, (user, &wanted.key), Some(grant)).await?;
-            Ok(json_response(grant_json(access.bucket(), (user, Of::named(&wanted.key), grant), Some(&wanted.user))))
+            Ok(json_response(render(access.bucket(), (user, Of::named(&wanted.key), grant), Some(&wanted.user))))
         }
         _ => {
             let of = |name| request.query.get(name).filter(|value| !value.is_empty());
@@ -102,16 +84,14 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
             request.trail.subject(Subject::User, user);
             let user = find_user(gateway, user, true).await?;
             change(gateway, &access, (user, key), None).await?;
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::NO_CONTENT;
-            Ok(response)
+            Ok(no_content())
         }
     }
 }
 
 /// Resolves a user name, bypassing the cache. With `may_be_id`, also accepts an id, even that of a deleted user.
 async fn find_user(gateway: &Gateway, name: &str, may_be_id: bool) -> Result<UserId, S3Error> {
-    gateway.forget_users().await;
+    gateway.refresh_users().await;
     if let Some((user, _)) = gateway.user_by_name(name).await? {
         return Ok(user.id);
     }
@@ -130,7 +110,7 @@ async fn change(
     if key.is_empty() || of.text().len() > MAX_KEY_LEN {
         return Err(S3Error::with(Code::InvalidArgument, "The object key must be 1 to 1024 bytes long."));
     }
-    let _room = gateway.documents().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
+    let _reservation = gateway.documents().reserve(access.caller().id, 2 * MAX_SETTING_LEN).await?;
     // Read the grants before the users. A grantee is always older than the grant, so a user missing then was deleted.
     let known = access.settings().await?;
     let gone = match gateway.gone(known.grants.iter().flat_map(Grants::users)).await {
@@ -176,7 +156,7 @@ struct ListFilter<'a> {
 impl<'a> ListFilter<'a> {
     async fn of(gateway: &Gateway, request: &'a Request) -> Result<Self, S3Error> {
         // Bypass the cache so that the response has current user names.
-        gateway.forget_users().await;
+        gateway.refresh_users().await;
         let of = |name| request.query.get(name).filter(|value| !value.is_empty());
         let user = match of("user") {
             Some(name) => Some(find_user(gateway, name, true).await?),
@@ -186,10 +166,10 @@ impl<'a> ListFilter<'a> {
     }
 
     /// Returns a bucket's matching grants and the memory reservation that covers them.
-    async fn list(&self, gateway: &Gateway, access: &Access) -> Result<(Vec<Value>, Reservation), S3Error> {
+    async fn list(&self, gateway: &Gateway, access: &Access) -> Result<(Vec<shown::Grant>, Reservation), S3Error> {
         let found = access.settings().await?;
         let grants = found.grants.as_ref().ok_or(Code::InternalError)?.list(now_ms(), self.user, self.of);
-        let room = gateway.documents().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
+        let reservation = gateway.documents().reserve(access.caller().id, grants.len() * GRANT_JSON_LEN).await?;
         let mut names = HashMap::new();
         for (user, ..) in &grants {
             if let Entry::Vacant(place) = names.entry(*user) {
@@ -197,43 +177,41 @@ impl<'a> ListFilter<'a> {
             }
         }
         let name = |user: &UserId| names.get(user)?.as_ref().map(|user| user.name.as_str());
-        Ok((grants.into_iter().map(|grant| grant_json(access.bucket(), grant, name(&grant.0))).collect(), room))
+        Ok((grants.into_iter().map(|grant| render(access.bucket(), grant, name(&grant.0))).collect(), reservation))
     }
 }
 
-fn grant_json(bucket: &str, (user, of, grant): (UserId, Of<'_>, Grant), name: Option<&str>) -> Value {
-    json!({
-        "bucket": bucket,
-        "key": of.to_string(),
-        "right": grant.right,
-        "until": grant.until_ms.map(iso_8601),
-        "user": name,
-        "user_id": user.to_string(),
-    })
+fn render(bucket: &str, (user, of, grant): (UserId, Of<'_>, Grant), name: Option<&str>) -> shown::Grant {
+    shown::Grant {
+        bucket: bucket.to_owned(),
+        key: of.to_string(),
+        right: if grant.right == Right::Write { shown::Right::Write } else { shown::Right::Read },
+        until: grant.until_ms.map(iso_8601),
+        user: name.map(str::to_owned),
+        user_id: user.to_string(),
+    }
 }
 
 /// Lists one page of grants across the caller's buckets, or across all buckets if the caller may list them all. Buckets
 /// whose policy the caller may not read are skipped.
 async fn list_all(gateway: &Gateway, request: &Request) -> Reply {
     let pass = gate::admit_to_buckets(gateway, request)?;
-    let asked = ListFilter::of(gateway, request).await?;
+    let filter = ListFilter::of(gateway, request).await?;
     let sees_all = matches!(VisibleBuckets::of(gateway, request)?, VisibleBuckets::All);
     let owner = (!sees_all).then_some(request.caller.id);
     let after = request.query.get("after").map(str::to_owned);
-    let query = Query::DirectoryList { owner, prefix: String::new(), after, limit: BUCKETS_PER_PAGE };
-    let Answer::DirectoryList { entries, mut more } = gateway.root_query(pass, query).await? else {
-        return Err(unexpected("DirectoryList"));
-    };
-    let (mut grants, mut rooms, mut last) = (Vec::new(), Vec::new(), None);
+    let query = queries::DirectoryList { owner, prefix: String::new(), after, limit: BUCKETS_PER_PAGE };
+    let Page { entries, mut more } = gateway.read_root(pass, query).await?;
+    let (mut grants, mut reservations, mut last) = (Vec::new(), Vec::new(), None);
     for DirectoryEntry { name, .. } in &entries {
         let listed = async {
             let access = gate::admit_to_grants(gateway, request, name).await?;
-            asked.list(gateway, &access).await
+            filter.list(gateway, &access).await
         };
         match listed.await {
-            Ok((listed, room)) => {
+            Ok((listed, reservation)) => {
                 grants.extend(listed);
-                rooms.push(room);
+                reservations.push(reservation);
             }
             Err(error) if matches!(error.code, Code::AccessDenied | Code::NoSuchBucket) => {}
             // An unfinished fork has no grants.
@@ -246,5 +224,5 @@ async fn list_all(gateway: &Gateway, request: &Request) -> Reply {
             break;
         }
     }
-    Ok(json_response(json!({ "grants": grants, "next": last.filter(|_| more) })))
+    Ok(json_response(shown::Grants { grants, next: last.filter(|_| more).cloned() }))
 }

@@ -3,11 +3,11 @@
 use cairn_gateway_core::gate::{Pass, is_key, is_key_of_trust};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_policy::{Kind, Policy, builtin};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_storage_api::meta::command::Holder;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{Entity, MAX_PATH_LEN};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Outcome, Rejection, RootCommand, queries};
 use cairn_storage_base::types::ROOT_GROUP;
 
 use crate::new_user::checked_user_name;
@@ -18,7 +18,7 @@ const MAX_NAME_LEN: usize = 128;
 /// Applies an identity change in the root group, then refreshes this gateway's user cache.
 pub(crate) async fn change(gateway: &Gateway, pass: Pass, command: RootCommand) -> Result<Outcome, S3Error> {
     let result = apply(gateway, pass, command).await;
-    gateway.forget_users().await;
+    gateway.refresh_users().await;
     result
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn apply_as(
 ) -> Result<Outcome, S3Error> {
     let (summary, is_key) = (describe(&command), matches!(command, RootCommand::RemoveKey { .. }));
     let limit_exceeded = cairn_gateway_protocol::limits::identity_limits(&command);
-    let result = gateway.client(pass).command(ROOT_GROUP, wrap(gateway.sealed(command)?)).await?;
+    let result = gateway.client(pass).submit(ROOT_GROUP, wrap(gateway.sealed(command)?)).await?;
     if result.is_ok() {
         tracing::info!(change = summary, "changed users or permissions");
     }
@@ -55,10 +55,7 @@ pub(crate) async fn apply_as(
         Rejection::InUse => Code::DeleteConflict.into(),
         Rejection::LimitExceeded => limit_exceeded,
         Rejection::Invalid => Code::InvalidArgument.into(),
-        rejection => {
-            tracing::error!(%rejection, "the root group rejected an identity change for an unexpected reason");
-            Code::InternalError.into()
-        }
+        rejection => unexpected_rejection(rejection),
     })
 }
 
@@ -171,10 +168,8 @@ pub(crate) fn validate_policy(text: &[u8], kind: Kind) -> Result<String, S3Error
 
 /// Reads the user table: all users and everything that determines their permissions.
 pub(crate) async fn table(gateway: &Gateway, pass: Pass) -> Result<UserTable, S3Error> {
-    match gateway.root_query(pass, Query::UserTable { known: u64::MAX }).await? {
-        Answer::UserTable { table: Some(table), .. } => Ok(*table),
-        _ => Err(unexpected("UserTable")),
-    }
+    let found = gateway.read_root(pass, queries::UserTable { known: u64::MAX }).await?;
+    found.map(|(_, table)| *table).ok_or_else(|| unexpected("UserTable"))
 }
 
 /// Returns the text of the built-in policy with this name. Returns `None` if a stored policy already had the name

@@ -9,4 +9,5 @@ pub mod iam;
 mod identities;
 pub mod minio;
 pub mod new_user;
+mod response;
 pub mod sts;

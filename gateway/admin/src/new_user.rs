@@ -1,10 +1,10 @@
 //! Creates the records and the keys of new users.
 
+use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_base::types::{UserId, now_ms};
 use rand::Rng;
-use serde::Deserialize;
 
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_LEN: usize = 64;
@@ -12,14 +12,6 @@ const MAX_NAME_LEN: usize = 64;
 const ACCESS_KEY_LEN: usize = 20;
 
 const SECRET_KEY_LEN: usize = 40;
-
-/// The body of a request to create a user.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NewUser {
-    pub name: String,
-    pub display_name: Option<String>,
-}
 
 /// Builds a user with random keys. Returns `InvalidArgument` for an invalid name or display name.
 pub(crate) fn new_user(wanted: NewUser) -> Result<UserRecord, S3Error> {
@@ -59,4 +51,33 @@ pub(crate) fn new_keys() -> (String, String) {
 fn random_text(alphabet: &[u8], len: usize) -> String {
     let mut rng = rand::rng();
     (0..len).map(|_| char::from(alphabet[rng.random_range(0..alphabet.len())])).collect()
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn wanted(name: &str) -> NewUser {
+        NewUser { name: name.to_owned(), display_name: None }
+    }
+
+    #[test]
+    fn a_new_user_has_keys_of_its_own_and_is_not_root() {
+        let (first, second) = (new_user(wanted("anna")).unwrap(), new_user(wanted("anna")).unwrap());
+        assert_ne!((first.id, &first.access_key), (second.id, &second.access_key));
+        assert_ne!(first.secret_key, second.secret_key);
+        assert_eq!((first.access_key.len(), first.secret_key.len()), (20, 40));
+        assert!(first.access_key.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit()));
+        assert_eq!((first.display_name.as_str(), first.root), ("anna", false));
+    }
+
+    #[test]
+    fn names_are_plain() {
+        for name in ["", "a b", "a/b", "ü", &"x".repeat(65)] {
+            assert!(new_user(wanted(name)).is_err(), "{name}");
+        }
+        let display_name = Some("Anna\n".to_owned());
+        assert!(new_user(NewUser { name: "anna".to_owned(), display_name }).is_err());
+    }
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use cairn_gateway_admin::sts::Login;
 use cairn_gateway_admin::{api, grants, history, iam};
+use cairn_gateway_admin_types::call as types;
+use cairn_gateway_admin_types::history::Overview;
 use cairn_gateway_core::audit::{End, Trail};
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
@@ -24,11 +26,12 @@ use cairn_gateway_protocol::router::route;
 use cairn_gateway_protocol::xml::Element;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use http_body::Body as _;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 /// Browser headers that are forwarded to each call, because policy conditions depend on them.
 const FORWARDED_HEADERS: [HeaderName; 6] = [
@@ -126,6 +129,13 @@ impl Call {
     pub fn stream(self, body: Body) -> Self {
         Self { body, ..self }
     }
+}
+
+fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
+    types::decode(body).map_err(|error| {
+        tracing::error!(%error, "failed to decode a response for a console page");
+        Code::InternalError.into()
+    })
 }
 
 impl<'a> ConsoleRequest<'a> {
@@ -309,48 +319,51 @@ impl<'a> ConsoleRequest<'a> {
         Ok(answer.children.into_iter().find(|child| child.name.ends_with("Result")).unwrap_or_default())
     }
 
-    /// Calls the admin API. The call's `key` is used as the path below `admin/v1/`. The audit entry is the same as for
-    /// the CLI.
+    /// Calls the admin, grants or history API. The audit entry is the same as for the CLI.
     ///
     /// # Errors
     /// The errors of the API; `AccessDenied` without the route's `admin:` action.
-    pub async fn admin(&self, call: Call) -> Result<Value, S3Error> {
-        let path = format!("admin/v1/{}", call.target.key);
-        let caller = self.caller.with_signer(Some(self.login.signer(self.gateway)?));
-        let request = Request { key: path.clone(), caller, ..self.own_request("Admin", path, call) };
-        let pass = gate::admit_to_admin_action(self.gateway, &request, gate::admin_action(&request))?;
-        self.json(Box::pin(api::handle(self.gateway, pass, request)).await).await
+    pub async fn api<R: DeserializeOwned>(&self, call: types::Call<R>) -> Result<R, S3Error> {
+        decode(&self.read_body(self.dispatch_api(call.request).await).await?)
     }
 
-    /// Calls the grants API for the call's bucket, or for all buckets if it names none.
-    pub async fn grants(&self, call: Call) -> Result<Value, S3Error> {
-        let request = self.own_request("Grants", format!("grants/{}", call.target.bucket), call);
-        self.json(Box::pin(grants::handle(self.gateway, request)).await).await
-    }
-
-    /// Calls the history API for the call's bucket. The call's `key` is used as the path below the bucket.
-    pub async fn history(&self, call: Call) -> Result<Value, S3Error> {
-        let name = history::operation(&call.method, &call.target.key);
-        let request = self.own_request(name, format!("history/{}/{}", call.target.bucket, call.target.key), call);
-        request.trail.operation(name);
-        self.json(Box::pin(history::handle(self.gateway, request)).await).await
+    #[inline(never)]
+    fn dispatch_api(&self, types::Request { route, segments, query, body }: types::Request) -> BoxFuture<'_, Reply> {
+        Box::pin(async move {
+            let path = segments.join("/");
+            let (bucket, key) = match &segments[..] {
+                [api, bucket, rest @ ..] if api != "admin" => (bucket.as_str(), rest.join("/")),
+                _ => ("", String::new()),
+            };
+            let call = Call::new(route.method.parse().map_err(|_| Code::InternalError)?, bucket, &key);
+            let call = query.into_iter().fold(call, |call, (name, value)| call.with(name, value));
+            let call = if body.is_empty() { call } else { call.send(String::from_utf8_lossy(&body).into_owned()) };
+            if route.path.starts_with("grants") {
+                return grants::handle(self.gateway, self.own_request("Grants", path, call)).await;
+            }
+            if route.path.starts_with("history") {
+                let name = history::operation(&call.method, &key);
+                let request = self.own_request(name, path, call);
+                request.trail.operation(name);
+                return history::handle(self.gateway, request).await;
+            }
+            let caller = self.caller.with_signer(Some(self.login.signer(self.gateway)?));
+            let request = Request { key: path.clone(), caller, ..self.own_request("Admin", path, call) };
+            let pass = gate::admit_to_admin_action(self.gateway, &request, gate::admin_action(&request))?;
+            api::handle(self.gateway, pass, request).await
+        })
     }
 
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
-    pub async fn history_unrecorded(&self, bucket: &str) -> Result<Value, S3Error> {
+    pub async fn history_unrecorded(&self, bucket: &str) -> Result<Overview, S3Error> {
         let request = Request { trail: Trail::default(), ..self.request(Call::get(bucket, "")) };
-        self.json(history::handle(self.gateway, request).boxed().await).await
+        decode(&self.read_body(history::handle(self.gateway, request).await).await?)
     }
 
     fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {
         let (trail, _) = self.note(name, call.method != Method::GET);
         trail.about(&call.method, &Target { bucket: "_cairn".to_owned(), key, ..Target::default() });
         Request { document_len: api::MAX_BODY_LEN, trail, ..self.request(call) }
-    }
-
-    /// Parses a JSON response. Returns null if there is no body.
-    async fn json(&self, reply: Reply) -> Result<Value, S3Error> {
-        Ok(serde_json::from_slice(&self.read_body(reply).await?).unwrap_or_default())
     }
 
     async fn document(&self, reply: Reply) -> Result<Element, S3Error> {
@@ -469,23 +482,7 @@ pub async fn read_form(
     if let Some(len) = headers.get(CONTENT_LENGTH) {
         sent.insert(CONTENT_LENGTH, len.clone());
     }
-    let mut request = Request {
-        id: "".into(),
-        caller: caller.clone(),
-        method: Method::POST,
-        bucket: String::new(),
-        key: String::new(),
-        query: Params::default().into(),
-        version: Version::Current,
-        document_len: limit,
-        virtual_host: false,
-        headers: sent.into(),
-        signature: None,
-        peer: None,
-        trail: Trail::default(),
-        payload: Payload::Unsigned,
-        body: Unread::new(body),
-    };
+    let mut request = Request { document_len: limit, ..Request::unsigned(caller.clone(), Method::POST, sent, body) };
     let document = request.read_document(gateway).await?;
     let mut form = Params::default();
     for field in std::str::from_utf8(&document).map_err(|_| Code::InvalidURI)?.split('&') {

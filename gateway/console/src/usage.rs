@@ -42,7 +42,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let quota = quota::get(visit, bucket).await.ok().flatten();
     // Absent without `s3:ListSnapshots`, and below cluster level 4.
     let history = visit.history_unrecorded(bucket).await.ok();
-    let held = history.and_then(|history| history["usage"]["objects"].as_u64().zip(history["usage"]["bytes"].as_u64()));
+    let held = history.map(|history| (history.usage.objects, history.usage.bytes));
     let figure = |name: &str, count: u64, bytes: Option<u64>, is_partial: bool| {
         html! { div.card { dt { (name) } dd { strong { @if is_partial { "≥ " } (grouped(count)) } @if let Some(bytes) = bytes { " " (size(bytes)) } } } }
     };

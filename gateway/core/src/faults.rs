@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use cairn_gateway_admin_types::faults::{RuleSpec, RuleStatus};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Operation};
 use cairn_gateway_protocol::table::ROWS;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use serde::{Deserialize, Serialize};
 
 /// Maximum number of rules, including those that have already affected their `count` of requests.
 const MAX_RULES: usize = 100;
@@ -19,37 +19,6 @@ const MAX_DELAY: Duration = Duration::from_secs(600);
 
 /// Maximum length of a bucket name, in bytes.
 const MAX_BUCKET_LEN: usize = 255;
-
-/// A rule in the form of the admin API. An absent filter matches every request.
-#[derive(Debug, Clone, Default, Deserialize, Serialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RuleSpec {
-    /// Names of S3 operations.
-    pub operations: Vec<String>,
-    pub bucket: Option<String>,
-    /// The start of the object key, or of a listing's `prefix` parameter.
-    pub prefix: Option<String>,
-    /// Maximum number of requests that the rule affects.
-    pub count: Option<u64>,
-    /// The chance that the rule affects a matching request: above 0 and at most 1.
-    pub probability: Option<f64>,
-    /// Seeds the random numbers for `probability`. Chosen at random if absent.
-    pub seed: Option<u64>,
-    pub delay_ms: Option<u64>,
-    /// An S3 error code.
-    pub error: Option<String>,
-    pub cut_after_bytes: Option<u64>,
-    pub drop_response: bool,
-}
-
-/// A rule with its id and the number of requests that it has affected.
-#[derive(Debug, Clone, Serialize)]
-pub struct RuleStatus {
-    pub id: u64,
-    #[serde(flatten)]
-    pub spec: RuleSpec,
-    pub hits: u64,
-}
 
 /// The way in which a request fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

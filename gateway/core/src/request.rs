@@ -78,6 +78,27 @@ pub struct Request {
 }
 
 impl Request {
+    /// Returns a request that was made in this process: it has no id, target, signature or peer.
+    pub fn unsigned(caller: Caller, method: Method, headers: HeaderMap, body: Body) -> Self {
+        Self {
+            id: "".into(),
+            caller,
+            method,
+            bucket: String::new(),
+            key: String::new(),
+            query: Default::default(),
+            version: Version::Current,
+            document_len: 0,
+            virtual_host: false,
+            headers: headers.into(),
+            signature: None,
+            peer: None,
+            trail: Trail::default(),
+            payload: Payload::Unsigned,
+            body: Unread::new(body),
+        }
+    }
+
     /// Drops the body of a request whose operation does not need it, so that the server can read and discard the body
     /// while the operation runs.
     pub fn without_body(mut self) -> Self {

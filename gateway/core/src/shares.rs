@@ -12,14 +12,11 @@
 use std::time::Duration;
 
 use cairn_storage_api::client::{Client, ServiceError};
-use cairn_storage_api::meta::record::{Quota, Share, ShareChange};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::record::{Amount, Quota, Share, ShareChange};
+use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::{GroupId, UserId, now_ms};
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, MutexGuard};
-
-/// A number of objects and a number of bytes.
-type Amount = (u64, u64);
 
 /// Maximum backoff after conflicting with another gateway's change to the quota shares, in milliseconds.
 const PAUSE_MS: u64 = 50;
@@ -37,10 +34,7 @@ impl UserLocks {
 
 /// Returns the part of the user's quota that is allotted to one metadata group, with the usage there.
 pub async fn of_group(client: &Client, user: UserId, group: GroupId) -> Result<Option<Share>, ServiceError> {
-    match client.query(group, Query::OfUser { user }).await? {
-        Answer::OfUser { share, .. } => Ok(share.map(|share| *share)),
-        _ => Err(ServiceError::Refused("unexpected response to a quota share query".to_owned())),
-    }
+    Ok(client.read(group, queries::OfUser { user }).await?.0)
 }
 
 /// Returns the user's quota share in each metadata group.
@@ -50,7 +44,7 @@ pub async fn all(client: &Client, user: UserId) -> Result<Vec<Option<Share>>, Se
 
 /// Returns the user's total usage across the metadata groups.
 pub fn held(shares: &[Option<Share>]) -> Amount {
-    sum(shares.iter().flatten().map(|share| share.held))
+    sum(shares.iter().flatten().map(|share| share.held.into()))
 }
 
 /// Whether every metadata group has exactly this quota and has finished counting its usage.
@@ -67,9 +61,9 @@ pub async fn set(client: &Client, user: UserId, quota: Option<Quota>) -> Result<
 
 /// Whether the user's quota has space for `growth`. Other metadata groups are queried only if this group's share is too
 /// small.
-pub async fn has_room(client: &Client, user: UserId, group: GroupId, growth: Amount) -> Result<bool, ServiceError> {
+pub async fn allows(client: &Client, user: UserId, group: GroupId, growth: Amount) -> Result<bool, ServiceError> {
     match of_group(client, user, group).await? {
-        Some(own) if !own.has_room(growth, now_ms()) => Ok(own.quota.has_room(held(&all(client, user).await?), growth)),
+        Some(own) if !own.allows(growth, now_ms()) => Ok(own.quota.allows(held(&all(client, user).await?), growth)),
         _ => Ok(true),
     }
 }
@@ -86,19 +80,19 @@ pub async fn widen(
     // This clock may differ from the group's, so after a second rejection treat a provisional share as expired.
     let now_ms = if is_first { now_ms() } else { u64::MAX };
     let quota = match of_group(client, user, group).await? {
-        Some(own) if !own.has_room(growth, now_ms) => own.quota,
+        Some(own) if !own.allows(growth, now_ms) => own.quota,
         // An earlier request has already enlarged the share.
         _ => return Ok(true),
     };
     let shares = all(client, user).await?;
-    if !quota.has_room(held(&shares), growth) {
+    if !quota.allows(held(&shares), growth) {
         return Ok(false);
     }
     // The other groups keep an equal part of the remaining quota, so that their writes continue.
     let (left, count) = (rest(quota, sum([held(&shares), growth])), shares.len().max(1) as u64);
     let ticket = rand::random();
-    let lower =
-        |group| change(client, user, group, ShareChange::Lower { ticket, spare: (left.0 / count, left.1 / count) });
+    let spare = (left.objects / count, left.bytes / count);
+    let lower = |group| change(client, user, group, ShareChange::Lower { ticket, spare });
     let Some(own) = lower(group).await? else { return Ok(true) };
     let others = try_join_all(groups(client).into_iter().filter(|other| *other != group).map(lower)).await?;
     if change(client, user, group, allotment(ticket, &own, &others)).await?.is_none() {
@@ -110,8 +104,8 @@ pub async fn widen(
 /// Builds the change that gives a metadata group all of the quota that the other groups neither use nor have been
 /// allotted.
 fn allotment(ticket: u64, own: &Share, others: &[Option<Share>]) -> ShareChange {
-    let most = |share: &Share| (share.held.0.max(share.allotted.0), share.held.1.max(share.allotted.1));
-    let allotted = rest(own.quota, sum(others.iter().flatten().map(most)));
+    let most = |share: &Share| Amount::from(share.held).zip(share.allotted, u64::max);
+    let allotted = rest(own.quota, sum(others.iter().flatten().map(most))).into();
     ShareChange::Allot { ticket, allotted, is_provisional: own.uncounted > 0 || !are_counted(others, own.quota) }
 }
 
@@ -123,10 +117,10 @@ async fn change(
     group: GroupId,
     change: ShareChange,
 ) -> Result<Option<Share>, ServiceError> {
-    match client.command(group, Command::Share { user, change }).await? {
-        Ok(Outcome::Share(share)) => Ok(share.map(|share| *share)),
+    match client.submit(group, commands::Share { user, change }).await? {
+        Ok(share) => Ok(share),
         Err(Rejection::SourceChanged) => Ok(None),
-        _ => Err(ServiceError::Unavailable),
+        Err(_) => Err(ServiceError::Unavailable),
     }
 }
 
@@ -135,13 +129,13 @@ fn groups(client: &Client) -> Vec<GroupId> {
 }
 
 fn sum(amounts: impl IntoIterator<Item = Amount>) -> Amount {
-    amounts.into_iter().fold((0, 0), |sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)))
+    amounts.into_iter().fold(Amount::default(), |sum, one| sum.zip(one, u64::saturating_add))
 }
 
 /// Returns the quota minus `taken`. An amount (objects or bytes) without a limit gives 0, because it needs no
 /// allotment.
 fn rest(quota: Quota, taken: Amount) -> Amount {
-    (quota.objects.unwrap_or(0).saturating_sub(taken.0), quota.bytes.unwrap_or(0).saturating_sub(taken.1))
+    Amount { objects: quota.objects.unwrap_or(0), bytes: quota.bytes.unwrap_or(0) }.minus(taken)
 }
 
 #[cfg(test)]

@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use cairn_gateway_policy::{Policy, builtin};
 use cairn_gateway_protocol::auth::KeyCache;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ROOT_GROUP, Stamp, UserId, now_ms};
@@ -383,8 +383,8 @@ async fn listen(client: &Client, shared: &Shared) {
         let known = state.wait_for(|state| state.table.is_some()).await.ok().and_then(|state| epoch_of(&state));
         let Some(known) = known else { return };
         let begun = Instant::now();
-        match client.query(ROOT_GROUP, Query::UserEpoch { known }).await {
-            Ok(Answer::UserTable { epoch, .. }) if epoch != known => {
+        match client.read(ROOT_GROUP, queries::UserEpoch { known }).await {
+            Ok(epoch) if epoch != known => {
                 let heard = Instant::now();
                 if epoch_of(&state.borrow()) != Some(epoch) {
                     shared.wanted.notify_one();
@@ -430,7 +430,7 @@ impl Shared {
             }
         });
         let begun = Instant::now();
-        let mut query = pin!(client.query(ROOT_GROUP, Query::UserTable { known }));
+        let mut query = pin!(client.read(ROOT_GROUP, queries::UserTable { known }));
         let answer = match timeout(REFRESH_WAIT, &mut query).await {
             Ok(answer) => answer,
             Err(_) => {
@@ -439,14 +439,13 @@ impl Shared {
             }
         };
         let mut table = match answer? {
-            Answer::UserTable { epoch, table: Some(table) } => {
+            Some((epoch, table)) => {
                 // The table may be large, with many policies to parse.
                 let keyring = self.keyring.clone();
                 let read = tokio::task::spawn_blocking(move || Table::new(*table, &keyring, epoch, generation, begun));
                 Some(read.await.map_err(|_| Code::InternalError)?)
             }
-            Answer::UserTable { table: None, .. } => None,
-            _ => return Err(unexpected("UserTable")),
+            None => None,
         };
         let locked = table.as_ref().map_or(0, |table| table.locked);
         if locked > 0 && self.state.borrow().table.as_ref().is_none_or(|table| table.locked == 0) {

@@ -87,7 +87,7 @@ async fn a_user_created_elsewhere_is_known_immediately() {
 async fn a_change_of_our_own_is_seen_by_the_next_request() {
     let (fake, gateway) = setup().await;
     fake.0.lock().users[0].secret_key = "another".to_owned();
-    gateway.forget_users().await;
+    gateway.refresh_users().await;
     let begun = Instant::now();
     let known = gateway.user_by_access_key("KEYanna").await.unwrap().unwrap();
     assert_eq!((known.kept_secret_key.as_str(), begun.elapsed()), ("another", Duration::ZERO));

@@ -163,9 +163,7 @@ mod tests {
     static FOUR: [Bytes; 1] = [Bytes::from_static(b"four")];
 
     fn noise(len: usize, seed: u8) -> Bytes {
-        let mut bytes = vec![0; len];
-        blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
-        bytes.into()
+        cairn_storage_testing::fixtures::noise(len, seed).into()
     }
 
     fn id(number: u8) -> ChunkId {

@@ -79,7 +79,7 @@ impl RepairReporter {
             for ((group, known), hashes) in by_group {
                 for hashes in hashes.chunks(BATCH) {
                     let command = Command::QueueRepair { hashes: hashes.to_vec(), known: known.clone() };
-                    if !matches!(self.client.command(group, command).await, Ok(Ok(_))) {
+                    if !matches!(self.client.submit(group, command).await, Ok(Ok(_))) {
                         tracing::warn!(%group, chunks = hashes.len(), "failed to queue chunks for repair");
                         let mut state = self.state.lock();
                         for hash in hashes {

@@ -11,6 +11,7 @@ use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_base::types::{
     AverageChunk, ChunkId, Compression, Dedup, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule,
 };
+use cairn_storage_testing::fixtures::noise;
 use futures::{TryStreamExt, stream};
 use md5::Digest;
 use proptest::prelude::*;
@@ -23,12 +24,6 @@ use crate::{DataKey, DataPath, DataSettings, ReadError, ReadPlan, sealed_len};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-
-fn noise(len: usize, seed: u8) -> Vec<u8> {
-    let mut bytes = vec![0; len];
-    blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
-    bytes
-}
 
 /// Bytes that do not repeat, and shrink to about half.
 fn letters(len: usize, seed: u8) -> Vec<u8> {

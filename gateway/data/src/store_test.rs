@@ -4,6 +4,7 @@ use axum::body::Body;
 use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::checksum::{self, Expected, RequestedChecksum};
 use cairn_storage_api::meta::record::ChecksumAlgorithm;
+use cairn_storage_testing::fixtures::noise;
 use futures::StreamExt;
 use md5::Digest;
 use proptest::prelude::*;
@@ -18,15 +19,6 @@ const KIB: usize = 1 << 10;
 
 fn settings() -> DataSettings {
     DataSettings { chunk_size: 64 * KIB, ..DataSettings::default() }
-}
-
-/// Bytes that do not repeat.
-fn noise(length: usize, seed: u64) -> Vec<u8> {
-    let mut bytes = vec![0; length];
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&seed.to_le_bytes());
-    hasher.finalize_xof().fill(&mut bytes);
-    bytes
 }
 
 fn intake(bytes: &[u8], length: usize) -> Intake {
@@ -352,7 +344,7 @@ async fn uploads_that_wait_for_slow_disks_keep_their_own_hashes() {
     let path = fake.path(DataSettings { chunk_size: 1280 * KIB, ..settings() });
     let mut uploads = Vec::new();
     for seed in 0..5 {
-        let bytes = noise(9_000 * KIB + seed, seed as u64);
+        let bytes = noise(9_000 * KIB + seed, seed as u8);
         uploads.push((start(&path, intake(&bytes, bytes.len())), bytes));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Attributes, Event, Label, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{GroupId, ROOT_GROUP};
 use tokio::time::timeout;
 
@@ -42,12 +42,12 @@ impl Notification {
     pub(super) async fn for_target(client: &Client, group: GroupId, event: Event) -> Self {
         let look_up = async {
             event.object?;
-            let query = Query::Directory { name: event.bucket.clone() };
-            let Ok(Answer::Directory(Some(entry))) = client.query(ROOT_GROUP, query).await else { return None };
+            let query = queries::Directory { name: event.bucket.clone() };
+            let entry = client.read(ROOT_GROUP, query).await.ok()??;
             let which = event.version.map_or(VersionSelector::Null, VersionSelector::Id);
             let query =
-                Query::Object { bucket: entry.id, key: event.key.clone(), which, wanted: Wanted::Nothing, limit: 1 };
-            let Ok(Answer::Object { object, .. }) = client.query(group, query).await else { return None };
+                queries::Object { bucket: entry.id, key: event.key.clone(), which, wanted: Wanted::Nothing, limit: 1 };
+            let object = client.read(group, query).await.ok()?.object;
             object.map(|object| object.record).filter(|record| record.attributes.label(Label::Encryption).is_none())
         };
         let record = timeout(LOOKUP_TIMEOUT, look_up).await.ok().flatten();

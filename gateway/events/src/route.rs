@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::{Client, ServiceError};
 use cairn_storage_api::meta::record::Event;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{GroupId, UnixMillis, VersionId};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -152,8 +152,8 @@ impl Route {
         let mut is_any_done = false;
         loop {
             let limit = self.held.saturating_add(BATCH_LEN).min(MAX_BATCH);
-            let query = Query::Events { target: self.target.name.clone(), limit };
-            let Answer::Events { queue, events } = self.client.query(self.group, query).await? else { return Ok(true) };
+            let query = queries::Events { target: self.target.name.clone(), limit };
+            let (queue, events) = self.client.read(self.group, query).await?;
             if events.is_empty() {
                 return Ok(true);
             }
@@ -181,7 +181,7 @@ impl Route {
         let now = Instant::now();
         let target = self.target.name.clone();
         let command = Command::ServeEvents { target, server: self.server, delivered };
-        let is_ours = self.client.command(self.group, command).await?.is_ok();
+        let is_ours = self.client.submit(self.group, command).await?.is_ok();
         self.leased_at = is_ours.then_some(now);
         self.denied_at = (!is_ours).then_some(now);
         Ok(is_ours)

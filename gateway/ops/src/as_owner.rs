@@ -2,15 +2,12 @@
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gate::owner::expected_owner;
 use cairn_gateway_core::gate::{self, EXPECTED_OWNER, Handler};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::request::{Request, Unread};
-use cairn_gateway_protocol::auth::Payload;
+use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Operation, Version};
-use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::table::ROWS;
 use cairn_storage_base::types::UserId;
 use futures::future::BoxFuture;
@@ -46,21 +43,9 @@ async fn put_unboxed(
     headers.insert(header::CONTENT_LENGTH, body.len().into());
     headers.insert(EXPECTED_OWNER, expected_owner(owner)?);
     let request = Request {
-        id: "".into(),
-        caller,
-        method: Method::PUT,
         bucket: bucket.to_owned(),
         key: key.to_owned(),
-        query: Params::default().into(),
-        version: Version::Current,
-        document_len: 0,
-        virtual_host: false,
-        headers: headers.into(),
-        signature: None,
-        peer: None,
-        trail: Trail::default(),
-        payload: Payload::Unsigned,
-        body: Unread::new(Body::from(body)),
+        ..Request::unsigned(caller, Method::PUT, headers, Body::from(body))
     };
     let handler = Handler::Bucket(|access, request| Box::pin(put_object::handle(access, request)));
     gate::run(gateway, row, handler, request).await.map(drop)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_gateway_core::gate::Access;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_gateway_protocol::xml::Content::{self, Children, Choice, OneOf, Text};
 use cairn_gateway_protocol::xml::Occurs::{Any, Once, Optional};
 use cairn_gateway_protocol::xml::Schema;
@@ -133,10 +133,10 @@ impl Kind {
             let kept = postcard::to_extend(&all, vec![VERSION]).map_err(|_| Code::InternalError)?;
             let value = (!all.is_empty()).then(|| Bytes::from(kept));
             let command = |bucket| Command::SetBucketSetting { bucket, setting: self.setting, value: value.clone() };
-            match access.command_as(&access.found(), command).await? {
+            match access.submit_under(&access.found(), command).await? {
                 Ok(_) => return Ok(()),
                 Err(Rejection::SettingsChanged) => {}
-                Err(_) => return Err(unexpected("SetBucketSetting")),
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         }
         Err(Code::OperationAborted.into())

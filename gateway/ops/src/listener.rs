@@ -15,13 +15,14 @@ use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_events::message;
 use cairn_gateway_events::notice::{LOOKUP_TIMEOUT, Notification};
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::notification::Rule;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Cursor, DirectoryEntry, Event, FEED_LEASE_MS, MAX_FEEDS};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
@@ -195,7 +196,7 @@ impl Listener {
         for (group, cursors) in &self.cursors {
             if is_due || cursors.values().any(Option::is_none) {
                 let command = Command::Listen { buckets: cursors.keys().copied().collect() };
-                let result = self.gateway.client(self.pass).command(*group, command).await?;
+                let result = self.gateway.client(self.pass).submit(*group, command).await?;
                 result.map_err(|rejection| rejected(rejection, ""))?;
             }
         }
@@ -244,14 +245,13 @@ impl Listener {
         }
         let pass = gate::admit_listener_to_all(&self.gateway, &self.request)?;
         let owner = (!caller.is_root()).then_some(caller.owner);
-        let query = Query::DirectoryList { owner, prefix: String::new(), after: None, limit: MAX_FEEDS as u32 };
-        match self.gateway.root_query(pass, query).await? {
-            Answer::DirectoryList { entries, more: false } => Ok(entries.into_iter().map(Arc::new).collect()),
-            Answer::DirectoryList { .. } => Err(S3Error::with(
+        let query = queries::DirectoryList { owner, prefix: String::new(), after: None, limit: MAX_FEEDS as u32 };
+        match self.gateway.read_root(pass, query).await? {
+            Page { entries, more: false } => Ok(entries.into_iter().map(Arc::new).collect()),
+            Page { .. } => Err(S3Error::with(
                 Code::InvalidRequest,
                 format!("There are more than {MAX_FEEDS} buckets. Specify the bucket to listen to."),
             )),
-            _ => Err(unexpected("DirectoryList")),
         }
     }
 
@@ -260,10 +260,8 @@ impl Listener {
         let mut found = Vec::new();
         self.is_behind = false;
         for (group, cursors) in &mut self.cursors {
-            let query = Query::Feeds { cursors: cursors.clone().into_iter().collect(), limit: BATCH };
-            let Answer::Feeds(feeds) = self.gateway.client(self.pass).query(*group, query).await? else {
-                return Err(unexpected("Feeds"));
-            };
+            let query = queries::Feeds { cursors: cursors.clone().into_iter().collect(), limit: BATCH };
+            let feeds = self.gateway.client(self.pass).read(*group, query).await?;
             self.is_behind |= feeds.iter().flatten().map(|(_, events)| events.len()).sum::<usize>() >= BATCH as usize;
             for ((bucket, cursor), feed) in cursors.iter_mut().zip(feeds) {
                 let (next, mut events) = match feed {
@@ -310,8 +308,9 @@ async fn notice(gateway: &Gateway, request: &Request, event: Event) -> Notificat
 
 #[cfg(test)]
 mod tests {
-
     use cairn_gateway_testing::{Cluster, test_pass};
+    use cairn_storage_api::meta::Answer;
+    use cairn_storage_api::meta::Query;
     use cairn_storage_api::meta::record::Setting;
 
     use super::*;

@@ -5,6 +5,7 @@
 //! the descriptions in the API Reference, "Error responses", which has been rewritten more than once.
 
 use cairn_storage_api::client::ServiceError;
+use cairn_storage_api::meta::{Rejection, UnexpectedResponse};
 use http::StatusCode;
 
 macro_rules! codes {
@@ -284,6 +285,12 @@ impl From<ServiceError> for S3Error {
     }
 }
 
+impl From<UnexpectedResponse> for S3Error {
+    fn from(error: UnexpectedResponse) -> Self {
+        ServiceError::from(error).into()
+    }
+}
+
 impl std::fmt::Display for S3Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.code.as_str(), self.message())
@@ -297,13 +304,31 @@ pub fn no_such_bucket(name: &str) -> S3Error {
     S3Error::new(Code::NoSuchBucket).detail("BucketName", name)
 }
 
-/// Logs that a query or command got a response of the wrong type, and returns `InternalError`.
+/// Returns `InvalidArgument` with this message.
+pub fn invalid_argument(problem: impl Into<String>) -> S3Error {
+    S3Error::with(Code::InvalidArgument, problem)
+}
+
+/// Returns `NotImplemented` for the named feature.
+pub fn not_implemented(what: &str) -> S3Error {
+    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {what}"))
+}
+
+/// Logs a rejection that the caller has no S3 error for, and returns `InternalError`.
+#[track_caller]
+pub fn unexpected_rejection(rejection: Rejection) -> S3Error {
+    let location = std::panic::Location::caller();
+    tracing::error!(%rejection, %location, "metadata group rejected a command for a reason that has no S3 error");
+    Code::InternalError.into()
+}
+
+/// Logs that a metadata group lacks, or cannot decode, the state with this name, and returns `InternalError`.
 pub fn unexpected(question: &'static str) -> S3Error {
     tracing::error!(question, "unexpected response from a metadata group");
     Code::InternalError.into()
 }
 
-/// Logs a Raft group's response of an unexpected type and returns `InternalError`.
+/// Logs data of a Raft group that contradicts the request, and returns `InternalError`.
 #[track_caller]
 pub fn unexpected_response(response: &impl std::fmt::Debug) -> S3Error {
     let (response, location) = (variant_name(response), std::panic::Location::caller());

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::{Code, S3Error};
+use crate::error::{Code, S3Error, invalid_argument};
 use crate::xml::{Reader, iso_8601, malformed, once, trim};
 
 const MODE: &str = "x-amz-object-lock-mode";
@@ -91,18 +91,18 @@ impl Asked {
         let retention = match (text(MODE), text(UNTIL)) {
             (None, None) => None,
             (Some(mode), Some(until)) => {
-                let mode = mode_named(mode).ok_or_else(|| invalid("Unknown wormMode directive."))?;
+                let mode = mode_named(mode).ok_or_else(|| invalid_argument("Unknown wormMode directive."))?;
                 let until_ms = time_of(until)
-                    .ok_or_else(|| invalid("The retain until date must be provided in ISO 8601 format"))?;
+                    .ok_or_else(|| invalid_argument("The retain until date must be provided in ISO 8601 format"))?;
                 Some(in_future(Retention { mode, until_ms }, now_ms)?)
             }
-            _ => return Err(invalid(&format!("{UNTIL} and {MODE} must both be supplied"))),
+            _ => return Err(invalid_argument(format!("{UNTIL} and {MODE} must both be supplied"))),
         };
         let legal_hold = match text(LEGAL_HOLD) {
             None => None,
             Some("ON") => Some(true),
             Some("OFF") => Some(false),
-            Some(_) => return Err(invalid("Legal Hold must be either of 'ON' or 'OFF'")),
+            Some(_) => return Err(invalid_argument("Legal Hold must be either of 'ON' or 'OFF'")),
         };
         Ok(Self { retention, legal_hold })
     }
@@ -238,12 +238,8 @@ fn in_future(retention: Retention, now_ms: u64) -> Result<Retention, S3Error> {
     if retention.until_ms > now_ms {
         Ok(retention)
     } else {
-        Err(invalid("The retain until date must be in the future!"))
+        Err(invalid_argument("The retain until date must be in the future!"))
     }
-}
-
-fn invalid(problem: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
 }
 
 #[cfg(test)]

@@ -37,6 +37,17 @@ pub fn max_entries(query: &Params, name: &'static str) -> Result<u32, S3Error> {
     }
 }
 
-fn invalid_parameter(name: &'static str, value: &str, problem: String) -> S3Error {
+fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
     S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name).detail("ArgumentValue", value)
+}
+
+/// Returns whether the header `name`, which directs what a copy does with `what`, is `other` rather than `COPY`.
+///
+/// # Errors
+/// `InvalidArgument` for any other value.
+pub fn has_directive(headers: &http::HeaderMap, name: &str, what: &str, other: &str) -> Result<bool, S3Error> {
+    match headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).filter(|value| value != "COPY") {
+        Some(value) if value != other => Err(invalid_parameter(name, &value, format!("Unknown {what} directive."))),
+        value => Ok(value.is_some()),
+    }
 }

@@ -13,7 +13,6 @@ const MAX_KEY_LEN: usize = 128;
 const MAX_VALUE_LEN: usize = 256;
 
 const TAGGING: &str = "x-amz-tagging";
-const DIRECTIVE: &str = "x-amz-tagging-directive";
 
 /// The kind of resource that is tagged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,13 +92,7 @@ impl Tags {
     /// # Errors
     /// `InvalidArgument`.
     pub fn are_replaced(headers: &HeaderMap) -> Result<bool, S3Error> {
-        match headers.get(DIRECTIVE).map(|value| value.as_bytes()) {
-            None | Some(b"COPY") => Ok(false),
-            Some(b"REPLACE") => Ok(true),
-            Some(other) => Err(S3Error::with(Code::InvalidArgument, "Unknown tagging directive.")
-                .detail("ArgumentName", DIRECTIVE)
-                .detail("ArgumentValue", String::from_utf8_lossy(other))),
-        }
+        crate::params::has_directive(headers, "x-amz-tagging-directive", "tagging", "REPLACE")
     }
 
     /// Encodes the tags as stored with a bucket or version: JSON, which lifecycle rules also read. `None` if empty.
@@ -211,7 +204,7 @@ mod tests {
     #[test]
     fn a_copy_has_its_sources_tags_unless_it_says_otherwise() {
         let ask = |directive: &str| {
-            let pairs = [("x-amz-copy-source", "b/k"), (TAGGING, "a=b"), (DIRECTIVE, directive)];
+            let pairs = [("x-amz-copy-source", "b/k"), (TAGGING, "a=b"), ("x-amz-tagging-directive", directive)];
             let pairs = pairs.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_str(value).unwrap()));
             Tags::from_headers(&HeaderMap::from_iter(pairs)).map(|tags| tags.len()).map_err(|error| error.code)
         };

@@ -52,7 +52,7 @@ mod tests {
     fn delays(status: u16, code: &str, retry_after: Option<Duration>) -> Vec<Duration> {
         let status = StatusCode::from_u16(status).unwrap();
         let error =
-            anyhow::anyhow!(ErrorResponse { status, code: code.to_owned(), message: String::new(), retry_after });
+            anyhow::anyhow!(ErrorResponse { status, code: code.to_owned(), retry_after, ..ErrorResponse::default() });
         let mut backoff = Backoff::default();
         std::iter::from_fn(|| backoff.next_delay(&error)).collect()
     }

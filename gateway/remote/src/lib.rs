@@ -1,9 +1,12 @@
-//! A small S3 client for other stores. It passes through data that it does not interpret, and needs no AWS SDK.
+//! The signing client for other stores and for Cairn's admin API. It passes through data that it does not interpret, and
+//! needs no AWS SDK.
 
 mod backoff;
 mod response;
 mod store;
 
 pub use self::backoff::{Backoff, is_throttled};
-pub use self::response::{ErrorResponse, Product, code_of, elements, read_bucket_names, short_body, status_of};
-pub use self::store::{MAX_BUCKETS, S3Request, Store, has_dot_segment, with_md5};
+pub use self::response::{
+    ErrorResponse, Product, body_up_to, code_of, elements, read_bucket_names, short_body, status_of,
+};
+pub use self::store::{MAX_BUCKETS, RawRequest, S3Request, Store, Transport, has_dot_segment, with_md5};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use cairn_gateway_admin_types::call;
 use cairn_gateway_protocol::xml::Reader;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::Response;
@@ -11,14 +12,18 @@ use reqwest::Response;
 const MAX_SHORT_BODY_LEN: usize = 1 << 20;
 
 /// An error response from a store.
-#[derive(Debug, thiserror::Error)]
-#[error("{message} ({code})")]
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{}", if message.is_empty() { code.clone() } else { format!("{message} ({code})") })]
 pub struct ErrorResponse {
     pub status: StatusCode,
     pub code: String,
     pub message: String,
     /// The delay in a `Retry-After` header, if it is given in seconds.
     pub retry_after: Option<Duration>,
+    /// The target of a redirect.
+    pub location: Option<String>,
+    /// Whether the body has the form of an error of Cairn's admin API.
+    pub is_of_admin_api: bool,
 }
 
 impl ErrorResponse {
@@ -26,11 +31,19 @@ impl ErrorResponse {
     pub fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> (Self, Option<String>) {
         let retry_after = headers.get(header::RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
-        // MinIO's admin API capitalizes the fields, and Cairn's does not.
+        let location = headers.get(header::LOCATION).filter(|_| status.is_redirection());
+        let location = location.and_then(|to| to.to_str().ok()).map(str::to_owned);
+        if let Ok(call::Error { code, message, mut details, .. }) = call::decode(body) {
+            return (
+                Self { status, code, message, retry_after, location, is_of_admin_api: true },
+                details.remove("Region"),
+            );
+        }
+        // MinIO's admin API sends JSON, and S3 sends XML.
         let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-        let [mut code, mut message] = [["Code", "code"], ["Message", "message"]]
-            .map(|names| names.iter().find_map(|name| json[*name].as_str()).unwrap_or_default().to_owned());
-        let mut region = json["details"]["Region"].as_str().map(str::to_owned);
+        let [mut code, mut message] =
+            ["Code", "Message"].map(|name| json[name].as_str().unwrap_or_default().to_owned());
+        let mut region = None;
         let _ = elements(body, "Error", |name, reader| {
             match name {
                 "Code" => code = reader.text()?,
@@ -43,7 +56,7 @@ impl ErrorResponse {
         if code.is_empty() {
             code = status.to_string();
         }
-        (Self { status, code, message, retry_after }, region)
+        (Self { status, code, message, retry_after, location, is_of_admin_api: false }, region)
     }
 }
 
@@ -68,10 +81,18 @@ impl Product {
 ///
 /// # Errors
 /// The body is truncated, or longer than 1 MiB.
-pub async fn short_body(mut response: Response) -> Result<Vec<u8>> {
+pub async fn short_body(response: Response) -> Result<Vec<u8>> {
+    body_up_to(response, MAX_SHORT_BODY_LEN).await
+}
+
+/// Reads a body of at most `limit` bytes, which is a whole number of MiB.
+///
+/// # Errors
+/// The body is truncated or too long.
+pub async fn body_up_to(mut response: Response, limit: usize) -> Result<Vec<u8>> {
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.map_err(reqwest::Error::without_url)? {
-        ensure!(body.len() + piece.len() <= MAX_SHORT_BODY_LEN, "the response is longer than 1 MiB");
+        ensure!(body.len() + piece.len() <= limit, "the response is longer than {} MiB", limit >> 20);
         body.extend_from_slice(&piece);
     }
     Ok(body)

@@ -7,15 +7,18 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use cairn_gateway_admin_types::call;
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{
     Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, presign, sign_headers, uri_encode,
 };
 use cairn_storage_base::types::now_ms;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use parking_lot::RwLock;
 use reqwest::{Body, Client, RequestBuilder, Response, Url};
+use zeroize::Zeroizing;
 
 use crate::backoff::{Backoff, is_throttled};
 use crate::response::{ErrorResponse, Product, code_of, read_bucket_names, short_body, status_of};
@@ -44,24 +47,101 @@ pub struct S3Request<'a> {
     pub headers: HeaderMap,
 }
 
+/// A request to a path that is not that of an object. The path and the query are percent-encoded, and the body may hold
+/// a secret.
+#[derive(Clone, Default)]
+pub struct RawRequest {
+    pub method: Method,
+    pub path: String,
+    pub query: String,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl From<call::Request> for RawRequest {
+    fn from(call::Request { route, segments, query, body }: call::Request) -> Self {
+        let segments: Vec<_> = segments.iter().map(|segment| uri_encode(segment)).collect();
+        let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", uri_encode(value))).collect();
+        let (method, path) = (route.method.parse().unwrap_or_default(), format!("/_cairn/{}", segments.join("/")));
+        Self { method, path, query: query.join("&"), headers: HeaderMap::new(), body: body.into() }
+    }
+}
+
+/// Carries signed requests to a gateway in this process.
+pub trait Transport: Send + Sync {
+    /// Sends a request whose URI is a path and query. Fails only if there is no complete response.
+    fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Bytes>>>;
+}
+
 /// A store's address and the credentials for it. Requests are path-style.
 pub struct Store {
     client: Client,
     base: Url,
     access_key: String,
-    secret_key: String,
+    secret_key: Zeroizing<String>,
     session_token: Option<String>,
     region: RwLock<String>,
     /// Whether the latest response came from Cairn.
     is_cairn: AtomicBool,
+    /// Whether to sign without the path of `base`, because a proxy strips it.
+    strips_prefix: AtomicBool,
+    transport: Option<Box<dyn Transport>>,
 }
 
 impl Store {
     /// Creates a client for the store at `base`. Sends no request. `client` must use HTTP/1.1 and follow no redirects,
     /// because a signature covers one host and path.
     pub fn with_client(client: Client, base: Url, (access_key, secret_key): (String, String), region: String) -> Self {
-        let (region, is_cairn) = (RwLock::new(region), AtomicBool::new(false));
-        Self { client, base, access_key, secret_key, session_token: None, region, is_cairn }
+        let (region, (is_cairn, strips_prefix)) = (RwLock::new(region), Default::default());
+        Self {
+            client,
+            base,
+            access_key,
+            secret_key: secret_key.into(),
+            session_token: None,
+            region,
+            is_cairn,
+            strips_prefix,
+            transport: None,
+        }
+    }
+
+    /// Sends all requests through `transport` instead of the network.
+    pub fn with_transport(self, transport: Box<dyn Transport>) -> Self {
+        Self { transport: Some(transport), ..self }
+    }
+
+    /// Sends a request below the store's URL. It is repeated only to correct its signature: without the URL's path, or,
+    /// if `may_learn_region`, for the region that the store names.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    #[inline(never)]
+    pub fn send_raw<'a>(
+        &'a self,
+        request: &'a RawRequest,
+        within: Duration,
+        mut may_learn_region: bool,
+    ) -> BoxFuture<'a, Result<Response>> {
+        let (mut url, prefix) = (self.base.clone(), self.base.path().trim_end_matches('/'));
+        url.set_path(&format!("{prefix}{}", request.path));
+        url.set_query((!request.query.is_empty()).then_some(&request.query));
+        Box::pin(async move {
+            let mut may_strip_prefix = !prefix.is_empty() && !self.strips_prefix.load(Ordering::Relaxed);
+            loop {
+                let (headers, hash) = (with_host(request.headers.clone(), &url)?, payload_hash(&request.body));
+                let sent = self
+                    .sign_and_send((&request.method, url.clone(), headers), within, hash, request.body.clone().into())
+                    .await;
+                match sent.as_ref().err().and_then(code_of) {
+                    Some("AuthorizationHeaderMalformed") if std::mem::take(&mut may_learn_region) => {}
+                    Some("SignatureDoesNotMatch") if std::mem::take(&mut may_strip_prefix) => {
+                        self.strips_prefix.store(true, Ordering::Relaxed)
+                    }
+                    _ => return sent,
+                }
+            }
+        })
     }
 
     /// Sends the token of temporary credentials with each request. An empty token counts as none.
@@ -73,18 +153,18 @@ impl Store {
     ///
     /// # Errors
     /// An [`ErrorResponse`], or a transport error.
-    pub async fn send(&self, ask: &S3Request<'_>, body: &[u8]) -> Result<Response> {
-        self.send_with_retries(ask, body, RESPONSE_TIMEOUT).await
+    pub async fn send(&self, request: &S3Request<'_>, body: &[u8]) -> Result<Response> {
+        self.send_with_retries(request, body, RESPONSE_TIMEOUT).await
     }
 
     /// Requests `len` bytes of an object. The timeout allows for a rate as low as 64 KiB per second.
     ///
     /// # Errors
     /// As [`Self::send`], or the response has a different length.
-    pub async fn read(&self, ask: &S3Request<'_>, len: u64) -> Result<Response> {
-        let response = self.send_with_retries(ask, b"", RESPONSE_TIMEOUT + Duration::from_secs(len >> 16)).await?;
+    pub async fn read(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
+        let response = self.send_with_retries(request, b"", RESPONSE_TIMEOUT + Duration::from_secs(len >> 16)).await?;
         ensure!(
-            response.content_length().is_none_or(|told| told == len),
+            response.content_length().is_none_or(|reported| reported == len),
             "the object was replaced while it was being read"
         );
         Ok(response)
@@ -94,8 +174,8 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn read_once(&self, ask: &S3Request<'_>, len: u64) -> Result<Response> {
-        self.send_signed(ask, RESPONSE_TIMEOUT + Duration::from_secs(len >> 16), payload_hash(b""), Body::default())
+    pub async fn read_once(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
+        self.send_signed(request, RESPONSE_TIMEOUT + Duration::from_secs(len >> 16), payload_hash(b""), Body::default())
             .await
     }
 
@@ -103,19 +183,19 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn document(&self, ask: &S3Request<'_>) -> Result<Bytes> {
+    pub async fn document(&self, request: &S3Request<'_>) -> Result<Bytes> {
         for _ in 1..ATTEMPTS {
-            if let Ok(text) = self.send(ask, b"").await?.bytes().await {
+            if let Ok(text) = self.send(request, b"").await?.bytes().await {
                 return Ok(text);
             }
         }
-        Ok(self.send(ask, b"").await?.bytes().await?)
+        Ok(self.send(request, b"").await?.bytes().await?)
     }
 
-    async fn send_with_retries(&self, ask: &S3Request<'_>, body: &[u8], within: Duration) -> Result<Response> {
+    async fn send_with_retries(&self, request: &S3Request<'_>, body: &[u8], within: Duration) -> Result<Response> {
         let (mut failures, mut backoff, mut may_learn_region) = (0, Backoff::default(), true);
         loop {
-            let error = match self.send_signed(ask, within, payload_hash(body), body.to_vec().into()).await {
+            let error = match self.send_signed(request, within, payload_hash(body), body.to_vec().into()).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -137,49 +217,54 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn put(&self, mut ask: S3Request<'_>, len: u64, body: Body) -> Result<Response> {
-        ask.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
+    pub async fn put(&self, mut request: S3Request<'_>, len: u64, body: Body) -> Result<Response> {
+        request.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
         let within = RESPONSE_TIMEOUT + Duration::from_secs(len >> 16);
-        self.send_signed(&ask, within, UNSIGNED_PAYLOAD.to_owned(), body).await
+        self.send_signed(&request, within, UNSIGNED_PAYLOAD.to_owned(), body).await
     }
 
     /// Sends a request with an in-memory body, without retries. The store has `within` to respond in full.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn send_once(&self, ask: &S3Request<'_>, body: Vec<u8>, within: Duration) -> Result<Response> {
-        self.send_signed(ask, within, payload_hash(&body), body.into()).await
+    pub async fn send_once(&self, request: &S3Request<'_>, body: Vec<u8>, within: Duration) -> Result<Response> {
+        self.send_signed(request, within, payload_hash(&body), body.into()).await
     }
 
     /// Sends a request without a body and without retries.
     ///
     /// # Errors
     /// As [`Self::send`].
-    pub async fn once(&self, ask: &S3Request<'_>) -> Result<Response> {
-        self.send_signed(ask, NO_RETRY_TIMEOUT, UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
+    pub async fn once(&self, request: &S3Request<'_>) -> Result<Response> {
+        self.send_signed(request, NO_RETRY_TIMEOUT, UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
     }
 
     /// Like [`Self::once`], using a presigned URL.
-    pub async fn presigned(&self, ask: &S3Request<'_>) -> Result<Response> {
-        let mut ask = ask.clone();
-        ask.query.extend(self.session_token.clone().map(|token| ("X-Amz-Security-Token", token)));
-        let (mut url, query, headers) = self.address(&ask)?;
-        let unsigned = Unsigned { method: &ask.method, raw_path: url.path(), raw_query: &query, headers: &headers };
+    pub async fn presigned(&self, request: &S3Request<'_>) -> Result<Response> {
+        let mut request = request.clone();
+        request.query.extend(self.session_token.clone().map(|token| ("X-Amz-Security-Token", token)));
+        let (mut url, headers) = self.address(&request)?;
+        let unsigned = Unsigned {
+            method: &request.method,
+            raw_path: url.path(),
+            raw_query: url.query().unwrap_or_default(),
+            headers: &headers,
+        };
         let query = presign(&unsigned, self.credentials(), &self.rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
         url.set_query(Some(&query));
-        self.response(self.client.request(ask.method.clone(), url).headers(headers).timeout(NO_RETRY_TIMEOUT)).await
+        self.response(self.client.request(request.method.clone(), url).headers(headers).timeout(NO_RETRY_TIMEOUT)).await
     }
 
     /// Returns a client for the same store with other credentials, and with another region if one is given.
     pub fn signing_as(&self, access_key: &str, secret_key: &str, region: Option<&str>) -> Self {
+        let (keys, region) = (
+            (access_key.to_owned(), secret_key.to_owned()),
+            region.map_or_else(|| self.region.read().clone(), str::to_owned),
+        );
         Self {
-            client: self.client.clone(),
-            base: self.base.clone(),
-            access_key: access_key.to_owned(),
-            secret_key: secret_key.to_owned(),
             session_token: self.session_token.clone().filter(|_| access_key == self.access_key),
-            region: RwLock::new(region.map_or_else(|| self.region.read().clone(), str::to_owned)),
             is_cairn: AtomicBool::new(self.is_cairn.load(Ordering::Relaxed)),
+            ..Self::with_client(self.client.clone(), self.base.clone(), keys, region)
         }
     }
 
@@ -196,48 +281,70 @@ impl Store {
         Rules::s3(self.region.read().as_str())
     }
 
-    /// Returns a request's URL, query string and headers, including `Host`.
-    fn address(&self, ask: &S3Request<'_>) -> Result<(Url, String, HeaderMap)> {
+    /// Returns a request's URL and headers, including `Host`.
+    fn address(&self, request: &S3Request<'_>) -> Result<(Url, HeaderMap)> {
         // A URL resolves `.` and `..` unless the slashes around them are escaped. Cairn then takes the key literally;
         // another store might resolve it after all, and address a different key or bucket.
-        let slash = match has_dot_segment(ask.key) {
+        let slash = match has_dot_segment(request.key) {
             false => "/",
             true if self.is_cairn.load(Ordering::Relaxed) => "%2F",
             true => bail!("a key with a `.` or `..` segment cannot be expressed in a URL for this store"),
         };
         let mut url = self.base.clone();
-        let key = ask.key.split('/').map(uri_encode).collect::<Vec<_>>().join(slash);
-        let place = if ask.bucket.is_empty() { String::new() } else { format!("{}{slash}{key}", ask.bucket) };
+        let key = request.key.split('/').map(uri_encode).collect::<Vec<_>>().join(slash);
+        let place = if request.bucket.is_empty() { String::new() } else { format!("{}{slash}{key}", request.bucket) };
         url.set_path(&format!("{}/{place}", self.base.path().trim_end_matches('/')));
-        let pairs = ask.query.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value)));
+        let pairs = request.query.iter().map(|(name, value)| format!("{}={}", uri_encode(name), uri_encode(value)));
         let query = pairs.collect::<Vec<_>>().join("&");
         url.set_query((!query.is_empty()).then_some(&query));
-        let host = url.host_str().unwrap_or_default();
-        let host = url.port().map_or(host.to_owned(), |port| format!("{host}:{port}"));
-        let mut headers = ask.headers.clone();
-        headers.insert(header::HOST, HeaderValue::from_str(&host)?);
-        Ok((url, query, headers))
+        let headers = with_host(request.headers.clone(), &url)?;
+        Ok((url, headers))
     }
 
-    async fn send_signed(&self, ask: &S3Request<'_>, within: Duration, hash: String, body: Body) -> Result<Response> {
-        let (url, query, mut headers) = self.address(ask)?;
+    async fn send_signed(
+        &self,
+        request: &S3Request<'_>,
+        within: Duration,
+        hash: String,
+        body: Body,
+    ) -> Result<Response> {
+        let (url, headers) = self.address(request)?;
+        self.sign_and_send((&request.method, url, headers), within, hash, body).await
+    }
+
+    async fn sign_and_send(
+        &self,
+        (method, url, mut headers): (&Method, Url, HeaderMap),
+        within: Duration,
+        hash: String,
+        body: Body,
+    ) -> Result<Response> {
         if let Some(token) = &self.session_token {
             let token = HeaderValue::from_str(token).context("the session token contains invalid characters")?;
             headers.insert("x-amz-security-token", token);
         }
         // Leave `Content-Length` unsigned, because a proxy may change the transfer encoding.
         let len = headers.remove(header::CONTENT_LENGTH);
-        let unsigned = Unsigned { method: &ask.method, raw_path: url.path(), raw_query: &query, headers: &headers };
+        let stripped =
+            if self.strips_prefix.load(Ordering::Relaxed) { self.base.path().trim_end_matches('/') } else { "" };
+        let raw_path = url.path().strip_prefix(stripped).unwrap_or_default();
+        let unsigned = Unsigned { method, raw_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
         let signed = sign_headers(&unsigned, &hash, self.credentials(), &self.rules(), now_ms())?;
         headers.extend(signed);
         headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
-        self.response(self.client.request(ask.method.clone(), url).headers(headers).body(body).timeout(within)).await
+        self.response(self.client.request(method.clone(), url).headers(headers).body(body).timeout(within)).await
     }
 
     async fn response(&self, request: RequestBuilder) -> Result<Response> {
-        // Strip the URL from errors, because it may hold a signature.
-        let response = request.send().await.map_err(reqwest::Error::without_url);
-        let response = response.with_context(|| format!("no response from {}", self.base))?;
+        let response = match &self.transport {
+            Some(transport) => transport.send(in_process(request.build()?)?).await?.into(),
+            // Strip the URL from errors, because it may hold a signature.
+            None => request
+                .send()
+                .await
+                .map_err(reqwest::Error::without_url)
+                .with_context(|| format!("no response from {}", self.base))?,
+        };
         self.is_cairn.store(Product::of(response.headers()) == Product::Cairn, Ordering::Relaxed);
         if response.status().is_success() {
             return Ok(response);
@@ -282,6 +389,19 @@ impl Store {
             self.send(&S3Request { method: Method::GET, bucket, query, ..S3Request::default() }, b"").await?;
         Ok(Product::of(response.headers()))
     }
+}
+
+fn with_host(mut headers: HeaderMap, url: &Url) -> Result<HeaderMap> {
+    let host = url.host_str().unwrap_or_default();
+    let host = url.port().map_or(host.to_owned(), |port| format!("{host}:{port}"));
+    headers.insert(header::HOST, HeaderValue::from_str(&host)?);
+    Ok(headers)
+}
+
+fn in_process(request: reqwest::Request) -> Result<http::Request<Bytes>> {
+    let (mut head, body) = http::Request::<Body>::try_from(request)?.into_parts();
+    head.uri = head.uri.path_and_query().context("the URL has no path")?.clone().into();
+    Ok(http::Request::from_parts(head, Bytes::copy_from_slice(body.as_bytes().context("the body is a stream")?)))
 }
 
 /// Whether `key` has a `.` or `..` segment. A [`Store`] sends such a key only after a response has shown it to be Cairn.

@@ -97,7 +97,7 @@ mod tests {
 
     fn refusal(status: u16, code: &str, message: &str) -> Failure {
         let (status, code, message) = (StatusCode::from_u16(status).unwrap(), code.to_owned(), message.to_owned());
-        Failure::Target(ErrorResponse { status, code, message, retry_after: None }.into())
+        Failure::Target(ErrorResponse { status, code, message, ..ErrorResponse::default() }.into())
     }
 
     #[test]

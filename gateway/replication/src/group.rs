@@ -8,8 +8,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::meta::replication::{Backlog, ReplicationAnswer, ReplicationCommand, ReplicationQuery};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::replication::Backlog;
+use cairn_storage_api::meta::{commands, queries};
 use cairn_storage_base::types::{BucketId, GroupId, Level};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
@@ -107,17 +107,14 @@ impl Watcher {
         if self.shared.client.level() < Level::V4 {
             return None;
         }
-        let query = Query::Replication(Box::new(ReplicationQuery::Backlogs));
-        let Ok(Answer::Replication(answer)) = self.shared.client.query(self.group, query).await else { return None };
-        let ReplicationAnswer::Backlogs(backlogs) = *answer else { return None };
+        let backlogs = self.shared.client.read(self.group, queries::Backlogs {}).await.ok()?;
         self.gauges.set(&backlogs);
         let scanning: HashSet<_> = backlogs.iter().filter(|own| own.scanning).map(|own| own.bucket).collect();
         let has_work = self.update_sessions(backlogs);
         let mut has_scanned = false;
         for bucket in &scanning {
-            let command =
-                Command::Replication(Box::new(ReplicationCommand::Scan { bucket: *bucket, limit: SCAN_LIMIT }));
-            has_scanned |= matches!(self.shared.client.command(self.group, command).await, Ok(Ok(_)));
+            let command = commands::Scan { bucket: *bucket, limit: SCAN_LIMIT };
+            has_scanned |= matches!(self.shared.client.submit(self.group, command).await, Ok(Ok(_)));
         }
         Some(if has_scanned {
             MIN_POLL_INTERVAL

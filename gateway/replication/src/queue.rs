@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::meta::replication::{Backlog, Entry, ReplicationAnswer, ReplicationQuery};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::replication::{Backlog, Entry};
 use cairn_storage_base::types::VersionId;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -145,16 +145,13 @@ impl Queue {
 
     async fn read_page(&self, after: Option<String>) -> Option<(Vec<Entry>, bool)> {
         let route = &self.route;
-        let query = ReplicationQuery::Entries {
+        let query = queries::Entries {
             bucket: route.bucket.id,
             destination: route.destination.clone(),
             after: after.map(|key| (key, LAST_VERSION)),
             limit: PAGE_LEN,
         };
-        let answer = route.shared.client.query(route.group, Query::Replication(Box::new(query))).await;
-        let Ok(Answer::Replication(answer)) = answer else { return None };
-        let ReplicationAnswer::Entries { entries, more } = *answer else { return None };
-        Some((entries, more))
+        route.shared.client.read(route.group, query).await.ok().map(|page| (page.entries, page.more))
     }
 
     fn finish(&mut self, finished: Finished) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_storage_api::meta::record::BucketRecord;
 use cairn_storage_api::meta::replication::{Backlog, Destination, ReplicationCommand};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{BucketId, GroupId, now_ms};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -29,13 +29,13 @@ pub(crate) async fn run(
     (group, bucket): (GroupId, BucketId),
     backlogs: watch::Receiver<Vec<Backlog>>,
 ) -> SessionEnd {
-    let Ok(Answer::Bucket(Some((record, _)))) = shared.client.query(group, Query::Bucket { bucket }).await else {
+    let Ok(Some((record, _))) = shared.client.read(group, queries::Bucket { bucket }).await else {
         return SessionEnd::NotLeased;
     };
     let (client, server) = (&shared.client, shared.server);
     let serve = move |reports| async move {
         let command = Command::Replication(Box::new(ReplicationCommand::Serve { bucket, server, reports }));
-        client.command(group, command).await.map(|result| result.map(drop))
+        client.submit(group, command).await.map(|result| result.map(drop))
     };
     let Some((lease, keeper)) = lease::acquire(serve).await else { return SessionEnd::NotLeased };
     tokio::select! {

@@ -8,14 +8,15 @@ use cairn_gateway_core::gate::{Access, owner};
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_ops::object::{group, locate};
 use cairn_gateway_protocol::auth::sign::uri_encode;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::{attributes, lock};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Lookup;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Attributes, Label, Lock, VersionRecord, VersionSelector};
 use cairn_storage_api::meta::replication::EntryId;
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UnixMillis, VersionId, now_ms};
 use futures::stream::{BoxStream, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -73,25 +74,24 @@ impl<'a> Source<'a> {
         if self.access.found().entry.id == bucket.id { Ok(()) } else { Err(no_such_bucket(&bucket.name)) }
     }
 
-    async fn look_up(&self, which: VersionSelector) -> Result<Answer, S3Error> {
+    async fn look_up(&self, which: VersionSelector) -> Result<Lookup, S3Error> {
         let (key, wanted) = (self.key(), Wanted::Nothing);
-        let query = |bucket| Query::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 };
-        let (_, answer) = self.access.query(query).await?;
+        let query = |bucket| queries::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 };
+        let (_, answer) = self.access.read(query).await?;
         self.check_bucket().map(|()| answer)
     }
 
     pub(crate) async fn stored(&self) -> Result<Stored, S3Error> {
         match self.look_up(VersionSelector::Id(self.version)).await? {
-            Answer::Object { object: Some(_), .. } => Ok(Stored::Object),
-            Answer::Object { marker: Some(marker), .. } => Ok(Stored::Marker { modified_ms: marker.modified_ms }),
-            Answer::Object { .. } => Ok(Stored::Nothing),
-            _ => Err(unexpected("Object")),
+            Lookup { object: Some(_), .. } => Ok(Stored::Object),
+            Lookup { marker: Some(marker), .. } => Ok(Stored::Marker { modified_ms: marker.modified_ms }),
+            Lookup { .. } => Ok(Stored::Nothing),
         }
     }
 
     pub(crate) async fn is_current(&self) -> Result<bool, S3Error> {
         let answer = self.look_up(VersionSelector::Current).await?;
-        Ok(matches!(answer, Answer::Object { object: Some(object), .. } if object.record.version == self.version))
+        Ok(matches!(answer, Lookup { object: Some(object), .. } if object.record.version == self.version))
     }
 
     /// Reads the version's metadata.
@@ -125,10 +125,9 @@ impl<'a> Source<'a> {
         let (mut sizes, mut after) = (Vec::new(), 0);
         loop {
             let query =
-                |bucket| Query::ObjectParts { bucket, key: key.to_owned(), which, after, limit: PARTS_PER_PAGE };
-            let (_, Answer::ObjectParts { parts, more, .. }) = self.access.query(query).await? else {
-                return Err(unexpected("ObjectParts"));
-            };
+                |bucket| queries::ObjectParts { bucket, key: key.to_owned(), which, after, limit: PARTS_PER_PAGE };
+            let found = self.access.read(query).await?.1;
+            let (parts, more) = found.map(|found| (found.page.entries, found.page.more)).unwrap_or_default();
             sizes.extend(parts.iter().map(|part| part.size));
             match parts.last() {
                 Some(last) if more && last.number > after => after = last.number,
@@ -200,8 +199,8 @@ impl Object {
 /// otherwise a policy that denies reading the key would keep its entry queued for good.
 pub(crate) async fn is_gone(route: &Route, id: &EntryId) -> bool {
     let (key, which) = (id.key.clone(), VersionSelector::Id(id.version));
-    let query = Query::Object { bucket: route.bucket.id, key, which, wanted: Wanted::Nothing, limit: 1 };
-    matches!(route.shared.client.query(route.group, query).await, Ok(Answer::Object { object: None, marker: None, .. }))
+    let query = queries::Object { bucket: route.bucket.id, key, which, wanted: Wanted::Nothing, limit: 1 };
+    matches!(route.shared.client.read(route.group, query).await, Ok(Lookup { object: None, marker: None, .. }))
 }
 
 /// Returns the content headers and user metadata with the bytes that the client sent.

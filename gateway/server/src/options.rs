@@ -20,6 +20,13 @@ pub struct Hooks {
     pub tls: Option<Arc<Tls>>,
 }
 
+impl Default for Hooks {
+    /// Always ready, without metrics or TLS.
+    fn default() -> Self {
+        Self { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None }
+    }
+}
+
 /// The server's connection and request limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {

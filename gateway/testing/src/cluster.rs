@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gate::{self, Access};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Caller, Identity};
-use cairn_gateway_core::request::{Request, Unread};
+use cairn_gateway_core::request::Request;
 use cairn_gateway_core::settings::Settings;
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_gateway_ops::dispatch::dispatch;
-use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::error::S3Error;
-use cairn_gateway_protocol::operation::{Target, Version};
+use cairn_gateway_protocol::operation::Target;
 use cairn_gateway_protocol::router::route;
 use cairn_gateway_protocol::table::Row;
-use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError};
+use cairn_storage_api::client::{
+    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
+};
 use cairn_storage_api::meta::record::UserRecord;
-use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Query, RootCommand};
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::types::{
     ChunkId, ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Level, NodeId,
@@ -55,6 +55,14 @@ pub struct TestResponse {
 }
 
 impl Cluster {
+    /// Adds the root user, whose keys are `RK` and `RS`.
+    pub async fn with_root(self) -> Self {
+        let user = UserRecord { root: true, ..UserRecord::new(UserId::random(), "root", "RK", "RS") };
+        self.gateway.submit_to_root(crate::test_pass(), RootCommand::SetRootUser { user }).await.unwrap().unwrap();
+        self.gateway.refresh_users().await;
+        self
+    }
+
     pub async fn new() -> Self {
         Self::with(settings()).await
     }
@@ -86,15 +94,7 @@ impl Cluster {
             let raise = Command::SetLevel { level: Level::NEWEST };
             gateway.client(test_pass()).command(group, raise).await.unwrap().unwrap();
         }
-        let user = UserRecord {
-            id: UserId::random(),
-            name: "ann".into(),
-            display_name: "Ann".into(),
-            access_key: "AK".into(),
-            secret_key: "SK".into(),
-            root: false,
-            created_ms: 0,
-        };
+        let user = UserRecord { display_name: "Ann".into(), ..UserRecord::new(UserId::random(), "ann", "AK", "SK") };
         root(RootCommand::AddUser { user: user.clone() }).await.unwrap().unwrap();
         let cluster = Self { gateway, caller: Arc::new(Identity::from(&user)), backend };
         cluster.send("PUT", "/bucket", &[], "").await.unwrap();
@@ -134,20 +134,12 @@ impl Cluster {
         let row = route(&method, &target, &sent)?;
         let request = Request {
             id: "0123456789ABCDEF".into(),
-            caller: self.caller.clone(),
-            method,
             bucket: target.bucket,
             key: target.key,
             query: target.query.into(),
-            version: Version::Current,
             document_len: row.document_len,
             virtual_host: target.virtual_host,
-            headers: sent.into(),
-            signature: None,
-            peer: None,
-            trail: Trail::default(),
-            payload: Payload::Unsigned,
-            body: Unread::new(Body::from(body)),
+            ..Request::unsigned(self.caller.clone(), method, sent, Body::from(body))
         };
         Ok((row, request))
     }
@@ -222,11 +214,7 @@ fn disk_id(number: usize) -> DiskId {
 }
 
 impl MetaService for Backend {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         let mut log = self.log.lock();
         *log += 1;
         *self.issued_ms.lock() = envelope.operation.issued_ms;

@@ -17,7 +17,7 @@ use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::params::Params;
-use cairn_storage_api::client::{Client, DiskService, Disks, MetaService, RepairService, ServiceError};
+use cairn_storage_api::client::{Client, CommandResult, DiskService, Disks, MetaService, RepairService, ServiceError};
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting, UserRecord};
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection, RootCommand};
@@ -105,13 +105,9 @@ impl Fake {
 
     pub fn add_user(&self, name: &str, root: bool) -> Arc<UserRecord> {
         let user = UserRecord {
-            id: UserId::random(),
-            name: name.to_owned(),
             display_name: format!("{name}'s name"),
-            access_key: format!("KEY{name}"),
-            secret_key: format!("secret of {name}"),
             root,
-            created_ms: 0,
+            ..UserRecord::new(UserId::random(), name, format!("KEY{name}"), format!("secret of {name}"))
         };
         self.0.lock().users.push(user.clone());
         Arc::new(user)
@@ -121,14 +117,7 @@ impl Fake {
         let mut state = self.0.lock();
         state.last_id += 1;
         let id = BucketId(state.last_id);
-        let record = BucketRecord {
-            id,
-            name: name.to_owned(),
-            owner,
-            region: "us-east-1".to_owned(),
-            created_ms: 0,
-            sealed: false,
-        };
+        let record = BucketRecord::new(id, name, owner);
         let entry = state.entry(name, id, owner, DirectoryState::Active);
         state.directory.insert(name.to_owned(), entry);
         state.buckets.insert(id, record);
@@ -267,11 +256,7 @@ fn epoch_of(users: &[UserRecord], identities: &UserTable) -> u64 {
 }
 
 impl MetaService for Fake {
-    fn command(
-        &self,
-        _group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, _group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         let result = self.0.lock().envelope(envelope);
         async move { Ok(result) }.boxed()
     }

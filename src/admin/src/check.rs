@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, call, call_long, call_with, is_response_timeout};
-use cairn_cli_common::json::{array, text};
-use cairn_gateway_protocol::auth::sign::uri_encode;
+use cairn_cli_common::endpoint::{Endpoint, is_response_timeout};
+use cairn_cli_common::json::show;
+use cairn_gateway_admin_types::call::Call;
+use cairn_gateway_admin_types::chunks::{self, Check, Finding, FindingKind, Placement};
+use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
-use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-const API: &str = "/_cairn/admin/v1";
 /// Number of progress bar steps that the check of one metadata group or one disk takes up.
 const STEPS: u64 = 1000;
 /// Maximum number of findings to print. All findings are counted.
@@ -64,7 +66,7 @@ pub enum Scrub {
 /// Shows where an object is stored and whether each copy is intact.
 ///
 /// # Errors
-/// `object` is not of the form `s3://BUCKET/KEY` or does not exist, or the request fails; see [`call`].
+/// `object` is not of the form `s3://BUCKET/KEY` or does not exist, or the request fails.
 #[inline(never)]
 pub fn explain<'a>(object: &'a str, endpoint: &'a Endpoint) -> BoxFuture<'a, Result<()>> {
     Box::pin(explain_unboxed(object, endpoint))
@@ -73,40 +75,25 @@ pub fn explain<'a>(object: &'a str, endpoint: &'a Endpoint) -> BoxFuture<'a, Res
 async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
     let named = object.strip_prefix("s3://").and_then(|rest| rest.split_once('/')).filter(|(_, key)| !key.is_empty());
     let (bucket, key) = named.with_context(|| format!("{object} is not of the form s3://BUCKET/KEY"))?;
-    let place = format!("bucket={}&key={}", uri_encode(bucket), uri_encode(key));
-    let mut whole = Value::Null;
-    let mut offset = 0;
-    loop {
-        let query = format!("{place}&offset={offset}");
-        let page = call_long(endpoint, Method::GET, &format!("{API}/explain"), &query, Vec::new()).await?;
-        let next = page["next"].as_u64();
-        if whole.is_null() {
-            whole = page;
-        } else {
-            let same = whole["etag"] == page["etag"] && whole["modified"] == page["modified"];
-            ensure!(same, "{object} was overwritten during the check; try again");
-            append(&mut whole, page);
-        }
-        match next {
-            Some(next) => offset = next,
-            None => break,
-        }
+    let page =
+        |offset| endpoint.call_long(routes::explain().with("bucket", bucket).with("key", key).with("offset", offset));
+    let mut whole = page(0).await?;
+    while let Some(offset) = whole.next {
+        let next = page(offset).await?;
+        let same = (&whole.etag, &whole.modified) == (&next.etag, &next.modified);
+        ensure!(same, "{object} was overwritten during the check; try again");
+        append(&mut whole, next);
     }
-    if let Some(object) = whole.as_object_mut() {
-        object.remove("next");
-    }
-    if endpoint.json {
-        println!("{whole}");
-    } else {
-        print!("{}", render(&whole));
-    }
+    let mut json = serde_json::to_value(&whole)?;
+    json.as_object_mut().map(|fields| fields.remove("next"));
+    show(endpoint, &json, || print!("{}", render(&whole)));
     Ok(())
 }
 
 /// Shows whether a user may perform an action, and why.
 ///
 /// # Errors
-/// The user or bucket does not exist, or the request fails; see [`call`].
+/// The user or bucket does not exist, or the request fails.
 #[inline(never)]
 pub fn explain_access(args: &Explain) -> BoxFuture<'_, Result<()>> {
     Box::pin(explain_access_unboxed(args))
@@ -115,89 +102,63 @@ pub fn explain_access(args: &Explain) -> BoxFuture<'_, Result<()>> {
 async fn explain_access_unboxed(args: &Explain) -> Result<()> {
     let Explain::Access { user, action, resource, from, endpoint } = args;
     let resource = resource.strip_prefix("s3://").unwrap_or(resource);
-    let [user, action, resource] = [user.as_str(), action, resource].map(uri_encode);
-    let mut query = format!("action={action}&resource={resource}&user={user}");
-    if let Some(from) = from {
-        query = format!("action={action}&from={}&resource={resource}&user={user}", uri_encode(&from.to_string()));
-    }
-    let verdict = call_with(endpoint, Method::GET, &format!("{API}/access"), &query, Vec::new()).await?;
-    if endpoint.json {
-        println!("{verdict}");
-        return Ok(());
-    }
-    let is = if verdict["allowed"] == json!(true) { "allowed" } else { "denied" };
-    println!("{is}: {}", text(&verdict, "because"));
-    if let Some(statement) = verdict["statement"].as_str() {
-        println!("{statement}");
-    }
-    Ok(())
+    let call = routes::access().with("user", user).with("action", action).with("resource", resource);
+    let shown = endpoint.show(call.with_some("from", *from), |decision| {
+        let statement = decision.statement.as_ref().map(|statement| format!("{statement}\n")).unwrap_or_default();
+        format!("{}: {}\n{statement}", if decision.allowed { "allowed" } else { "denied" }, decision.because)
+    });
+    shown.await.map(drop)
 }
 
 /// Appends the chunks of an `explain` page to `whole`, and adds up the per-node counts of chunks at risk.
-fn append(whole: &mut Value, mut page: Value) {
-    if let (Some(chunks), Some(more)) = (whole["chunks"].as_array_mut(), page["chunks"].as_array_mut()) {
-        chunks.append(more);
-    }
-    for node in whole["nodes"].as_array_mut().into_iter().flatten() {
-        let same = array(&page, "nodes").find(|other| other["node"] == node["node"]);
-        for field in ["lost", "last_copy"] {
-            let more = same.and_then(|other| other[field].as_u64()).unwrap_or(0);
-            node[field] = json!(node[field].as_u64().unwrap_or(0) + more);
+fn append(whole: &mut Placement, page: Placement) {
+    whole.chunks.extend(page.chunks);
+    whole.next = page.next;
+    for node in &mut whole.nodes {
+        if let Some(more) = page.nodes.iter().find(|other| other.node == node.node) {
+            node.lost += more.lost;
+            node.last_copy += more.last_copy;
         }
     }
 }
 
-fn render(object: &Value) -> String {
-    let size = object["size"].as_u64().unwrap_or(0);
+fn render(Placement { bucket, key, group, etag, size, modified, inline, chunks, nodes, .. }: &Placement) -> String {
     let mut out = format!(
-        "s3://{}/{}\nETag {}, {} ({size} bytes), modified {}, in metadata group {}\n",
-        text(object, "bucket"),
-        text(object, "key"),
-        text(object, "etag"),
-        ByteSize(size),
-        text(object, "modified"),
-        object["group"],
+        "s3://{bucket}/{key}\nETag {etag}, {} ({size} bytes), modified {modified}, in metadata group {group}\n",
+        ByteSize(*size)
     );
-    if object["inline"] == true {
+    if *inline {
         out += "The object's data is stored inline with its metadata.\n";
     }
-    for chunk in array(object, "chunks") {
-        let scheme = chunk["form"].as_str().filter(|form| *form != "copies");
-        let coded = scheme.map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
-        let stored = match &chunk["stored_length"] {
-            length if chunk["compressed"] == true => format!(", compressed to {length}"),
-            length if length.is_u64() && *length != chunk["length"] => format!(", {length} encrypted"),
+    for chunk in chunks {
+        let coded = chunk.scheme().map(|scheme| format!(", erasure coded {scheme}")).unwrap_or_default();
+        let stored = match chunk.stored_length {
+            Some(length) if chunk.compressed => format!(", compressed to {length}"),
+            Some(length) if length != chunk.length => format!(", {length} encrypted"),
             _ => String::new(),
         };
-        let (hash, offset, length) = (text(chunk, "hash"), &chunk["offset"], &chunk["length"]);
-        out += &format!("\nChunk {hash} at {offset}, {length} bytes{stored}{coded}\n");
-        for copy in array(chunk, "copies") {
-            let elsewhere = match (copy["home"] == true, copy["form"] == chunk["form"]) {
+        out += &format!("\nChunk {} at {}, {} bytes{stored}{coded}\n", chunk.hash, chunk.offset, chunk.length);
+        for chunks::Piece { disk, node, home, state, form, shard } in &chunk.copies {
+            let elsewhere = match (home, *form == chunk.form) {
                 (true, _) => "",
                 (false, true) => " (to be moved to its assigned disk)",
                 (false, false) => " (another form; being converted)",
             };
-            let shard = copy["shard"].as_u64().map(|index| format!("shard {index} of {} on ", text(copy, "form")));
-            out += &format!(
-                "  {:<12}{}disk {} of node {}{elsewhere}\n",
-                text(copy, "state"),
-                shard.unwrap_or_default(),
-                text(copy, "disk"),
-                copy["node"]
-            );
+            let shard = shard.zip(form.as_ref()).map(|(index, form)| format!("shard {index} of {form} on "));
+            let node = node.map_or("?".to_owned(), |node| node.to_string());
+            out += &format!("  {state:<12}{}disk {disk} of node {node}{elsewhere}\n", shard.unwrap_or_default());
         }
     }
     out += "\nImpact of losing each node:\n";
-    let is_coded = array(object, "chunks").flat_map(|chunk| array(chunk, "copies")).any(|copy| copy["shard"].is_u64());
+    let is_coded = chunks.iter().flat_map(|chunk| &chunk.copies).any(|piece| piece.shard.is_some());
     let at_risk = if is_coded { "left without redundancy" } else { "down to one copy" };
-    for node in array(object, "nodes") {
+    for chunks::NodeLoss { node, lost, last_copy, groups } in nodes {
         let mut effects = Vec::new();
-        let count = |field: &str| node[field].as_u64().filter(|count| *count > 0);
-        effects.extend(count("lost").map(|count| format!("{count} chunks LOST")));
-        effects.extend(count("last_copy").map(|count| format!("{count} chunks {at_risk}")));
-        effects.extend(array(node, "groups").map(|group| format!("metadata group {group} stops")));
+        effects.extend((*lost > 0).then(|| format!("{lost} chunks LOST")));
+        effects.extend((*last_copy > 0).then(|| format!("{last_copy} chunks {at_risk}")));
+        effects.extend(groups.iter().map(|group| format!("metadata group {group} stops")));
         let effects = if effects.is_empty() { "no impact".to_owned() } else { effects.join(", ") };
-        out += &format!("  {:<20}{effects}\n", node["node"].to_string());
+        out += &format!("  {node:<20}{effects}\n");
     }
     out
 }
@@ -205,38 +166,30 @@ fn render(object: &Value) -> String {
 /// Runs `cairn scrub ...`.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`].
+/// The admin API request fails.
 #[inline(never)]
 pub fn scrub(command: Scrub) -> BoxFuture<'static, Result<()>> {
     Box::pin(scrub_unboxed(command))
 }
 
 async fn scrub_unboxed(command: Scrub) -> Result<()> {
-    let (method, path, endpoint) = match &command {
-        Scrub::Start { endpoint } => (Method::POST, "scrub/start", endpoint),
-        Scrub::Status { endpoint } => (Method::GET, "scrub", endpoint),
+    let (call, endpoint) = match &command {
+        Scrub::Start { endpoint } => (routes::start_scrub(), endpoint),
+        Scrub::Status { endpoint } => (routes::scrub(), endpoint),
     };
-    let status = call(endpoint, method, &format!("{API}/{path}"), Vec::new()).await?;
-    if endpoint.json {
-        println!("{status}");
-        return Ok(());
-    }
-    println!("{:<34}{:<12}{:<24}{:<10}LAST FINISHED", "DISK", "STATE", "READ", "CORRUPT");
-    for disk in array(&status, "disks") {
-        let state = match (disk["reached"] == true, disk["running"] == true) {
-            (false, _) => "UNREACHABLE",
-            (true, true) => "running",
-            (true, false) => "idle",
-        };
-        let read = format!("{} of {}", disk["checked"], disk["chunks"]);
-        let ended = disk["finished"].as_str().unwrap_or("-");
-        println!("{:<34}{state:<12}{read:<24}{:<10}{ended}", text(disk, "disk"), disk["corrupt"].to_string());
-    }
-    Ok(())
+    let row = |disk: &chunks::Scrub| {
+        let state = disk.running.map_or("UNREACHABLE", |is_running| if is_running { "running" } else { "idle" });
+        let [checked, chunks, corrupt] = [disk.checked, disk.chunks, disk.corrupt]
+            .map(|count| count.map_or("?".to_owned(), |count| count.to_string()));
+        let (read, ended) = (format!("{checked} of {chunks}"), disk.finished.as_deref().unwrap_or("-"));
+        format!("{:<34}{state:<12}{read:<24}{corrupt:<10}{ended}\n", disk.disk)
+    };
+    let heading = format!("{:<34}{:<12}{:<24}{:<10}LAST FINISHED\n", "DISK", "STATE", "READ", "CORRUPT");
+    endpoint.show(call, |scrubs| heading + &scrubs.disks.iter().map(row).collect::<String>()).await.map(drop)
 }
 
 /// Accumulated results of an `fsck` run.
-#[derive(Default)]
+#[derive(Default, Serialize)]
 struct FsckResults {
     chunks: u64,
     copies: u64,
@@ -244,26 +197,28 @@ struct FsckResults {
     garbage_chunks: u64,
     garbage_bytes: u64,
     misplaced: u64,
-    findings: Vec<Value>,
+    findings: Vec<Finding>,
     /// Objects found so far that reference a lost chunk.
     damaged: Vec<String>,
     /// Whether more objects may be damaged than `damaged` lists, because a metadata group reached its limit of objects
     /// reported for one chunk.
+    #[serde(rename = "damaged_unnamed")]
     unnamed: bool,
 }
 
 impl FsckResults {
-    fn add(&mut self, page: &mut Value, is_group: bool) {
-        let figure = |field: &str| page[field].as_u64().unwrap_or(0);
-        *if is_group { &mut self.chunks } else { &mut self.copies } += figure("checked");
-        self.unreachable_copies += figure("unreachable_copies");
-        self.garbage_chunks += figure("garbage_chunks");
-        self.garbage_bytes += figure("garbage_bytes");
-        self.misplaced += figure("misplaced");
-        if let Some(findings) = page["findings"].as_array_mut() {
-            self.findings.append(findings);
-        }
-        self.damaged.extend(array(page, "damaged").filter_map(Value::as_str).map(str::to_owned));
+    fn add(&mut self, page: Check, is_group: bool) {
+        *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
+        self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
+        self.garbage_chunks += page.garbage_chunks.unwrap_or(0);
+        self.garbage_bytes += page.garbage_bytes.unwrap_or(0);
+        self.misplaced += page.misplaced.unwrap_or(0);
+        self.findings.extend(page.findings);
+        self.damaged.extend(page.damaged.into_iter().flatten());
+    }
+
+    fn count(&self, kinds: &[FindingKind]) -> usize {
+        self.findings.iter().filter(|finding| kinds.contains(&finding.problem)).count()
     }
 
     fn is_clean(&self) -> bool {
@@ -271,25 +226,15 @@ impl FsckResults {
     }
 
     fn json(&self) -> Value {
-        json!({
-            "clean": self.is_clean(),
-            "chunks": self.chunks,
-            "copies": self.copies,
-            "unreachable_copies": self.unreachable_copies,
-            "garbage_chunks": self.garbage_chunks,
-            "garbage_bytes": self.garbage_bytes,
-            "misplaced": self.misplaced,
-            "findings": self.findings,
-            "damaged": self.damaged,
-            "damaged_unnamed": self.unnamed,
-        })
+        let mut report = json!(self);
+        report["clean"] = self.is_clean().into();
+        report
     }
 
     fn render(&self, repair: bool) -> String {
         let mut out = String::new();
         for finding in self.findings.iter().take(SHOWN) {
-            let disks: Vec<&str> = array(finding, "disks").filter_map(Value::as_str).collect();
-            out += &format!("{}: {} ({})\n", text(finding, "problem"), text(finding, "chunk"), disks.join(", "));
+            out += &format!("{}: {} ({})\n", finding.problem, finding.chunk, finding.disks.join(", "));
         }
         if self.findings.len() > SHOWN {
             out += &format!("and {} more\n", self.findings.len() - SHOWN);
@@ -305,7 +250,7 @@ impl FsckResults {
         }
         let mut problems: BTreeMap<&str, u64> = BTreeMap::new();
         for finding in &self.findings {
-            *problems.entry(text(finding, "problem")).or_default() += 1;
+            *problems.entry(finding.problem.name()).or_default() += 1;
         }
         out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
         let garbage = ByteSize(self.garbage_bytes);
@@ -317,18 +262,15 @@ impl FsckResults {
         for (problem, count) in problems {
             out += &format!("{count} {problem}\n");
         }
-        let lost = self.findings.iter().filter(|finding| finding["problem"] == "lost").count();
+        let lost = self.count(&[FindingKind::Lost]);
         if lost > 0 {
             out += "Lost chunks cannot be repaired: restore the damaged objects from a backup, or delete them.\n";
         }
-        let is_of_metadata = |finding: &&Value| text(finding, "problem").ends_with(" metadata");
-        let of_metadata = self.findings.iter().filter(is_of_metadata).count();
-        if self.findings.iter().any(|finding| finding["problem"] == "damaged metadata") {
+        let of_metadata = self.count(&[FindingKind::DamagedMetadata, FindingKind::UncheckedMetadata]);
+        if self.count(&[FindingKind::DamagedMetadata]) > 0 {
             out += "Damaged metadata is repaired from other disks automatically; `cairn status` shows what prevents that.\n";
         }
-        let is_of_absent_disk =
-            |finding: &&Value| matches!(text(finding, "problem"), "unreachable" | "a disk that is down");
-        let of_absent_disks = self.findings.iter().filter(is_of_absent_disk).count();
+        let of_absent_disks = self.count(&[FindingKind::Unreachable, FindingKind::DiskDown]);
         if of_absent_disks > 0 {
             out += "Bring back the disks that are down; `cairn status` names them.\n";
         }
@@ -356,11 +298,7 @@ pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8
 async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
     match check_all(verify, repair, endpoint).await {
         Ok(found) => {
-            if endpoint.json {
-                println!("{}", found.json());
-            } else {
-                print!("{}", found.render(repair));
-            }
+            show(endpoint, &found.json(), || print!("{}", found.render(repair)));
             u8::from(!found.is_clean())
         }
         Err(error) => {
@@ -372,79 +310,80 @@ async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
 
 async fn check_all(verify: bool, repair: bool, endpoint: &Endpoint) -> Result<FsckResults> {
     let mut retries_left = UNREACHABLE_RETRIES;
-    let mut status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
-    while array(&status, "disks").any(|disk| disk["up"] != true) && wait(&mut retries_left).await {
-        status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
+    let mut status = endpoint.call(routes::status()).await?;
+    while status.disks.iter().any(|disk| !disk.up) && wait(&mut retries_left).await {
+        status = endpoint.call(routes::status()).await?;
     }
-    let groups = array(&status, "groups").filter_map(|group| group["group"].as_u64()).filter(|group| *group > 0);
-    let mut parts: Vec<(bool, String)> = groups.map(|group| (true, format!("groups/{group}"))).collect();
+    let groups = status.groups.iter().filter(|group| group.group > 0);
+    let mut parts: Vec<(&str, String)> = groups.map(|group| ("groups", group.group.to_string())).collect();
+    ensure!(!parts.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
     let mut found = FsckResults::default();
-    for disk in array(&status, "disks") {
-        let id = text(disk, "id");
-        if disk["up"] == true {
+    for disk in status.disks {
+        if disk.up {
             // Check metadata first, because the other checks read it. A gateway that reports no cluster level is too
             // old to have this check.
-            if !status["level"].is_null() {
-                parts.insert(0, (false, format!("metadata/{id}")));
+            if status.level > 0 {
+                parts.insert(0, ("metadata", disk.id.clone()));
             }
-            parts.push((false, format!("disks/{id}")));
+            parts.push(("disks", disk.id));
         } else {
-            found.findings.push(json!({ "problem": "a disk that is down", "chunk": "all", "disks": [id] }));
+            found.findings.push(Finding::on_disk(FindingKind::DiskDown, "all", disk.id));
         }
     }
-    let flags = [(verify, "verify"), (repair, "repair")];
-    let flags: Vec<String> = flags.iter().filter(|(wish, _)| *wish).map(|(_, name)| format!("{name}=")).collect();
 
     let bar = ProgressBar::new(parts.len() as u64 * STEPS);
     if let Ok(style) = ProgressStyle::with_template("{msg:<40} [{bar:30}] {percent:>3}%  {eta} left") {
         bar.set_style(style.progress_chars("#>."));
     }
-    for (number, (is_group, part)) in parts.iter().enumerate() {
+    for (number, (kind, id)) in parts.iter().enumerate() {
+        let (part, mut after) = (format!("{kind}/{id}"), None::<String>);
         bar.set_message(part.clone());
-        let mut after: Option<String> = None;
         loop {
-            let after_query = after.iter().map(|after| format!("after={}", uri_encode(after)));
-            let query: Vec<String> = flags.iter().cloned().chain(after_query).collect();
-            let (path, query) = (format!("{API}/fsck/{part}"), query.join("&"));
-            let mut response = match page(endpoint, &path, &query, Vec::new()).await {
+            let call = || {
+                let call = match *kind {
+                    "groups" => routes::fsck_group(id).flag("verify", verify).flag("repair", repair),
+                    "metadata" => routes::fsck_metadata(id).flag("verify", verify),
+                    _ => routes::fsck_disk(id),
+                };
+                call.with_some("after", after.as_ref())
+            };
+            let mut response = match page(endpoint, call()).await {
                 // The metadata damage may have caused this error, and must still be reported.
-                Err(error) if found.findings.iter().any(|finding| finding["problem"] == "damaged metadata") => {
-                    json!({ "findings": [{ "problem": "unchecked", "chunk": part, "disks": [error.to_string()] }] })
+                Err(error) if found.count(&[FindingKind::DamagedMetadata]) > 0 => {
+                    Check { findings: vec![Finding::on_disk(FindingKind::Unchecked, &part, error)], ..Check::default() }
                 }
                 response => response?,
             };
-            while response["unreachable_copies"].as_u64().unwrap_or(0) > 0 && wait(&mut retries_left).await {
-                response = page(endpoint, &path, &query, Vec::new()).await?;
+            while response.unreachable_copies > Some(0) && wait(&mut retries_left).await {
+                response = page(endpoint, call()).await?;
             }
-            found.add(&mut response, *is_group);
-            let position = response["position"].as_f64().unwrap_or(1.0);
-            bar.set_position(number as u64 * STEPS + (position * STEPS as f64) as u64);
-            after = response["next"].as_str().map(str::to_owned);
+            bar.set_position(number as u64 * STEPS + (response.position.unwrap_or(1.0) * STEPS as f64) as u64);
+            after = response.next.take();
+            found.add(response, *kind == "groups");
             if after.is_none() {
                 break;
             }
         }
     }
-    let lost = found.findings.iter().filter(|finding| finding["problem"] == "lost");
-    let lost: Vec<&str> = lost.map(|finding| text(finding, "chunk")).collect();
-    let mut batches: Vec<&[&str]> = lost.chunks(CHUNKS_PER_BATCH).collect();
+    let lost = found.findings.iter().filter(|finding| finding.problem == FindingKind::Lost);
+    let lost: Vec<String> = lost.map(|finding| finding.chunk.clone()).collect();
+    let mut batches: Vec<&[String]> = lost.chunks(CHUNKS_PER_BATCH).collect();
     while let Some(batch) = batches.pop() {
         bar.set_message("finding damaged objects");
-        let mut query = String::new();
+        let first = || routes::fsck_objects(&batch.to_vec());
+        let mut call = first();
         loop {
-            let page = page(endpoint, &format!("{API}/fsck/objects"), &query, json!(batch).to_string().into()).await?;
-            found.damaged.extend(array(&page, "objects").filter_map(Value::as_str).map(str::to_owned));
-            if page["more"] == true && batch.len() > 1 {
+            let page = page(endpoint, call).await?;
+            found.damaged.extend(page.objects);
+            if page.more && batch.len() > 1 {
                 let (left, right) = batch.split_at(batch.len() / 2);
                 batches.extend([left, right]);
                 break;
             }
-            found.unnamed |= page["more"] == true;
-            let Some(bucket) = page["next"]["bucket"].as_str() else { break };
-            query = format!("bucket={}", uri_encode(bucket));
-            if let Some(after) = page["next"]["after"].as_str() {
-                query = format!("after={}&{query}&version={}", uri_encode(after), text(&page["next"], "version"));
-            }
+            found.unnamed |= page.more;
+            let Some(next) = page.next else { break };
+            call =
+                first().with("bucket", next.bucket).with_some("after", next.after).with_some("version", next.version);
         }
     }
     found.damaged.sort();
@@ -463,10 +402,10 @@ async fn wait(retries_left: &mut u32) -> bool {
     may_retry
 }
 
-async fn page(endpoint: &Endpoint, path: &str, query: &str, body: Vec<u8>) -> Result<Value> {
+async fn page<R: DeserializeOwned>(endpoint: &Endpoint, call: Call<R>) -> Result<R> {
     let mut attempt = 1;
     loop {
-        match call_long(endpoint, Method::POST, path, query, body.clone()).await {
+        match endpoint.call_long(call.request.clone().into()).await {
             Err(error) if attempt < ATTEMPTS && !is_response_timeout(&error) => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
@@ -480,6 +419,10 @@ async fn page(endpoint: &Endpoint, path: &str, query: &str, body: Vec<u8>) -> Re
 mod tests {
     use super::*;
 
+    fn parsed<T: DeserializeOwned>(json: Value) -> T {
+        serde_json::from_value(json).unwrap()
+    }
+
     #[test]
     fn pages_of_an_explanation_add_up() {
         let page = |offset: u64| {
@@ -490,8 +433,8 @@ mod tests {
                 "nodes": [{"node": 7, "lost": 1, "last_copy": 0, "groups": [1]}, {"node": 8, "lost": 0, "last_copy": 0, "groups": []}],
             })
         };
-        let mut whole = page(0);
-        append(&mut whole, page(10));
+        let mut whole = parsed(page(0));
+        append(&mut whole, parsed(page(10)));
         let shown = render(&whole);
         for part in [
             "s3://b/k",
@@ -506,13 +449,14 @@ mod tests {
 
     #[test]
     fn an_explanation_shows_the_form_and_the_disk_of_each_shard() {
-        let shown = render(&json!({
-            "chunks": [{"form": "4+2", "copies": [
+        let shown = render(&parsed(json!({
+            "bucket": "b", "key": "k", "etag": "e", "size": 20, "modified": "m", "group": 1, "inline": false,
+            "chunks": [{"offset": 0, "length": 20, "hash": "aa", "form": "4+2", "copies": [
                 {"disk": "d", "node": 7, "home": true, "state": "whole", "form": "4+2", "shard": 5},
                 {"disk": "e", "node": 7, "home": false, "state": "whole", "form": "copies", "shard": null},
             ]}],
-            "nodes": [{"node": 7, "last_copy": 1}],
-        }));
+            "nodes": [{"node": 7, "lost": 0, "last_copy": 1, "groups": []}],
+        })));
         for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (another form", "without redundancy"] {
             assert!(shown.contains(part), "{part} is not in\n{shown}");
         }
@@ -521,22 +465,22 @@ mod tests {
     #[test]
     fn fsck_is_clean_only_if_every_copy_was_checked_and_intact() {
         let mut found = FsckResults::default();
-        found.add(&mut json!({"checked": 5, "unreachable_copies": 0, "findings": []}), true);
+        found.add(parsed(json!({"checked": 5, "unreachable_copies": 0, "findings": []})), true);
         found.add(
-            &mut json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []}),
+            parsed(json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []})),
             false,
         );
         assert!(found.is_clean() && found.render(false).contains("Clean."));
         assert_eq!((found.chunks, found.copies), (5, 15));
-        found.add(&mut json!({"checked": 5, "unreachable_copies": 1, "findings": []}), true);
+        found.add(parsed(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
         assert!(!found.is_clean() && found.render(false).contains("1 copies could not be checked"));
         found.add(
-            &mut json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]}),
+            parsed(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
             true,
         );
         assert!(found.render(false).contains("lost: c (d missing)") && found.render(true).contains("restore"));
         assert!(!found.render(true).contains("queued"));
-        found.add(&mut json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]}), true);
+        found.add(parsed(json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]})), true);
         assert!(found.render(true).contains("queued"));
         assert!(!found.render(false).contains("More objects"));
         found.unnamed = true;

@@ -1,19 +1,17 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::endpoint::{Endpoint, call, call_with};
-use cairn_cli_common::json::array;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::json::show;
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::settings::{self, Config};
 use cairn_gateway_admin_types::status::Status;
-use cairn_gateway_protocol::auth::sign::uri_encode;
+use cairn_storage_base::types::StorageRule;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
-use http::Method;
-use serde_json::Value;
 
 use crate::redundancy::{self, Confirmation};
 use crate::{report, storage_rules};
-
-const API: &str = "/_cairn/admin/v1";
 
 /// Subcommands shared by `cairn node` and `cairn disk`.
 #[derive(Debug, Subcommand)]
@@ -97,83 +95,55 @@ pub enum Clock {
 /// Runs `cairn status`.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`].
+/// The admin API request fails.
 #[inline(never)]
 pub fn status(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
-    Box::pin(status_unboxed(endpoint))
-}
-
-async fn status_unboxed(endpoint: &Endpoint) -> Result<()> {
-    let status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
-    if endpoint.json {
-        println!("{status}");
-    } else {
-        print!("{}", report::render(&parse(status)?));
-    }
-    Ok(())
-}
-
-fn parse(status: Value) -> Result<Status> {
-    serde_json::from_value(status).context("the server's status is not valid; is it a newer release?")
+    Box::pin(async { endpoint.show(routes::status(), report::render).await.map(drop) })
 }
 
 /// Runs `cairn node ...` and `cairn disk ...`; `kind` is `nodes` or `disks`.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`]. The cluster rejects changes that would lose data.
+/// The admin API request fails. The cluster rejects changes that would lose data.
 #[inline(never)]
 pub fn member(kind: &str, command: Member) -> BoxFuture<'_, Result<()>> {
     Box::pin(member_unboxed(kind, command))
 }
 
 async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
-    let force = |is_given: &bool| if *is_given { "force=" } else { "" };
-    let (id, action, query, endpoint) = match &command {
+    let (id, call, endpoint) = match &command {
         Member::List { endpoint } => {
-            let status = call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await?;
-            if endpoint.json {
-                println!("{}", status[kind]);
-            } else {
-                print!("{}", if kind == "nodes" { report::nodes } else { report::disks }(&parse(status)?));
+            let status = endpoint.call(routes::status()).await?;
+            match kind {
+                "nodes" => show(endpoint, &status.nodes, || print!("{}", report::nodes(&status))),
+                _ => show(endpoint, &status.disks, || print!("{}", report::disks(&status))),
             }
             return Ok(());
         }
-        Member::Drain { id, force: is_forced, endpoint } => (id, "drain", force(is_forced), endpoint),
-        Member::Undrain { id, endpoint } => (id, "undrain", "", endpoint),
-        Member::Remove { id, accept_data_loss: true, endpoint, .. } => {
-            (id, "remove", "accept-data-loss=&force=", endpoint)
+        Member::Drain { id, force, endpoint } => (id, routes::drain(kind, id).flag("force", *force), endpoint),
+        Member::Undrain { id, endpoint } => (id, routes::undrain(kind, id), endpoint),
+        Member::Remove { id, force, accept_data_loss, endpoint } => {
+            let call = routes::remove(kind, id).flag("force", *force || *accept_data_loss);
+            (id, call.flag("accept-data-loss", *accept_data_loss), endpoint)
         }
-        Member::Remove { id, force: is_forced, endpoint, .. } => (id, "remove", force(is_forced), endpoint),
     };
     ensure!(
         id.bytes().all(|byte| byte.is_ascii_alphanumeric()),
         "{id} is not a valid ID; `cairn status` lists the IDs"
     );
-    let path = format!("{API}/{kind}/{id}/{action}");
-    let status = call_with(endpoint, Method::POST, &path, query, Vec::new()).await?;
-    let Status { health, warnings, .. } = parse(status.clone())?;
-    warnings.iter().for_each(|warning| eprintln!("Warning: {warning}."));
-    if endpoint.json {
-        println!("{status}");
-    } else {
-        println!("Done. The cluster is {}; run `cairn status` to follow progress.", health.name());
-    }
+    let done =
+        |status: &Status| format!("Done. The cluster is {}; run `cairn status` to follow progress.\n", status.health);
+    endpoint.show(call, done).await?.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}."));
     Ok(())
 }
 
 /// Runs `cairn config show` for the cluster-wide settings.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`].
+/// The admin API request fails.
 #[inline(never)]
 pub fn show_config(endpoint: &Endpoint) -> BoxFuture<'_, Result<()>> {
-    Box::pin(show_config_unboxed(endpoint))
-}
-
-async fn show_config_unboxed(endpoint: &Endpoint) -> Result<()> {
-    let config = call(endpoint, Method::GET, &format!("{API}/config"), Vec::new()).await?;
-    print_config(&config, endpoint.json);
-    Ok(())
+    Box::pin(async { endpoint.show(routes::config(), render_config).await.map(drop) })
 }
 
 /// Runs `cairn config set` without flags.
@@ -187,7 +157,7 @@ pub async fn set_config(endpoint: &Endpoint, name: &str, value: &str) -> Result<
 /// Runs `cairn config set`.
 ///
 /// # Errors
-/// The name or the value is invalid, or the admin API request fails; see [`call`].
+/// The name or the value is invalid, or the admin API request fails.
 #[inline(never)]
 pub fn set_config_with<'a>(
     endpoint: &'a Endpoint,
@@ -207,7 +177,7 @@ async fn set_config_with_unboxed(
     if redundancy::SETTINGS.contains(&name) {
         let config = redundancy::set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
-            print_config(&config, endpoint.json);
+            show(endpoint, &config, || print!("{}", render_config(&config)));
         }
         return Ok(());
     }
@@ -216,52 +186,48 @@ async fn set_config_with_unboxed(
         name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'),
         "{name} is not a setting; see `cairn config show`"
     );
-    let query = if name == "gc-pressure" {
-        format!("percent={}", uri_encode(value.strip_suffix('%').unwrap_or(value)))
+    let call = routes::set_config(name);
+    let call = if name == "gc-pressure" {
+        call.with("percent", value.strip_suffix('%').unwrap_or(value))
     } else if storage_rules::SETTINGS.contains(&name) {
-        format!("value={}", uri_encode(value))
+        call.with("value", value)
     } else {
         let time =
             humantime::parse_duration(value).with_context(|| format!("{value:?} is not a duration, such as 12h"))?;
-        format!("ms={}", time.as_millis())
+        call.with("ms", time.as_millis())
     };
-    let path = format!("{API}/config/{name}");
-    let config = call_with(endpoint, Method::POST, &path, &query, Vec::new()).await?;
-    print_config(&config, endpoint.json);
-    Ok(())
+    endpoint.show(call, render_config).await.map(drop)
 }
 
-fn print_config(config: &Value, json: bool) {
-    if json {
-        println!("{config}");
-    } else {
-        let time = |field: &str| {
-            let time = config[field].as_u64().map(std::time::Duration::from_millis);
-            time.map_or("?".to_owned(), |time| humantime::format_duration(time).to_string())
-        };
-        let percent = config["gc_pressure_percent"].as_u64().map_or("off".to_owned(), |percent| format!("{percent}%"));
-        println!("gc-grace           {}", time("gc_grace_ms"));
-        println!("gc-pressure        {percent}");
-        println!("gc-pressure-grace  {}", time("gc_pressure_grace_ms"));
-        if let Some(window_ms) = config["history_window_ms"].as_u64() {
-            let window = if window_ms == 0 { "off".to_owned() } else { time("history_window_ms") };
-            let is_partial = config["history_window_consistent"] == false;
-            let warning = if is_partial { " (not confirmed by every metadata group; set it again)" } else { "" };
-            println!("history-window     {window}{warning}");
-        }
-        println!("out-after          {}", time("out_after_ms"));
-        // An older server does not have these.
-        for name in redundancy::SETTINGS.into_iter().filter(|name| !config[name].is_null()) {
-            println!("{name:<19}{}", config[name].as_str().map_or_else(|| config[name].to_string(), str::to_owned));
-        }
-        print!("{}", storage_rules::describe_default(config));
-    }
+/// Leaves out the settings that an older server does not have.
+fn render_config(config: &Config) -> String {
+    let time = |ms| humantime::format_duration(std::time::Duration::from_millis(ms)).to_string();
+    let is_partial = config.history_window_consistent == Some(false);
+    let warning = if is_partial { " (not confirmed by every metadata group; set it again)" } else { "" };
+    let of_rule = |part: fn(StorageRule) -> String| config.storage_rule.map(part);
+    let rows = [
+        ("gc-grace", Some(time(config.gc_grace_ms))),
+        ("gc-pressure", Some(config.gc_pressure_percent.map_or("off".to_owned(), |percent| format!("{percent}%")))),
+        ("gc-pressure-grace", Some(time(config.gc_pressure_grace_ms))),
+        (
+            "history-window",
+            config.history_window_ms.map(|ms| if ms == 0 { "off".to_owned() } else { time(ms) } + warning),
+        ),
+        ("out-after", Some(time(config.out_after_ms))),
+        ("failures", config.failures.map(|failures| failures.to_string())),
+        ("placement", config.placement.clone()),
+        ("redundancy", config.redundancy.clone()),
+        ("dedup", of_rule(|rule| rule.dedup.to_string())),
+        ("average-chunk", of_rule(|rule| rule.average_chunk.to_string())),
+        ("compression", of_rule(|rule| rule.compression.to_string())),
+    ];
+    rows.into_iter().filter_map(|(name, value)| Some(format!("{name:<19}{}\n", value?))).collect()
 }
 
 /// Runs `cairn quota ...`.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`].
+/// The admin API request fails.
 #[inline(never)]
 pub fn quota(command: Quota) -> BoxFuture<'static, Result<()>> {
     Box::pin(quota_unboxed(command))
@@ -270,57 +236,62 @@ pub fn quota(command: Quota) -> BoxFuture<'static, Result<()>> {
 async fn quota_unboxed(command: Quota) -> Result<()> {
     let Quota { name, user, bytes, objects, remove, endpoint } = &command;
     ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid bucket or user name");
-    let path = format!("{API}/{}/{}", if *user { "user-quota" } else { "quota" }, uri_encode(name));
-    let bounds = [("bytes", bytes.map(|size| size.as_u64())), ("objects", *objects)];
-    let bounds: Vec<_> = bounds.iter().filter_map(|(name, bound)| Some(format!("{name}={}", (*bound)?))).collect();
-    let method = match (remove, bounds.is_empty()) {
-        (true, _) => Method::DELETE,
-        (false, true) => Method::GET,
-        (false, false) => Method::POST,
+    let (bytes, is_set) = (bytes.map(|size| size.as_u64()), bytes.is_some() || objects.is_some());
+    if *user {
+        let set = routes::set_user_quota(name).with_some("bytes", bytes).with_some("objects", *objects);
+        let call = if *remove {
+            routes::remove_user_quota(name)
+        } else if is_set {
+            set
+        } else {
+            routes::user_quota(name)
+        };
+        return endpoint.show(call, |found| render_quota(name, &found.quota)).await.map(drop);
+    }
+    let set = routes::set_quota(name).with_some("bytes", bytes).with_some("objects", *objects);
+    let call = if *remove {
+        routes::remove_quota(name)
+    } else if is_set {
+        set
+    } else {
+        routes::quota(name)
     };
-    let quota = call_with(endpoint, method, &path, &bounds.join("&"), Vec::new()).await?;
-    if endpoint.json {
-        println!("{quota}");
-        return Ok(());
-    }
-    if quota["counted"].is_null() {
-        println!("{name} has no quota");
-        return Ok(());
-    }
-    for (name, used) in [("bytes", "used_bytes"), ("objects", "used_objects")] {
-        let bound = quota[name].as_u64().map_or("unlimited".to_owned(), |bound| bound.to_string());
-        println!("{name:<9}{} of {bound}", quota[used]);
-    }
-    if quota["counted"] == false {
-        println!("Existing objects are still being counted. Until that finishes, writes may exceed the quota.");
-    }
-    Ok(())
+    endpoint.show(call, |found| render_quota(name, &found.quota)).await.map(drop)
+}
+
+fn render_quota(name: &str, quota: &settings::Quota) -> String {
+    let Some(is_counted) = quota.counted else { return format!("{name} has no quota\n") };
+    let row = |name: &str, used: Option<u64>, limit: Option<u64>| {
+        format!(
+            "{name:<9}{} of {}\n",
+            used.unwrap_or(0),
+            limit.map_or("unlimited".to_owned(), |limit| limit.to_string())
+        )
+    };
+    let note = "Existing objects are still being counted. Until that finishes, writes may exceed the quota.\n";
+    row("bytes", quota.used_bytes, quota.bytes)
+        + &row("objects", quota.used_objects, quota.objects)
+        + if is_counted { "" } else { note }
 }
 
 /// Runs `cairn clock ...`.
 ///
 /// # Errors
-/// The admin API request fails; see [`call`].
+/// The admin API request fails.
 #[inline(never)]
 pub fn clock(command: Clock) -> BoxFuture<'static, Result<()>> {
     Box::pin(clock_unboxed(command))
 }
 
 async fn clock_unboxed(command: Clock) -> Result<()> {
-    let (endpoint, method, path) = match &command {
-        Clock::Show { endpoint } => (endpoint, Method::GET, format!("{API}/clock")),
-        Clock::Reset { endpoint } => (endpoint, Method::POST, format!("{API}/clock/reset")),
+    let (endpoint, call) = match &command {
+        Clock::Show { endpoint } => (endpoint, routes::clock()),
+        Clock::Reset { endpoint } => (endpoint, routes::reset_clock()),
     };
-    let clocks = call(endpoint, method, &path, Vec::new()).await?;
-    if endpoint.json {
-        println!("{clocks}");
-    } else {
-        println!("{:<7}{:<27}AHEAD OF THE GATEWAY", "GROUP", "TIME");
-        for group in array(&clocks, "groups") {
-            let ahead =
-                group["ahead_ms"].as_i64().map_or("?".to_owned(), |ahead| format!("{:.1} s", ahead as f64 / 1000.0));
-            println!("{:<7}{:<27}{ahead}", group["group"].to_string(), group["time"].as_str().unwrap_or("no response"));
-        }
-    }
-    Ok(())
+    let row = |clock: &settings::Clock| {
+        let ahead = clock.ahead_ms.map_or("?".to_owned(), |ahead| format!("{:.1} s", ahead as f64 / 1000.0));
+        format!("{:<7}{:<27}{ahead}\n", clock.group, clock.time.as_deref().unwrap_or("no response"))
+    };
+    let heading = format!("{:<7}{:<27}AHEAD OF THE GATEWAY\n", "GROUP", "TIME");
+    endpoint.show(call, |clocks| heading + &clocks.groups.iter().map(row).collect::<String>()).await.map(drop)
 }

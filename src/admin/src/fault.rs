@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, call};
-use cairn_cli_common::json::{array, show};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::faults::{RuleSpec, RuleStatus, Rules};
+use cairn_gateway_admin_types::routes;
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
-use http::Method;
-use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 pub enum Fault {
@@ -82,21 +81,21 @@ pub struct Add {
 
 impl Add {
     /// Returns the rule in the form of the admin API, which validates it.
-    fn rule(&self) -> Result<Value> {
+    fn rule(&self) -> Result<RuleSpec> {
         // JSON would turn such a number into `null`, and the rule would hit every request.
         ensure!(self.probability.is_none_or(f64::is_finite), "--probability must be above 0 and at most 1");
-        Ok(json!({
-            "operations": self.operation,
-            "bucket": self.bucket,
-            "prefix": self.prefix,
-            "count": self.count,
-            "probability": self.probability,
-            "seed": self.seed,
-            "delay_ms": self.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
-            "error": self.error,
-            "cut_after_bytes": self.cut_after.map(|size| size.as_u64()),
-            "drop_response": self.drop_response,
-        }))
+        Ok(RuleSpec {
+            operations: self.operation.clone(),
+            bucket: self.bucket.clone(),
+            prefix: self.prefix.clone(),
+            count: self.count,
+            probability: self.probability,
+            seed: self.seed,
+            delay_ms: self.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+            error: self.error.clone(),
+            cut_after_bytes: self.cut_after.map(|size| size.as_u64()),
+            drop_response: self.drop_response,
+        })
     }
 }
 
@@ -110,29 +109,21 @@ pub fn run(command: Fault) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_unboxed(command: Fault) -> Result<()> {
-    match command {
+    let result = match command {
         Fault::Add(add) => {
-            let rule = call_faults(&add.endpoint, Method::POST, "", add.rule()?.to_string().into_bytes()).await?;
-            show(&add.endpoint, &rule, || {
-                println!("Added rule {}: {} for {}.", rule["id"], effect(&rule), scope(&rule))
-            });
+            let added = |rule: &RuleStatus| {
+                format!("Added rule {}: {} for {}.\n", rule.id, effect(&rule.spec), scope(&rule.spec))
+            };
+            add.endpoint.show(routes::add_fault(&add.rule()?), added).await.map(drop)
         }
-        Fault::List(endpoint) => {
-            let list = call_faults(&endpoint, Method::GET, "", Vec::new()).await?;
-            show(&endpoint, &list, || print!("{}", render(&list)));
-        }
+        Fault::List(endpoint) => endpoint.show(routes::faults(), render).await.map(drop),
         Fault::Clear { id, endpoint } => {
-            let path = id.map(|id| format!("/{id}")).unwrap_or_default();
-            let result = call_faults(&endpoint, Method::DELETE, &path, Vec::new()).await?;
-            let noun = if result["removed"] == 1 { "rule" } else { "rules" };
-            show(&endpoint, &result, || println!("Removed {} {noun}.", result["removed"]));
+            let call = id.map_or_else(routes::clear_faults, |id| routes::remove_fault(&id.to_string()));
+            let removed = |count| format!("Removed {count} {}.\n", if count == 1 { "rule" } else { "rules" });
+            endpoint.show(call, |result| removed(result.removed)).await.map(drop)
         }
-    }
-    Ok(())
-}
-
-async fn call_faults(endpoint: &Endpoint, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
-    call(endpoint, method, &format!("/_cairn/admin/v1/faults{path}"), body).await.map_err(|error| {
+    };
+    result.map_err(|error| {
         // The admin API's response to a route that does not exist.
         if error.to_string().ends_with("(MethodNotAllowed)") {
             anyhow!("fault injection is not enabled: start the server or gateway with --allow-faults")
@@ -142,39 +133,39 @@ async fn call_faults(endpoint: &Endpoint, method: Method, path: &str, body: Vec<
     })
 }
 
-fn render(list: &Value) -> String {
-    if array(list, "rules").next().is_none() {
+fn render(Rules { rules }: &Rules) -> String {
+    if rules.is_empty() {
         return "No fault rules.\n".to_owned();
     }
-    let width = array(list, "rules").map(|rule| effect(rule).len()).max().unwrap_or(0);
+    let width = rules.iter().map(|rule| effect(&rule.spec).len()).max().unwrap_or(0);
     let row = |[id, hits, effect, scope]: [&str; 4]| format!("{id:<4}  {hits:<9}  {effect:<width$}  {scope}\n");
     let mut out = row(["ID", "HITS", "EFFECT", "REQUESTS"]);
-    for rule in array(list, "rules") {
-        let limit = rule["count"].as_u64().map(|count| format!("/{count}")).unwrap_or_default();
-        out += &row([&rule["id"].to_string(), &format!("{}{limit}", rule["hits"]), &effect(rule), &scope(rule)]);
+    for RuleStatus { id, spec: rule, hits } in rules {
+        let limit = rule.count.map(|count| format!("/{count}")).unwrap_or_default();
+        out += &row([&id.to_string(), &format!("{hits}{limit}"), &effect(rule), &scope(rule)]);
     }
     out
 }
 
 /// Describes a rule's effect, as in `delay 2s, error SlowDown`.
-fn effect(rule: &Value) -> String {
+fn effect(rule: &RuleSpec) -> String {
     let parts = [
-        rule["delay_ms"].as_u64().map(|ms| format!("delay {}", humantime::format_duration(Duration::from_millis(ms)))),
-        rule["error"].as_str().map(|code| format!("error {code}")),
-        rule["cut_after_bytes"].as_u64().map(|bytes| format!("cut after {}", ByteSize(bytes))),
-        (rule["drop_response"] == true).then(|| "drop response".to_owned()),
+        rule.delay_ms.map(|ms| format!("delay {}", humantime::format_duration(Duration::from_millis(ms)))),
+        rule.error.as_ref().map(|code| format!("error {code}")),
+        rule.cut_after_bytes.map(|bytes| format!("cut after {}", ByteSize(bytes))),
+        rule.drop_response.then(|| "drop response".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Describes the requests that a rule matches, as in `GetObject, bucket photos`.
-fn scope(rule: &Value) -> String {
-    let operations: Vec<_> = array(rule, "operations").filter_map(Value::as_str).collect();
+fn scope(rule: &RuleSpec) -> String {
+    let operations = &rule.operations;
     let parts = [
         Some(if operations.is_empty() { "all operations".to_owned() } else { operations.join(",") }),
-        rule["bucket"].as_str().map(|bucket| format!("bucket {bucket}")),
-        rule["prefix"].as_str().map(|prefix| format!("prefix {prefix}")),
-        rule["probability"].as_f64().map(|probability| format!("probability {probability} (seed {})", rule["seed"])),
+        rule.bucket.as_ref().map(|bucket| format!("bucket {bucket}")),
+        rule.prefix.as_ref().map(|prefix| format!("prefix {prefix}")),
+        rule.probability.map(|probability| format!("probability {probability} (seed {})", rule.seed.unwrap_or(0))),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, call_long};
-use cairn_cli_common::json::{array, text};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::json::show;
+use cairn_gateway_admin_types::chunks::{DiskGarbage, Garbage, Run};
+use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
-use http::Method;
 use indicatif::ProgressBar;
-use serde_json::Value;
+use serde::Serialize;
 
 const POLL: Duration = Duration::from_millis(300);
 
@@ -32,97 +33,98 @@ pub fn gc(command: Gc) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn gc_unboxed(command: Gc) -> Result<()> {
-    let (status, endpoint) = match &command {
-        Gc::Run(endpoint) => (run(endpoint).await?, endpoint),
-        Gc::Status(endpoint) => (call_gc(endpoint, Method::GET, "").await?, endpoint),
-    };
-    if endpoint.json {
-        println!("{status}");
-    } else {
-        print!("{}", render(&status));
+    match command {
+        Gc::Status(endpoint) => endpoint
+            .call_long(routes::gc())
+            .await
+            .map(|status| show(&endpoint, &status, || print!("{}", render(&status)))),
+        Gc::Run(endpoint) => {
+            let run = run(&endpoint).await?;
+            show(&endpoint, &run, || {
+                println!("{}\nThis run freed {}.", render(&run.status), ByteSize(run.freed_bytes))
+            });
+            ensure!(run.complete, "some groups or disks did not finish; see `cairn status`");
+            Ok(())
+        }
     }
-    ensure!(status["complete"] != false, "some groups or disks did not finish; see `cairn status`");
-    Ok(())
 }
 
-async fn call_gc(endpoint: &Endpoint, method: Method, path: &str) -> Result<Value> {
-    call_long(endpoint, method, &format!("/_cairn/admin/v1/gc{path}"), "", Vec::new()).await
+#[derive(Serialize)]
+struct Finished {
+    #[serde(flatten)]
+    status: Garbage,
+    freed_bytes: u64,
+    complete: bool,
 }
 
 /// Runs garbage collection: first in the metadata groups, so that the disks see which chunks are no longer referenced,
-/// and then on the disks. Returns the final status, with `freed_bytes` and `complete` added.
-async fn run(endpoint: &Endpoint) -> Result<Value> {
+/// and then on the disks.
+async fn run(endpoint: &Endpoint) -> Result<Finished> {
     let live = ProgressBar::new_spinner();
     let mut taken = 0;
     let groups = loop {
-        let step = call_gc(endpoint, Method::POST, "/groups").await?;
-        taken += number(&step, "taken");
+        let step = endpoint.call_long(routes::gc_groups()).await?;
+        taken += step.taken;
         live.set_message(format!("Metadata: {taken} references to deleted data removed"));
-        if step["more"] != true {
+        if !step.more {
             break step;
         }
     };
-    let first = call_gc(endpoint, Method::POST, "/disks").await?;
+    let first = endpoint.call_long(routes::gc_disks()).await?;
     let mut status = first.clone();
-    while array(&status, "disks").any(|disk| matches!(text(disk, "run"), "waiting" | "running")) {
+    while status.disks.iter().any(|disk| matches!(disk.run, Some(Run::Waiting | Run::Running))) {
         tokio::time::sleep(POLL).await;
-        status = call_gc(endpoint, Method::GET, "").await?;
-        let begun = array(&status, "disks").filter(|disk| disk["run"] != "waiting");
-        let checked: u64 = begun.map(|disk| number(disk, "checked")).sum();
-        let chunks: u64 = array(&first, "disks").map(|disk| number(disk, "chunks")).sum();
+        status = endpoint.call_long(routes::gc()).await?;
+        let begun = status.disks.iter().filter(|disk| disk.run != Some(Run::Waiting));
+        let checked: u64 = begun.filter_map(|disk| disk.checked).sum();
+        let chunks: u64 = first.disks.iter().filter_map(|disk| disk.chunks).sum();
         let freed = ByteSize(freed_between(&first, &status));
         live.set_message(format!("Disks: {checked} of {} chunks checked, {freed} freed", chunks.max(checked)));
     }
     live.finish_and_clear();
-    let complete = groups["complete"] == true
-        && array(&first, "disks").all(|disk| disk["reached"] == true)
-        && array(&status, "disks").all(|disk| disk["run"] == "done");
-    status["freed_bytes"] = freed_between(&first, &status).into();
-    status["complete"] = complete.into();
-    Ok(status)
-}
-
-fn number(value: &Value, field: &str) -> u64 {
-    value[field].as_u64().unwrap_or(0)
+    let complete = groups.complete
+        && first.disks.iter().all(|disk| disk.reached)
+        && status.disks.iter().all(|disk| disk.run == Some(Run::Done));
+    Ok(Finished { freed_bytes: freed_between(&first, &status), status, complete })
 }
 
 /// Returns the bytes freed between two status responses, counting only the disks that appear in both.
-fn freed_between(before: &Value, after: &Value) -> u64 {
-    let freed = |disk: &Value| {
-        let old = array(before, "disks").find(|old| old["disk"] == disk["disk"])?;
-        disk["freed_bytes"].as_u64()?.checked_sub(old["freed_bytes"].as_u64()?)
+fn freed_between(before: &Garbage, after: &Garbage) -> u64 {
+    let freed = |disk: &DiskGarbage| {
+        let old = before.disks.iter().find(|old| old.disk == disk.disk)?;
+        disk.freed_bytes?.checked_sub(old.freed_bytes?)
     };
-    array(after, "disks").filter_map(freed).sum()
+    after.disks.iter().filter_map(freed).sum()
 }
 
-fn render(status: &Value) -> String {
-    let time = |field| humantime::format_duration(Duration::from_millis(number(status, field)));
-    let dead: Option<u64> = array(status, "groups").map(|group| group["garbage_manifests"].as_u64()).sum();
+fn render(status: &Garbage) -> String {
+    let time = |ms| humantime::format_duration(Duration::from_millis(ms));
+    let dead: Option<u64> = status.groups.iter().map(|group| group.garbage_manifests).sum();
     let mut out = format!(
         "Grace time         {}{}\nDeleted manifests  {} (chunk lists of deleted objects), kept for {}; \
          then their chunks stay marked as garbage for {} before they are freed\n\n",
-        time("grace_ms"),
-        if status["pressure"] == true { " (under pressure)" } else { "" },
+        time(status.grace_ms),
+        if status.pressure { " (under pressure)" } else { "" },
         dead.map_or("?".to_owned(), |dead| dead.to_string()),
-        time("manifest_grace_ms"),
-        time("chunk_grace_ms"),
+        time(status.manifest_grace_ms),
+        time(status.chunk_grace_ms),
     );
-    let row = |[disk, run, checked, chunks, condemned, freed, finished]: [&str; 7]| {
-        format!("{disk:<34}{run:<9}{checked:<11}{chunks:<11}{condemned:<12}{freed:<12}{finished}\n")
+    let row = |[disk, run, checked, chunks, marked, freed, finished]: [&str; 7]| {
+        format!("{disk:<34}{run:<9}{checked:<11}{chunks:<11}{marked:<12}{freed:<12}{finished}\n")
     };
     out += &row(["DISK", "RUN", "CHECKED", "CHUNKS", "MARKED", "FREED", "LAST PASS"]);
-    for disk in array(status, "disks") {
-        let [checked, chunks] = ["checked", "chunks"].map(|field| number(disk, field).to_string());
-        let [condemned, freed] =
-            ["condemned_bytes", "freed_bytes"].map(|field| ByteSize(number(disk, field)).to_string());
-        let id = text(disk, "disk");
-        out += &match disk["run"].as_str() {
-            Some(run) => row([id, run, &checked, &chunks, &condemned, &freed, text(disk, "finished")]),
+    for disk in &status.disks {
+        let [checked, chunks] = [disk.checked, disk.chunks].map(|count| count.unwrap_or(0).to_string());
+        let [marked, freed] =
+            [disk.condemned_bytes, disk.freed_bytes].map(|bytes| ByteSize(bytes.unwrap_or(0)).to_string());
+        let id = &disk.disk;
+        out += &match disk.run {
+            Some(run) => {
+                row([id, run.name(), &checked, &chunks, &marked, &freed, disk.finished.as_deref().unwrap_or_default()])
+            }
             None => format!("{id:<34}no response\n"),
         };
     }
-    if let Some(freed) = status["freed_bytes"].as_u64() {
-        out += &format!("\nThis run freed {}.\n", ByteSize(freed));
-    }
+
     out
 }

@@ -1,15 +1,13 @@
 //! `cairn grant`, `revoke` and `grants`: per-object access grants. Bucket owners can run them with their own keys.
 
 use anyhow::{Context, Result};
-use cairn_cli_common::endpoint::{Endpoint, call, call_with};
-use cairn_cli_common::json::{array, show, text};
-use cairn_gateway_protocol::auth::sign::uri_encode;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::json::show;
+use cairn_gateway_admin_types::identities::{self, NewGrant, Right};
+use cairn_gateway_admin_types::routes;
 use clap::Args;
 use futures::future::BoxFuture;
-use http::Method;
-use serde_json::{Value, json};
-
-const API: &str = "/_cairn/grants";
+use serde_json::json;
 
 #[derive(Debug, Args)]
 pub struct Grant {
@@ -71,13 +69,11 @@ async fn grant_unboxed(args: Grant) -> Result<()> {
     let Grant { user, right, object, until, endpoint } = args;
     let (bucket, key) = parse_object_url(&object)?;
     let until = until.map(|at| humantime::format_rfc3339_seconds(at.into()).to_string());
-    let body = serde_json::to_vec(&json!({ "user": user, "key": key, "right": right, "until": until }))?;
-    let granted = call(&endpoint, Method::PUT, &format!("{API}/{}", uri_encode(bucket)), body).await?;
-    show(&endpoint, &granted, || {
-        let until = granted["until"].as_str().map(|until| format!(" until {until}")).unwrap_or_default();
-        println!("{user} may {right} {object}{until}.");
-    });
-    Ok(())
+    let right = if right == "write" { Right::Write } else { Right::Read };
+    let call = routes::grant(bucket, &NewGrant { user: user.clone(), key: key.to_owned(), right, until });
+    let until =
+        |grant: &identities::Grant| grant.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
+    endpoint.show(call, |grant| format!("{user} may {right} {object}{}.\n", until(grant))).await.map(drop)
 }
 
 /// Runs `cairn revoke`.
@@ -92,8 +88,7 @@ pub fn revoke(args: Revoke) -> BoxFuture<'static, Result<()>> {
 async fn revoke_unboxed(args: Revoke) -> Result<()> {
     let Revoke { user, object, endpoint } = args;
     let (bucket, key) = parse_object_url(&object)?;
-    let query = format!("key={}&user={}", uri_encode(key), uri_encode(&user));
-    call_with(&endpoint, Method::DELETE, &format!("{API}/{}", uri_encode(bucket)), &query, Vec::new()).await?;
+    endpoint.call(routes::revoke(bucket).with("key", key).with("user", user)).await?;
     show(&endpoint, &json!({ "revoked": object }), || println!("Revoked."));
     Ok(())
 }
@@ -114,35 +109,25 @@ async fn list_unboxed(args: Grants) -> Result<()> {
         named.map(|named| named.split_once('/').unwrap_or((named, ""))).with_context(|| invalid_object_url(object))
     });
     let (bucket, key) = named.transpose()?.unwrap_or_default();
-    let path = if bucket.is_empty() { API.to_owned() } else { format!("{API}/{}", uri_encode(bucket)) };
     let (mut grants, mut after) = (Vec::new(), None::<String>);
     loop {
-        // The parameters are sorted by name, as in the signature's canonical query string.
-        let params = [("after", after.as_deref()), ("key", Some(key)), ("user", user.as_deref())];
-        let given = params.iter().filter_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)));
-        let query: Vec<String> = given.map(|(name, value)| format!("{name}={}", uri_encode(value))).collect();
-        let page = call_with(&endpoint, Method::GET, &path, &query.join("&"), Vec::new()).await?;
-        grants.extend(array(&page, "grants").cloned());
-        after = page["next"].as_str().map(str::to_owned);
+        let call =
+            if bucket.is_empty() { routes::all_grants().with_some("after", after) } else { routes::grants(bucket) };
+        let page = endpoint.call(call.with("key", key).with_some("user", user.as_ref())).await?;
+        grants.extend(page.grants);
+        after = page.next;
         if after.is_none() {
             break;
         }
     }
-    show_all(&endpoint, grants);
-    Ok(())
-}
-
-fn show_all(endpoint: &Endpoint, grants: Vec<Value>) {
-    let grants = json!({ "grants": grants });
-    show(endpoint, &grants, || {
+    show(&endpoint, &json!({ "grants": grants }), || {
         println!("{:<34}{:<8}{:<26}OBJECTS", "USER", "RIGHT", "UNTIL");
-        for grant in array(&grants, "grants") {
-            let user = grant["user"].as_str().unwrap_or_else(|| text(grant, "user_id"));
-            let until = grant["until"].as_str().unwrap_or("-");
-            let (right, bucket, key) = (text(grant, "right"), text(grant, "bucket"), text(grant, "key"));
+        for identities::Grant { bucket, key, right, until, user, user_id } in &grants {
+            let (user, until) = (user.as_ref().unwrap_or(user_id), until.as_deref().unwrap_or("-"));
             println!("{user:<34}{right:<8}{until:<26}s3://{bucket}/{key}");
         }
     });
+    Ok(())
 }
 
 /// Splits `s3://BUCKET/KEY` into bucket and key.

@@ -2,15 +2,12 @@
 
 use std::io::{IsTerminal, Write};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, call, call_with};
-use cairn_gateway_protocol::auth::sign::uri_encode;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::settings::{Change, Config};
 use clap::Args;
-use http::Method;
-use serde_json::Value;
-
-const CONFIG: &str = "/_cairn/admin/v1/config";
 
 /// The settings that decide how data is protected.
 pub(crate) const SETTINGS: [&str; 3] = ["failures", "placement", "redundancy"];
@@ -30,59 +27,57 @@ pub struct Confirmation {
 }
 
 /// Changes one of [`SETTINGS`], after printing the estimated cost. Returns the cluster's settings.
-pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<Value> {
-    let current = call(endpoint, Method::GET, CONFIG, Vec::new()).await?;
+pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmation: Confirmation) -> Result<Config> {
+    let current = endpoint.call(routes::config()).await?;
     ensure!(
-        !current[name].is_null(),
+        current.redundancy.is_some(),
         "the server's release has no setting {name}: upgrade every node and gateway, then run `cairn upgrade finish`"
     );
-    let force = if confirmation.force { "force=&" } else { "" };
-    let (path, query) = (format!("{CONFIG}/{name}"), format!("{force}value={}", uri_encode(value)));
-    let preview = call_with(endpoint, Method::POST, &path, &format!("dry-run=&{query}"), Vec::new()).await?;
+    let call = || routes::set_config(name).with("value", value).flag("force", confirmation.force);
+    let preview = endpoint.call(call().flag("dry-run", true)).await?;
+    let change = preview.change.as_ref().context("the server sent no estimate; nothing was changed")?;
     let report = |line: &str| if endpoint.json { eprintln!("{line}") } else { println!("{line}") };
-    report(&describe(&preview, name, value));
+    report(&describe(change, preview.placement.as_deref(), name, value));
     if confirmation.dry_run {
         report("This was a dry run; nothing was changed.");
         return Ok(preview);
     }
-    let moves_data = preview["change"]["moves_data"] == true;
-    if moves_data && !confirmation.yes && std::io::stdin().is_terminal() {
+    if change.moves_data && !confirmation.yes && std::io::stdin().is_terminal() {
         eprint!("Continue? Type yes: ");
         std::io::stderr().flush()?;
         let mut response = String::new();
         std::io::stdin().read_line(&mut response)?;
         ensure!(response.trim() == "yes", "canceled; nothing was changed");
     }
-    let config = call_with(endpoint, Method::POST, &path, &query, Vec::new()).await?;
-    if config["change"]["applied"] == true {
+    let config = endpoint.call(call()).await?;
+    if config.change.as_ref().is_some_and(|change| change.applied) {
         report("Changed. Run `cairn status` to follow progress and see which failures the cluster survives.");
     }
     Ok(config)
 }
 
 /// Describes the change that a dry run has estimated.
-fn describe(preview: &Value, name: &str, value: &str) -> String {
-    let change = &preview["change"];
-    if change["unchanged"] == true {
+fn describe(change: &Change, placement: Option<&str>, name: &str, value: &str) -> String {
+    if change.unchanged {
         return format!("The setting {name} is already {value}.");
     }
-    if change["moves_data"] != true {
+    if !change.moves_data {
         return "This change converts and moves no chunks.".to_owned();
     }
-    let size = |field: &str| ByteSize(change[field].as_u64().unwrap_or(0));
+
     let mut lines = vec![format!(
         "The cluster stores {} of objects. Up to about {} will move between the disks, in the background.",
-        size("object_bytes"),
-        size("moved_bytes"),
+        ByteSize(change.object_bytes),
+        ByteSize(change.moved_bytes),
     )];
     if name == "redundancy" {
         lines.push(format!(
             "As {value}, they take about {} on the disks instead of {}. Short chunks always stay copies.",
-            size("disk_bytes_after"),
-            size("disk_bytes_before"),
+            ByteSize(change.disk_bytes_after),
+            ByteSize(change.disk_bytes_before),
         ));
     }
-    let (needed, free) = (size("needed_free_bytes"), change["free_bytes"].as_u64().map(ByteSize));
+    let (needed, free) = (ByteSize(change.needed_free_bytes), change.free_bytes.map(ByteSize));
     let available = free.map(|free| format!("; moves may use {free}")).unwrap_or_default();
     lines.push(match needed.as_u64() {
         0 => format!("This needs free space only for the chunks in transit{available}."),
@@ -91,7 +86,7 @@ fn describe(preview: &Value, name: &str, value: &str) -> String {
     if free.is_some_and(|free| needed > free) {
         lines.push("Warning: the disks may fill up before the change is complete. Add disks first.".to_owned());
     }
-    if preview["placement"] == "rendezvous" {
+    if placement == Some("rendezvous") {
         lines.push("Chunks will be placed by ranges. There is no way back to rendezvous hashing.".to_owned());
     }
     lines.join("\n")
@@ -99,16 +94,20 @@ fn describe(preview: &Value, name: &str, value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
 
     #[test]
     fn an_estimate_warns_of_too_little_space_and_of_leaving_rendezvous_hashing() {
         let shown = |placement: &str, free: u64| {
-            let change =
-                json!({ "moves_data": true, "moved_bytes": 300, "needed_free_bytes": 150, "free_bytes": free });
-            describe(&json!({ "placement": placement, "change": change }), "redundancy", "copies")
+            let change = Change {
+                moves_data: true,
+                moved_bytes: 300,
+                needed_free_bytes: 150,
+                free_bytes: Some(free),
+                ..Change::default()
+            };
+            describe(&change, Some(placement), "redundancy", "copies")
         };
         let (tight, ample) = (shown("rendezvous", 149), shown("ranges", 150));
         assert!(ample.contains("300 B will move") && ample.contains("up to 150 B of free space"), "{ample}");

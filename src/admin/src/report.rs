@@ -186,7 +186,7 @@ mod tests {
             "nodes": [{ "id": 7, "address": "a:1", "rack": "r", "up": false, "version": null }],
             "disks": [{ "id": "d2", "node": 8, "state": "draining", "up": true, "used": 5, "capacity": 10 }],
             "problems": [{ "cause": "It is down.", "action": "Start it." }],
-            "refused": [{ "node": 9, "address": "b:1", "why": "it is older" }],
+            "refused": [{ "node": 9, "address": "b:1", "why": "it is older" }], "groups": [],
         });
         let shown = render(&serde_json::from_value(status).unwrap());
         for part in [

@@ -1,15 +1,12 @@
 //! `cairn bucket`: a bucket's rules for deduplication and compression.
 
-use anyhow::{Context, Result, ensure};
-use cairn_cli_common::endpoint::{Endpoint, call};
-use cairn_cli_common::json::show;
-use cairn_gateway_protocol::auth::sign::uri_encode;
+use anyhow::{Result, ensure};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, StorageRule};
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
-use http::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 /// The cluster-wide settings that make up the default rule.
 pub const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
@@ -68,18 +65,10 @@ pub struct Filter {
     suffix: Option<String>,
 }
 
-/// The server's response.
-#[derive(Deserialize)]
-struct Overview {
-    rules: Vec<BucketRule>,
-    default: StorageRule,
-    encrypted: bool,
-}
-
 /// Runs `cairn bucket ...`.
 ///
 /// # Errors
-/// The rules would not be valid, the rule to remove does not exist, or the admin API request fails; see [`call`].
+/// The rules would not be valid, the rule to remove does not exist, or the admin API request fails.
 #[inline(never)]
 pub fn run(command: Bucket) -> BoxFuture<'static, Result<()>> {
     Box::pin(run_unboxed(command))
@@ -92,24 +81,16 @@ async fn run_unboxed(command: Bucket) -> Result<()> {
         !name.is_empty() && !name.contains(['/', '?', '#', '%']),
         "{name:?} is not a bucket name; to select some keys, use --prefix"
     );
-    let path = format!("/_cairn/admin/v1/storage-rules/{}", uri_encode(name));
-    let mut response = call(&target.endpoint, Method::GET, &path, Vec::new()).await?;
-    if let Some(rules) = changed(parse(&response)?.rules, &command)? {
-        response =
-            call(&target.endpoint, Method::PUT, &path, json!({ "rules": rules }).to_string().into_bytes()).await?;
+    let mut call = routes::storage_rules(name);
+    if let Bucket::Set { filter, .. } | Bucket::Unset { filter, .. } = &command {
+        let rules = changed(target.endpoint.call(call).await?.rules.into(), filter, &command)?;
+        call = routes::set_storage_rules(name, &NewRules { rules });
     }
-    let overview = parse(&response)?;
-    show(&target.endpoint, &response, || print!("{}", render(&overview)));
-    Ok(())
+    target.endpoint.show(call, render).await.map(drop)
 }
 
-fn parse(response: &Value) -> Result<Overview> {
-    Overview::deserialize(response).context("the server's storage rules are not valid; is it a newer release?")
-}
-
-/// Returns the rules after `command`, or `None` if it only shows them.
-fn changed(mut rules: Vec<BucketRule>, command: &Bucket) -> Result<Option<BucketRules>> {
-    let (Bucket::Set { filter, .. } | Bucket::Unset { filter, .. }) = command else { return Ok(None) };
+/// Returns the rules after `command`.
+fn changed(mut rules: Vec<BucketRule>, filter: &Filter, command: &Bucket) -> Result<BucketRules> {
     let [prefix, suffix] = [&filter.prefix, &filter.suffix].map(|text| text.clone().unwrap_or_default());
     let empty = BucketRule { prefix, suffix, ..BucketRule::default() };
     let old = rules.iter().position(|rule| rule.has_filter_of(&empty)).map(|at| rules.remove(at));
@@ -120,7 +101,7 @@ fn changed(mut rules: Vec<BucketRule>, command: &Bucket) -> Result<Option<Bucket
     } else {
         ensure!(old.is_some(), "the bucket has no rule for {}; see `cairn bucket show`", keys(&empty));
     }
-    Ok(Some(rules.try_into()?))
+    Ok(rules.try_into()?)
 }
 
 fn keys(rule: &BucketRule) -> String {
@@ -132,14 +113,14 @@ fn keys(rule: &BucketRule) -> String {
     }
 }
 
-fn render(Overview { rules, default, encrypted }: &Overview) -> String {
+fn render(StorageRules { rules, default, encrypted, .. }: &StorageRules) -> String {
     fn cell(value: Option<impl ToString>) -> String {
         value.map_or("-".to_owned(), |value| value.to_string())
     }
     let StorageRule { dedup, average_chunk, compression } = default;
     let mut out = "DEDUP    AVERAGE CHUNK  COMPRESSION  FOR\n".to_owned();
     out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}the cluster's default\n");
-    for rule in rules {
+    for rule in rules.rules() {
         let (dedup, average_chunk, compression) = (cell(rule.dedup), cell(rule.average_chunk), cell(rule.compression));
         out += &format!("{dedup:<9}{average_chunk:<15}{compression:<13}{}\n", keys(rule));
     }
@@ -149,11 +130,4 @@ fn render(Overview { rules, default, encrypted }: &Overview) -> String {
         out += "Warning: this bucket encrypts all new objects, so its rules have no effect.\n";
     }
     out
-}
-
-/// Describes the default rule in the response of the `config` route. Empty for an older server.
-pub(crate) fn describe_default(config: &Value) -> String {
-    StorageRule::deserialize(config).map_or(String::new(), |StorageRule { dedup, average_chunk, compression }| {
-        format!("dedup              {dedup}\naverage-chunk      {average_chunk}\ncompression        {compression}\n")
-    })
 }

@@ -1,12 +1,10 @@
 //! `cairn upgrade`: shows the cluster level, and raises it once every process runs the new release.
 
 use anyhow::Result;
-use cairn_cli_common::endpoint::{Endpoint, call};
-use cairn_cli_common::json::{array, text};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::{routes, settings};
 use clap::Subcommand;
 use futures::future::BoxFuture;
-use http::Method;
-use serde_json::Value;
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
@@ -26,30 +24,21 @@ pub fn run(command: Upgrade) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_unboxed(command: Upgrade) -> Result<()> {
-    let (endpoint, method, path) = match &command {
-        Upgrade::Status(endpoint) => (endpoint, Method::GET, "/_cairn/admin/v1/upgrade"),
-        Upgrade::Finish(endpoint) => (endpoint, Method::POST, "/_cairn/admin/v1/upgrade/finish"),
-    };
-    let status = call(endpoint, method, path, Vec::new()).await?;
-    if endpoint.json {
-        println!("{status}");
-    } else {
-        print!("{}", render(&status));
+    match command {
+        Upgrade::Status(endpoint) => endpoint.show(routes::upgrade(), render).await.map(drop),
+        Upgrade::Finish(endpoint) => endpoint.show(routes::finish_upgrade(), render).await.map(drop),
     }
-    Ok(())
 }
 
-fn render(status: &Value) -> String {
-    let (level, newest) = (&status["level"], &status["newest_level"]);
+fn render(settings::Upgrade { level, newest_level: newest, nodes, blockers }: &settings::Upgrade) -> String {
     let mut out = format!("Cluster level {level}; this release supports up to level {newest}.\n\n");
     out += &format!("{:<18}{:<26}{:<10}REQUIRES\n", "NODE", "ADDRESS", "SUPPORTS");
-    for node in array(status, "nodes") {
-        let [supported, required] = ["supported_level", "required_level"]
-            .map(|field| node[field].as_u64().map_or("?".to_owned(), |level| level.to_string()));
-        out += &format!("{:<18}{:<26}{supported:<10}{required}\n", node["id"].to_string(), text(node, "address"));
+    for node in nodes {
+        let [supported, required] = [node.supported_level, node.required_level]
+            .map(|level| level.map_or("?".to_owned(), |level| level.to_string()));
+        out += &format!("{:<18}{:<26}{supported:<10}{required}\n", node.id, node.address);
     }
-    let blockers: Vec<&str> = array(status, "blockers").filter_map(Value::as_str).collect();
-    if level.as_u64() >= newest.as_u64() {
+    if level >= newest {
         out += "\nThe upgrade is finished.\n";
     } else if blockers.is_empty() {
         out += "\nReady: run `cairn upgrade finish`. After that, you cannot go back to the previous release.\n";

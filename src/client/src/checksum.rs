@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use aws_lc_rs::digest;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use cairn_gateway_protocol::checksum::Hasher;
+use cairn_storage_api::meta::record::ChecksumAlgorithm;
 use crc_fast::CrcAlgorithm;
-use md5::{Digest, Md5};
+
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -34,9 +35,9 @@ pub struct Mismatch;
 
 impl Checksum {
     pub fn of(algorithm: Algorithm, bytes: &[u8]) -> Self {
-        let mut hasher = Hasher::new(algorithm);
+        let mut hasher = hasher(algorithm);
         hasher.update(bytes);
-        Self { algorithm, value: BASE64_STANDARD.encode(hasher.finish()) }
+        Self { algorithm, value: BASE64_STANDARD.encode(hasher.finish().value) }
     }
 
     /// Returns the ETag as an MD5 checksum, or `None` unless the ETag is 32 hex digits.
@@ -89,42 +90,16 @@ impl Crc64 {
     }
 }
 
-enum Hasher {
-    /// A CRC and its width in bytes.
-    Crc(Box<crc_fast::Digest>, usize),
-    Sha(digest::Context),
-    Md5(Md5),
-}
-
-impl Hasher {
-    fn new(algorithm: Algorithm) -> Self {
-        let crc = |algorithm, width| Self::Crc(Box::new(crc_fast::Digest::new(algorithm)), width);
-        match algorithm {
-            Algorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme, 8),
-            Algorithm::Crc32C => crc(CrcAlgorithm::Crc32Iscsi, 4),
-            Algorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc, 4),
-            Algorithm::Sha1 => Self::Sha(digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY)),
-            Algorithm::Sha256 => Self::Sha(digest::Context::new(&digest::SHA256)),
-            Algorithm::Sha512 => Self::Sha(digest::Context::new(&digest::SHA512)),
-            Algorithm::Md5 => Self::Md5(Md5::new()),
-        }
-    }
-
-    fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Crc(crc, _) => crc.update(bytes),
-            Self::Sha(sha) => sha.update(bytes),
-            Self::Md5(md5) => md5.update(bytes),
-        }
-    }
-
-    fn finish(self) -> Vec<u8> {
-        match self {
-            Self::Crc(crc, width) => crc.finalize().to_be_bytes()[8 - width..].to_vec(),
-            Self::Sha(sha) => sha.finish().as_ref().to_vec(),
-            Self::Md5(md5) => md5.finalize().to_vec(),
-        }
-    }
+fn hasher(algorithm: Algorithm) -> Hasher {
+    Hasher::new(match algorithm {
+        Algorithm::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
+        Algorithm::Crc32C => ChecksumAlgorithm::Crc32c,
+        Algorithm::Crc32 => ChecksumAlgorithm::Crc32,
+        Algorithm::Sha1 => ChecksumAlgorithm::Sha1,
+        Algorithm::Sha256 => ChecksumAlgorithm::Sha256,
+        Algorithm::Sha512 => ChecksumAlgorithm::Sha512,
+        Algorithm::Md5 => ChecksumAlgorithm::Md5,
+    })
 }
 
 /// Verifies the checksum of a whole object, whose bytes are supplied in order and in pieces of any size.
@@ -139,7 +114,7 @@ pub struct Verifier {
 impl Verifier {
     /// Creates a verifier. `parts` holds the part lengths for a composite checksum, and is empty otherwise.
     pub fn new(expected: Checksum, parts: Vec<u64>) -> Self {
-        Self { hasher: Hasher::new(expected.algorithm), expected, parts: parts.into(), digests: Vec::new() }
+        Self { hasher: hasher(expected.algorithm), expected, parts: parts.into(), digests: Vec::new() }
     }
 
     pub fn update(&mut self, mut bytes: &[u8]) {
@@ -149,7 +124,7 @@ impl Verifier {
                 break;
             };
             self.hasher.update(end);
-            self.digests.extend(std::mem::replace(&mut self.hasher, Hasher::new(self.expected.algorithm)).finish());
+            self.digests.extend(std::mem::replace(&mut self.hasher, hasher(self.expected.algorithm)).finish().value);
             self.parts.pop_front();
             bytes = rest;
         }
@@ -160,7 +135,7 @@ impl Verifier {
         // Finish any empty parts. Bytes beyond the last part stay in the hasher and cause a mismatch, as intended.
         self.update(&[]);
         self.hasher.update(&self.digests);
-        let found = BASE64_STANDARD.encode(self.hasher.finish());
+        let found = BASE64_STANDARD.encode(self.hasher.finish().value);
         if self.expected.value.split('-').next() == Some(&found) { Ok(()) } else { Err(Mismatch) }
     }
 }

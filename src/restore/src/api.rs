@@ -2,15 +2,15 @@
 
 use anyhow::{Context, Error, Result};
 use cairn_cli_backup::task::retry;
-use cairn_cli_common::endpoint::{Endpoint, call, call_long, call_with, status_of};
+use cairn_cli_common::endpoint::{Endpoint, status_of};
 use cairn_gateway_admin::api::restore::wire;
+use cairn_gateway_admin_types::call::{Call, Raw};
+use cairn_gateway_admin_types::chunks::Check;
+use cairn_gateway_admin_types::routes;
 use cairn_storage::types::ChunkId;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-
-const API: &str = "/_cairn/admin/v1";
 
 /// Classifies an error for [`retry`]: only the cluster's transient errors and failed connections are worth another try.
 pub fn retry_status(error: &Error) -> Option<StatusCode> {
@@ -18,32 +18,23 @@ pub fn retry_status(error: &Error) -> Option<StatusCode> {
     if is_of_transport { None } else { status_of(error).or(Some(StatusCode::BAD_REQUEST)) }
 }
 
-/// Returns the cluster's status. Not retried, so that a wrong endpoint or key is reported at once.
-pub async fn status(endpoint: &Endpoint) -> Result<Value> {
-    call(endpoint, Method::GET, &format!("{API}/status"), Vec::new()).await
-}
-
-/// Returns the page after `after` of one of fsck's checks, such as `groups/1`. With `verify` it reads the data.
-pub async fn fsck(endpoint: &Endpoint, check: &str, after: Option<&str>, verify: bool) -> Result<Value> {
-    let after = after.map(|after| format!("after={after}"));
-    let query: Vec<String> = after.into_iter().chain(verify.then(|| "verify=".to_owned())).collect();
-    let (path, query) = (format!("{API}/fsck/{check}"), query.join("&"));
-    retry(retry_status, || call_long(endpoint, Method::POST, &path, &query, Vec::new())).await
+/// Returns the page after `after` of one of fsck's checks. With `verify` it reads the data.
+pub async fn fsck(endpoint: &Endpoint, check: Call<Check>, after: Option<&str>, verify: bool) -> Result<Check> {
+    let request = check.with_some("after", after).flag("verify", verify).request;
+    retry(retry_status, || endpoint.call_long(request.clone().into())).await
 }
 
 pub async fn put_chunk(endpoint: &Endpoint, id: ChunkId, bytes: &[u8]) -> Result<()> {
-    let path = format!("{API}/restore/chunks/{}/{}", id.group, hex::encode(id.hash));
-    let put = retry(retry_status, || call_with(endpoint, Method::PUT, &path, "", bytes.to_vec())).await;
+    let call = || routes::restore_chunk(&id.group.to_string(), &hex::encode(id.hash), &Raw(bytes.to_vec()));
+    let put = retry(retry_status, || endpoint.call(call())).await;
     put.map(drop).with_context(|| format!("failed to store chunk {id}"))
 }
 
 /// Sends a request of [`wire`] to a route below `restore`. Not retried, because most steps are not idempotent.
-pub async fn post<T: DeserializeOwned>(endpoint: &Endpoint, route: &str, request: &impl Serialize) -> Result<T> {
-    let (path, body) = (format!("{API}/restore/{route}"), wire::encode(request)?);
-    let response = call_long(endpoint, Method::POST, &path, "", body).await?;
-    serde_json::from_value(response).context("unexpected response; run `cairn` of the same release as the server")
-}
-
-pub async fn delete(endpoint: &Endpoint, route: &str) -> Result<()> {
-    call(endpoint, Method::DELETE, &format!("{API}/restore/{route}"), Vec::new()).await.map(drop)
+pub async fn post<T: DeserializeOwned>(
+    endpoint: &Endpoint,
+    route: impl FnOnce(&Raw) -> Call<Raw>,
+    request: &impl Serialize,
+) -> Result<T> {
+    endpoint.call_long(route(&Raw(wire::encode(request)?)).request.into()).await
 }

@@ -7,10 +7,12 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::{array, show, text};
+use cairn_cli_common::json::show;
+use cairn_gateway_admin_types::chunks::{Check, FindingKind};
+use cairn_gateway_admin_types::routes;
 use cairn_storage::types::ChunkId;
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::api;
 use crate::arguments::Restore;
@@ -30,13 +32,12 @@ struct Totals {
 
 pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
     let endpoint = &arguments.endpoint;
-    let status = api::status(endpoint).await?;
-    let groups = array(&status, "groups").filter_map(|group| group["group"].as_u64()).filter(|group| *group > 0);
-    let groups: Vec<u64> = groups.collect();
+    let status = endpoint.call(routes::status()).await?;
+    let groups: Vec<u32> = status.groups.iter().map(|group| group.group).filter(|group| *group > 0).collect();
     ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
     let mut metadata = Faults::default();
-    for disk in array(&status, "disks").filter(|disk| disk["up"] == true) {
-        check_metadata(arguments, text(disk, "id"), &mut metadata).await?;
+    for disk in status.disks.iter().filter(|disk| disk.up) {
+        check_metadata(arguments, &disk.id, &mut metadata).await?;
     }
     let mut totals = Totals::default();
     for group in groups {
@@ -69,15 +70,16 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
 
 /// Adds the damage in a disk's metadata, with the small objects whose bodies it affects, to `faults`.
 async fn check_metadata(arguments: &Restore, disk: &str, faults: &mut Faults) -> Result<()> {
-    let (check, mut after) = (format!("metadata/{disk}"), None::<String>);
+    let mut after = None::<String>;
     loop {
-        let page = api::fsck(&arguments.endpoint, &check, after.as_deref(), arguments.verify).await?;
-        for finding in array(&page, "findings") {
-            faults.add(&format!("{} on disk {disk}: {}", text(finding, "problem"), text(finding, "chunk")));
+        let page =
+            api::fsck(&arguments.endpoint, routes::fsck_metadata(disk), after.as_deref(), arguments.verify).await?;
+        for finding in page.findings {
+            faults.add(&format!("{} on disk {disk}: {}", finding.problem, finding.chunk));
         }
-        array(&page, "damaged").filter_map(Value::as_str).for_each(|object| faults.add(object));
-        let Some(next) = page["next"].as_str() else { return Ok(()) };
-        after = Some(next.to_owned());
+        page.damaged.iter().flatten().for_each(|object| faults.add(object));
+        let Some(next) = page.next else { return Ok(()) };
+        after = Some(next);
     }
 }
 
@@ -89,17 +91,17 @@ fn ensure_intact(metadata: &Faults) -> Result<()> {
     )
 }
 
-async fn restore_group(repository: &Repository, arguments: &Restore, group: u64, totals: &mut Totals) -> Result<()> {
-    let (endpoint, check, mut after) = (&arguments.endpoint, format!("groups/{group}"), None::<String>);
+async fn restore_group(repository: &Repository, arguments: &Restore, group: u32, totals: &mut Totals) -> Result<()> {
+    let (endpoint, check, mut after) = (&arguments.endpoint, || routes::fsck_group(&group.to_string()), None::<String>);
     loop {
-        let page = api::fsck(endpoint, &check, after.as_deref(), arguments.verify).await?;
-        totals.checked += page["checked"].as_u64().unwrap_or(0);
-        let unreachable = array(&page, "findings").filter(|finding| finding["problem"] == "unreachable");
+        let page = api::fsck(endpoint, check(), after.as_deref(), arguments.verify).await?;
+        totals.checked += page.checked.context("the response of fsck has no count")?;
+        let unreachable = page.findings.iter().filter(|finding| finding.problem == FindingKind::Unreachable);
         totals.unreachable += unreachable.count() as u64;
         let stored = put_all_back(repository, endpoint, damaged_chunks(&page)?, &mut totals.not_restored).await?;
         if !stored.is_empty() {
             // A failing disk may accept a chunk and still not return it.
-            let remaining = damaged_chunks(&api::fsck(endpoint, &check, after.as_deref(), arguments.verify).await?)?;
+            let remaining = damaged_chunks(&api::fsck(endpoint, check(), after.as_deref(), arguments.verify).await?)?;
             for (id, len) in stored {
                 if remaining.contains(&id) {
                     totals.not_restored.add(&format!("chunk {id} was stored, but still cannot be read"));
@@ -109,15 +111,16 @@ async fn restore_group(repository: &Repository, arguments: &Restore, group: u64,
                 }
             }
         }
-        let Some(next) = page["next"].as_str() else { return Ok(()) };
-        after = Some(next.to_owned());
+        let Some(next) = page.next else { return Ok(()) };
+        after = Some(next);
     }
 }
 
 /// Returns the chunks in a page of fsck that are lost, or have a copy that gives I/O errors and may have no other.
-fn damaged_chunks(page: &Value) -> Result<Vec<ChunkId>> {
-    let damaged = array(page, "findings").filter(|finding| matches!(text(finding, "problem"), "lost" | "unreadable"));
-    damaged.map(|finding| Ok(text(finding, "chunk").parse::<ChunkId>()?)).collect()
+fn damaged_chunks(page: &Check) -> Result<Vec<ChunkId>> {
+    let damaged =
+        page.findings.iter().filter(|finding| matches!(finding.problem, FindingKind::Lost | FindingKind::Unreadable));
+    damaged.map(|finding| Ok(finding.chunk.parse::<ChunkId>()?)).collect()
 }
 
 /// Returns the chunks that were stored, with their lengths. Adds those that the repository lacks to `faults`.

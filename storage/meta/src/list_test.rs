@@ -6,26 +6,7 @@ use cairn_storage_api::meta::record::Attributes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::{BUCKET, Rig, create_upload, put};
-
-/// Keys that are prefixes of each other, with delimiters of several bytes in every place.
-fn nasty_key() -> impl Strategy<Value = String> {
-    let piece = prop_oneof![
-        4 => Just("a"),
-        2 => Just("b"),
-        3 => Just("/"),
-        1 => Just("//"),
-        2 => Just("::"),
-        1 => Just(":"),
-        1 => Just("\0"),
-        1 => Just("\u{1}"),
-        1 => Just("\u{7f}"),
-        1 => Just("ÿ"),
-        1 => Just("\u{ffff}"),
-        1 => Just("\u{10ffff}")
-    ];
-    prop::collection::vec(piece, 1..6).prop_map(|pieces| pieces.concat())
-}
+use crate::testing::{BUCKET, Rig, create_upload, nasty_key, put};
 
 #[derive(Debug, Clone)]
 struct ListParams {

@@ -177,25 +177,8 @@ fn a_snapshot_of_the_root_group_includes_all_iam_data() {
     let open = |name| GroupStore::open(open_db(&dir.path().join(name)), ROOT_GROUP).unwrap();
     let (mut rig, other) = (Rig::over(open("one")), open("two"));
     let (ann, staff) = ("ann".to_owned(), "staff".to_owned());
-    let user = UserRecord {
-        id: UserId([1; 16]),
-        name: ann.clone(),
-        display_name: ann.clone(),
-        access_key: "A".to_owned(),
-        secret_key: "s".to_owned(),
-        root: false,
-        created_ms: 0,
-    };
-    let key = AccessKey {
-        access_key: "B".to_owned(),
-        secret_key: "s".to_owned(),
-        user: user.id,
-        description: String::new(),
-        created_ms: 0,
-        disabled: false,
-        expires_ms: None,
-        policy: None,
-    };
+    let user = UserRecord::new(UserId([1; 16]), &ann, "A", "s");
+    let key = AccessKey::new(user.id, "B", "s", 0);
     let attach = |holder| RootCommand::Attach { holder, policy: "p".to_owned(), attached: true, builtin: false };
     for command in [
         RootCommand::AddUser { user },

@@ -21,14 +21,7 @@ impl Load {
 
     /// Returns the log entry that creates the bucket. It must be applied before all others.
     pub fn first(&mut self) -> Batch {
-        let bucket = BucketRecord {
-            id: self.bucket,
-            name: format!("load-{}", self.bucket),
-            owner: UserId([1; 16]),
-            region: "us-east-1".to_owned(),
-            created_ms: 0,
-            sealed: false,
-        };
+        let bucket = BucketRecord::new(self.bucket, format!("load-{}", self.bucket), UserId([1; 16]));
         let envelopes = vec![self.envelope(Command::CreateBucket { bucket })];
         Batch { stamped_ms: self.time_ms, envelopes }
     }
@@ -54,20 +47,7 @@ impl Load {
                 NewBody::Inline { id: ManifestId(id), bytes: words.take(len).collect::<Bytes>() }
             }
         };
-        self.envelope(Command::PutObject {
-            bucket: self.bucket,
-            key: format!("{:02x}/{key:016x}", key % 256),
-            condition: WriteCondition::Always,
-            owner: UserId([1; 16]),
-            size: len as u64,
-            etag: ETag { md5: id, parts: None },
-            checksum: None,
-            attributes: Attributes {
-                content_type: Some("application/octet-stream".to_owned()),
-                ..Attributes::default()
-            },
-            body,
-        })
+        self.write(format!("{:02x}/{key:016x}", key % 256), len as u64, id, body)
     }
 
     /// Returns a log entry of `count` puts of objects of 64 MiB in eight chunks, under ten prefixes; see
@@ -98,18 +78,23 @@ impl Load {
             homes: vec![0b111; 8],
             oldest_touch_age_ms: 0,
         };
+        self.write(self.object_key(place), 64 << 20, id, body)
+    }
+
+    fn write(&mut self, key: String, size: u64, md5: [u8; 16], body: NewBody) -> Envelope {
+        let attributes =
+            Attributes { content_type: Some("application/octet-stream".to_owned()), ..Attributes::default() };
+        let (bucket, condition, owner) = (self.bucket, WriteCondition::Always, UserId([1; 16]));
+        let etag = ETag { md5, parts: None };
         self.envelope(Command::PutObject {
-            bucket: self.bucket,
-            key: self.object_key(place),
-            condition: WriteCondition::Always,
-            owner: UserId([1; 16]),
-            size: 64 << 20,
-            etag: ETag { md5: id, parts: None },
+            bucket,
+            key,
+            condition,
+            owner,
+            size,
+            etag,
             checksum: None,
-            attributes: Attributes {
-                content_type: Some("application/octet-stream".to_owned()),
-                ..Attributes::default()
-            },
+            attributes,
             body,
         })
     }

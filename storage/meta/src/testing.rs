@@ -1,5 +1,6 @@
 //! Shared helpers for this crate's tests: a database, a store with a simulated log, and command builders.
 
+use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,10 +11,10 @@ use cairn_storage_api::meta::command::{
 };
 use cairn_storage_api::meta::query::{Answer, ListEntry, ListFrom, Query, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
-    Attributes, BucketRecord, ChunkEntry, ChunkSpan, ETag, Setting, VersionRecord, VersionSelector,
+    Attributes, BucketRecord, ChunkEntry, ChunkSpan, ETag, Setting, UserRecord, VersionRecord, VersionSelector,
 };
 use cairn_storage_base::types::{
-    BucketId, DiskId, GroupId, ManifestId, OperationId, ROOT_GROUP, UnixMillis, UploadId, UserId,
+    BucketId, DiskId, GroupId, ManifestId, OperationId, ROOT_GROUP, UnixMillis, UploadId, UserId, VersionId,
 };
 use rocksdb::{Cache, DB, Options};
 use tempfile::TempDir;
@@ -305,14 +306,7 @@ pub(crate) fn chunks(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
 }
 
 pub(crate) fn create_bucket(id: BucketId) -> Command {
-    let bucket = BucketRecord {
-        id,
-        name: format!("bucket-{id}"),
-        owner: UserId([9; 16]),
-        region: "us-east-1".to_owned(),
-        created_ms: 0,
-        sealed: false,
-    };
+    let bucket = BucketRecord::new(id, format!("bucket-{id}"), UserId([9; 16]));
     Command::CreateBucket { bucket }
 }
 
@@ -327,6 +321,22 @@ pub(crate) fn put(key: &str, body: NewBody, size: u64) -> Command {
         checksum: None,
         attributes: Attributes::default(),
         body,
+    }
+}
+
+pub(crate) fn copy(source: (&str, VersionId), key: &str, owner: UserId, inline_id: ManifestId) -> Command {
+    Command::CopyObject {
+        source_bucket: BUCKET,
+        source_key: source.0.to_owned(),
+        source_version: source.1,
+        bucket: BUCKET,
+        key: key.to_owned(),
+        condition: WriteCondition::Always,
+        owner,
+        attributes: None,
+        labels: Vec::new(),
+        inline_id,
+        checksum: None,
     }
 }
 
@@ -386,4 +396,37 @@ pub(crate) fn comparisons(work: impl FnOnce()) -> u64 {
     assert!(count > 0, "RocksDB's perf counters are disabled");
     eprintln!("{count} comparisons");
     count
+}
+
+pub(crate) fn user(name: &str) -> UserRecord {
+    let mut id = [0; 16];
+    id[..name.len()].copy_from_slice(name.as_bytes());
+    UserRecord {
+        id: UserId(id),
+        name: name.to_owned(),
+        display_name: name.to_owned(),
+        access_key: format!("AK{name}"),
+        secret_key: "secret".to_owned(),
+        root: false,
+        created_ms: 0,
+    }
+}
+
+/// Keys that are prefixes of each other, with the bytes of the escape sequence and delimiters of several bytes.
+pub(crate) fn nasty_key() -> impl Strategy<Value = String> {
+    let piece = prop_oneof![
+        4 => Just("a"),
+        2 => Just("b"),
+        3 => Just("/"),
+        1 => Just("//"),
+        2 => Just("::"),
+        1 => Just(":"),
+        1 => Just("\0"),
+        1 => Just("\u{1}"),
+        1 => Just("\u{7f}"),
+        1 => Just("ÿ"),
+        1 => Just("\u{ffff}"),
+        1 => Just("\u{10ffff}")
+    ];
+    prop::collection::vec(piece, 1..6).prop_map(|pieces| pieces.concat())
 }

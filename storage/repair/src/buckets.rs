@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::ServiceError;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
-use cairn_storage_api::meta::{Answer, Command, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, queries};
 use cairn_storage_base::types::{ROOT_GROUP, now_ms};
 
 use crate::{RepairOptions, World};
@@ -38,9 +39,7 @@ pub(crate) async fn run(world: Arc<dyn World>, _options: RepairOptions) {
 /// Completes the bucket creations that were interrupted at least `older_than_ms` ago.
 pub async fn finish_creations(world: &dyn World, older_than_ms: u64) -> Result<(), ServiceError> {
     let client = world.client();
-    let Answer::DirectoryList { entries, .. } = client.query(ROOT_GROUP, Query::DirectoryUnfinished).await? else {
-        return Ok(());
-    };
+    let entries = client.read(ROOT_GROUP, queries::DirectoryUnfinished {}).await?;
     for entry in entries {
         if now_ms().saturating_sub(entry.created_ms) < older_than_ms {
             continue;
@@ -48,7 +47,7 @@ pub async fn finish_creations(world: &dyn World, older_than_ms: u64) -> Result<(
         let DirectoryEntry { name, id, group, owner, region, created_ms, .. } = entry;
         tracing::info!(bucket = %name, "finishing the creation of a bucket");
         let bucket = BucketRecord { id, name: name.clone(), owner, region, created_ms, sealed: false };
-        let then = match client.command(group, Command::CreateBucket { bucket }).await? {
+        let then = match client.submit(group, Command::CreateBucket { bucket }).await? {
             Ok(_) => RootCommand::ActivateBucket { name, bucket: id },
             // It was created, and deleted, before its name was activated.
             Err(Rejection::UnknownBucket) => RootCommand::FreeBucket { name, bucket: id },
@@ -57,9 +56,9 @@ pub async fn finish_creations(world: &dyn World, older_than_ms: u64) -> Result<(
                 continue;
             }
         };
-        if client.command(ROOT_GROUP, Command::Root(then)).await? == Err(Rejection::UnknownBucket) {
+        if client.submit(ROOT_GROUP, Command::Root(then)).await? == Err(Rejection::UnknownBucket) {
             // The name was freed meanwhile: nobody can reach the bucket.
-            drop(client.command(group, Command::SealBucket { bucket: id }).await?);
+            drop(client.submit(group, Command::SealBucket { bucket: id }).await?);
         }
     }
     Ok(())
@@ -71,13 +70,13 @@ pub async fn finish_deletions(world: &dyn World) -> Result<(), ServiceError> {
     let client = world.client();
     let mut after = None;
     loop {
-        let query = Query::DirectoryList { owner: None, prefix: String::new(), after, limit: PAGE };
-        let Answer::DirectoryList { entries, more } = client.query(ROOT_GROUP, query).await? else { return Ok(()) };
+        let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: PAGE };
+        let Page { entries, more } = client.read(ROOT_GROUP, query).await?;
         after = entries.last().map(|entry| entry.name.clone());
         for DirectoryEntry { name, id, group, .. } in entries {
-            if client.query(group, Query::Bucket { bucket: id }).await? == Answer::Bucket(None) {
+            if client.read(group, queries::Bucket { bucket: id }).await?.is_none() {
                 tracing::info!(bucket = %name, "finishing the deletion of a bucket");
-                drop(client.command(ROOT_GROUP, Command::Root(RootCommand::FreeBucket { name, bucket: id })).await?);
+                drop(client.submit(ROOT_GROUP, Command::Root(RootCommand::FreeBucket { name, bucket: id })).await?);
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::commands::Progress;
+use cairn_storage_api::meta::{Command, Rejection, commands, queries};
 use cairn_storage_base::types::{Grace, GroupId, now_ms};
 
 use crate::World;
@@ -26,7 +27,7 @@ const MAX_STEPS: usize = 300;
 /// Hints also cover the manifests that become due within this many milliseconds, while the command is on its way.
 const HINT_AHEAD_MS: u64 = 5_000;
 
-type Response = Result<Result<Outcome, Rejection>, ServiceError>;
+type Response = Result<Result<Progress, Rejection>, ServiceError>;
 
 pub async fn run(world: Arc<dyn World>) {
     let hints = Hints::default();
@@ -64,33 +65,28 @@ async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
 async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace) -> Result<bool, ServiceError> {
     let grace_ms = grace.chunks_ms();
     // The node that changed the grace time may have failed to update this group.
-    if let Answer::Clock { grace_ms: known, .. } = world.client().query(group, Query::Clock).await?
-        && known != grace_ms
-    {
+    let (_, known) = world.client().read(group, queries::Clock {}).await?;
+    if known != grace_ms {
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
-        drop(world.client().command(group, Command::SetGrace { grace_ms }).await?);
+        drop(world.client().submit(group, Command::SetGrace { grace_ms }).await?);
     }
     let mut more = repeat_until_done(group, || collect_step(world, hints, group, grace.manifests_ms())).await?;
-    if let Answer::SealedBuckets(buckets) = world.client().query(group, Query::SealedBuckets).await? {
-        for bucket in buckets {
-            more |= repeat_until_done(group, || {
-                world.client().command(group, Command::PurgeBucket { bucket, limit: STEP })
-            })
-            .await?;
-        }
+    for bucket in world.client().read(group, queries::SealedBuckets {}).await? {
+        more |=
+            repeat_until_done(group, || world.client().submit(group, commands::PurgeBucket { bucket, limit: STEP }))
+                .await?;
     }
-    if let Answer::Statistics(statistics) = world.client().query(group, Query::Statistics).await? {
-        for (name, value) in [
-            ("cairn_buckets", statistics.buckets),
-            ("cairn_objects", statistics.objects),
-            ("cairn_object_bytes", statistics.object_bytes),
-            ("cairn_open_uploads", statistics.open_uploads),
-            ("cairn_manifests", statistics.manifests),
-            ("cairn_garbage_manifests", statistics.garbage_manifests),
-            ("cairn_repair_queue", statistics.queued_repairs),
-        ] {
-            metrics::gauge!(name, "group" => group.to_string()).set(value as f64);
-        }
+    let statistics = world.client().read(group, queries::Statistics {}).await?;
+    for (name, value) in [
+        ("cairn_buckets", statistics.buckets),
+        ("cairn_objects", statistics.objects),
+        ("cairn_object_bytes", statistics.object_bytes),
+        ("cairn_open_uploads", statistics.open_uploads),
+        ("cairn_manifests", statistics.manifests),
+        ("cairn_garbage_manifests", statistics.garbage_manifests),
+        ("cairn_repair_queue", statistics.queued_repairs),
+    ] {
+        metrics::gauge!(name, "group" => group.to_string()).set(value as f64);
     }
     Ok(more)
 }
@@ -99,19 +95,17 @@ async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace)
 pub(crate) async fn collect_step(world: &dyn World, hints: &Hints, group: GroupId, grace_ms: u64) -> Response {
     let client = world.client();
     if !client.map().layout.uses_ranges() {
-        return client.command(group, Command::CollectGarbage { limit: STEP, grace_ms }).await;
+        return client.submit(group, commands::CollectGarbage { limit: STEP, grace_ms }).await;
     }
     let begun = Instant::now();
     let query =
-        Query::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit: STEP };
-    let Answer::DueGarbage { hashes, limit } = client.query(group, query).await? else {
-        return Err(ServiceError::Refused(format!("group {group} did not report its due garbage")));
-    };
+        queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit: STEP };
+    let (hashes, limit) = client.read(group, query).await?;
     hints.send(world, group, &hashes).await;
     // Leave the manifests that became due after the query to the next command.
     let grace_ms = grace_ms.saturating_add(begun.elapsed().as_millis() as u64);
-    let response = client.command(group, Command::CollectGarbage { limit, grace_ms }).await;
-    if !matches!(response, Ok(Ok(Outcome::Progress { taken: 0, .. }))) {
+    let response = client.submit(group, commands::CollectGarbage { limit, grace_ms }).await;
+    if !matches!(response, Ok(Ok(Progress { taken: 0, .. }))) {
         hints.send(world, group, &hashes).await;
     }
     response
@@ -123,7 +117,7 @@ async fn count_events(
     group: GroupId,
     known: &mut HashMap<(GroupId, String), u64>,
 ) -> Result<(), ServiceError> {
-    let Answer::EventQueues(queues) = world.client().query(group, Query::EventQueues).await? else { return Ok(()) };
+    let queues = world.client().read(group, queries::EventQueues {}).await?;
     for (target, queue) in queues {
         let labels = [("group", group.to_string()), ("target", target.clone())];
         metrics::gauge!("cairn_events_waiting", &labels).set(queue.waiting() as f64);
@@ -144,14 +138,14 @@ async fn repeat_until_done<F: Future<Output = Response>>(
 ) -> Result<bool, ServiceError> {
     for _ in 0..MAX_STEPS {
         match command().await? {
-            Ok(Outcome::Progress { taken, more }) => {
+            Ok(Progress { taken, more }) => {
                 metrics::counter!("cairn_garbage_collected_total", "group" => group.to_string())
                     .increment(u64::from(taken));
                 if !more {
                     return Ok(false);
                 }
             }
-            Ok(_) => return Ok(false),
+
             Err(rejection) => {
                 tracing::debug!(%group, %rejection, "a metadata group rejected the command to collect deleted objects; will retry");
                 return Ok(false);

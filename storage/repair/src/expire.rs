@@ -10,9 +10,10 @@ use bytes::Bytes;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
 use cairn_storage_api::meta::lifecycle::{self, Bookmark, Calendar, DueExpiration, Rule, Walk};
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Author, Label, Origin, Setting, VersionRecord, VersionSelector, Versioning};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, TypedCommand, commands, queries};
 use cairn_storage_base::types::{BucketId, GroupId, UserId, VersionId};
 use futures::future::try_join_all;
 
@@ -69,26 +70,20 @@ async fn expire(
     done: &mut HashMap<BucketId, (u64, u64)>,
 ) -> Result<bool, ServiceError> {
     let client = world.client();
-    let Answer::Buckets(buckets) = client.query(group, Query::BucketsWith { setting: Setting::Lifecycle }).await?
-    else {
-        return Ok(false);
-    };
+    let buckets = client.read(group, queries::BucketsWith { setting: Setting::Lifecycle }).await?;
     if buckets.is_empty() {
         return Ok(false);
     }
     // A group's time is that of its last command.
-    drop(client.command(group, Command::Nothing).await?);
-    let Answer::Clock { time_ms, .. } = client.query(group, Query::Clock).await? else { return Ok(false) };
+    drop(client.submit(group, Command::Nothing).await?);
+    let (time_ms, _) = client.read(group, queries::Clock {}).await?;
     let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX).max(1);
     let calendar = Calendar { now_ms: time_ms, day_ms };
     let mut is_interrupted = false;
     for bucket in buckets {
-        let Answer::BucketSettings { settings: Some(epoch), values } =
-            client.query(group, Query::BucketSettings { bucket }).await?
-        else {
-            continue;
-        };
-        let of = |wanted| values.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
+        let settings = client.read(group, queries::BucketSettings { bucket }).await?;
+        let Some(epoch) = settings.epoch else { continue };
+        let of = |wanted| settings.get(wanted);
         let today = (time_ms / day_ms, fingerprint([Setting::Lifecycle, Setting::Versioning].map(of)));
         if done.get(&bucket) == Some(&today) {
             continue;
@@ -98,15 +93,15 @@ async fn expire(
             continue;
         };
         let versioning = of(Setting::Versioning).and_then(|value| Versioning::named(value)).unwrap_or_default();
-        let Answer::Bucket(Some((record, _))) = client.query(group, Query::Bucket { bucket }).await? else { continue };
+        let Some((record, _)) = client.read(group, queries::Bucket { bucket }).await? else { continue };
         let names_author = [Setting::Notification, Setting::Listened, Setting::Replication].map(of) != [None; 3];
         let pass = Pass { world, group, bucket, owner: record.owner, epoch, names_author, rules: &rules, calendar };
         let walk = async { Ok::<_, ServiceError>(pass.versions(versioning, today).await? && pass.uploads().await?) };
         match walk.await {
             Ok(true) => drop(done.insert(bucket, today)),
             Ok(false) => {
-                let now = client.query(group, Query::Bucket { bucket }).await;
-                is_interrupted |= matches!(now, Ok(Answer::Bucket(Some((_, now)))) if now != epoch);
+                let now = client.read(group, queries::Bucket { bucket }).await;
+                is_interrupted |= matches!(now, Ok(Some((_, now))) if now != epoch);
             }
             Err(error) => tracing::debug!(%bucket, %error, "failed to apply a bucket's lifecycle rules; will retry"),
         }
@@ -137,8 +132,8 @@ impl Pass<'_> {
     /// Expires and transitions the bucket's object versions, resuming the last scan if it had the same rules. Returns
     /// `false` if the bucket settings changed meanwhile.
     async fn versions(&self, versioning: Versioning, today: (u64, u64)) -> Result<bool, ServiceError> {
-        let left = match self.world.client().query(self.group, Query::Bookmark { bucket: self.bucket }).await? {
-            Answer::Bookmark(Some(left)) if left.of.1 == today.1 => left,
+        let left = match self.world.client().read(self.group, queries::Bookmark { bucket: self.bucket }).await? {
+            Some(left) if left.of.1 == today.1 => left,
             _ => return self.scan_range(versioning, today, ListFrom::Start, None).await,
         };
         tracing::info!(bucket = %self.bucket, "resuming an interrupted lifecycle scan");
@@ -166,10 +161,8 @@ impl Pass<'_> {
         let mut held: Option<(String, Box<VersionRecord>, bool)> = None;
         loop {
             let (bucket, prefix, delimiter) = (self.bucket, prefix.to_owned(), None);
-            let query = Query::Versions { bucket, prefix, delimiter, from, after, limit: PAGE };
-            let Answer::Versions { entries, more, .. } = self.world.client().query(self.group, query).await? else {
-                return Ok(true);
-            };
+            let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE };
+            let Page { entries, more } = self.world.client().read(self.group, query).await?;
             let (mut ended, mut tagged, mut moved) = (Vec::new(), Vec::new(), Vec::new());
             let mut decide = |(key, record, is_latest): (String, Box<VersionRecord>, bool), is_last| {
                 let classes = walk.transitions(&key, &record, is_latest);
@@ -214,7 +207,7 @@ impl Pass<'_> {
             }
             let Some((key, version)) = next else { return Ok(true) };
             if let Some(after) = finished
-                && !self.send(Command::SetBookmark { bucket, bookmark: Bookmark { of, after } }).await?
+                && self.send(Command::SetBookmark { bucket, bookmark: Bookmark { of, after } }).await?.is_err()
             {
                 return Ok(false);
             }
@@ -231,7 +224,7 @@ impl Pass<'_> {
             return Ok(true);
         }
         let (bucket, owner) = (self.bucket, self.owner);
-        self.send(Command::DeleteVersions { bucket, owner, targets, bypass: false }).await
+        self.expire(commands::DeleteVersions { bucket, owner, targets, bypass: false }).await
     }
 
     /// Expires versions that match a rule's tags. Listings omit tags, so each version is fetched, and its deletion is
@@ -241,9 +234,8 @@ impl Pass<'_> {
         let mut targets = Vec::new();
         for ((target, which), version, tags) in candidates {
             let (key, version) = (target.key.clone(), VersionSelector::Id(version));
-            let query = Query::Object { bucket, key, which: version, wanted: Wanted::Nothing, limit: 0 };
-            let answer = self.world.client().query(self.group, query).await?;
-            let Answer::Object { object: Some(object), .. } = answer else { continue };
+            let query = queries::Object { bucket, key, which: version, wanted: Wanted::Nothing, limit: 0 };
+            let Some(object) = self.world.client().read(self.group, query).await?.object else { continue };
             let label = object.record.attributes.label(Label::Tags);
             if tags.iter().any(|tags| lifecycle::has_tags(label, tags)) {
                 targets.push((target, which, label.cloned()));
@@ -252,7 +244,7 @@ impl Pass<'_> {
         if targets.is_empty() {
             return Ok(true);
         }
-        self.send(Command::ExpireVersions { bucket, owner, targets }).await
+        self.expire(commands::ExpireVersions { bucket, owner, targets }).await
     }
 
     /// Moves a listed version to the first storage class in `classes` whose required tags the version has. Returns
@@ -264,47 +256,44 @@ impl Pass<'_> {
         classes: Vec<(&str, &[lifecycle::Tag])>,
     ) -> Result<bool, ServiceError> {
         let (bucket, version, label) = (self.bucket, listed.version, Label::StorageClass);
-        let query = Query::Object {
+        let query = queries::Object {
             bucket,
             key: key.clone(),
             which: VersionSelector::Id(version),
             wanted: Wanted::Nothing,
             limit: 0,
         };
-        let answer = self.world.client().query(self.group, query).await?;
-        let Answer::Object { object: Some(object), .. } = answer else { return Ok(true) };
+        let Some(object) = self.world.client().read(self.group, query).await?.object else { return Ok(true) };
         let tags = object.record.attributes.label(Label::Tags);
         let Some((class, _)) = classes.iter().find(|(_, needed)| lifecycle::has_tags(tags, needed)) else {
             return Ok(true);
         };
         let (expected, value) = (listed.attributes.label(label).cloned(), Some(class.as_bytes().to_vec().into()));
-        match self.send_for_rejection(Command::SetLabel { bucket, key, version, label, expected, value }).await {
-            Ok(Some(Rejection::SettingsChanged)) => Ok(false),
+        match self.send(Command::SetLabel { bucket, key, version, label, expected, value }).await {
+            Ok(Err(Rejection::SettingsChanged)) => Ok(false),
             // Continue on full disks: expirations free space.
             Ok(_) | Err(ServiceError::Full) => Ok(true),
             Err(error) => Err(error),
         }
     }
 
-    async fn send(&self, command: Command) -> Result<bool, ServiceError> {
-        Ok(self.send_for_rejection(command).await?.is_none())
+    /// Sends a command that deletes versions. Returns `false` if it was rejected.
+    async fn expire(&self, command: impl TypedCommand<Response = commands::Deletions>) -> Result<bool, ServiceError> {
+        let Ok(deletions) = self.send(command).await? else { return Ok(false) };
+        let count = deletions.iter().filter(|deletion| deletion.is_ok()).count();
+        metrics::counter!("cairn_lifecycle_expired_total").increment(count as u64);
+        tracing::debug!(bucket = %self.bucket, count, "lifecycle rules expired versions");
+        Ok(true)
     }
 
-    /// Sends a command that applies only if the bucket settings are unchanged. Returns the Raft group's rejection, if
-    /// any.
-    async fn send_for_rejection(&self, command: Command) -> Result<Option<Rejection>, ServiceError> {
+    /// Sends a command that applies only if the bucket settings are unchanged.
+    async fn send<C: TypedCommand>(&self, command: C) -> Result<Result<C::Response, Rejection>, ServiceError> {
         let judged = vec![(self.bucket, self.epoch)];
         // The principal that S3 reports for its own actions.
         let itself = || "s3.amazonaws.com".to_owned();
         let author = || Author { way: Origin::Lifecycle, user: itself(), address: itself(), request: String::new() };
         let author = self.names_author.then(|| Box::new(author()));
-        let answer = self.world.client().command_of(author, judged, self.group, command).await?;
-        if let Ok(Outcome::Deletions(deletions)) = &answer {
-            let count = deletions.iter().filter(|deletion| deletion.is_ok()).count();
-            metrics::counter!("cairn_lifecycle_expired_total").increment(count as u64);
-            tracing::debug!(bucket = %self.bucket, count, "lifecycle rules expired versions");
-        }
-        Ok(answer.err())
+        self.world.client().submit_as(author, judged, self.group, command).await
     }
 
     /// Aborts expired multipart uploads. Returns `false` if the bucket settings changed meanwhile.
@@ -315,10 +304,8 @@ impl Pass<'_> {
         let (mut from, mut after_upload) = (ListFrom::Start, None);
         loop {
             let (bucket, prefix, delimiter) = (self.bucket, String::new(), None);
-            let query = Query::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE };
-            let Answer::Uploads { entries, more, .. } = self.world.client().query(self.group, query).await? else {
-                return Ok(true);
-            };
+            let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: PAGE };
+            let Page { entries, more } = self.world.client().read(self.group, query).await?;
             let mut last = None;
             for entry in entries {
                 let UploadEntry::Upload(upload) = entry else { continue };
@@ -326,7 +313,7 @@ impl Pass<'_> {
                 if self.rules.iter().any(|rule| rule.aborts(&upload.key, upload.initiated_ms, self.calendar)) {
                     let command = Command::AbortUpload { bucket, key: upload.key, upload: upload.id };
                     // Ignore other rejections: an upload that was completed or aborted meanwhile is gone too.
-                    if matches!(self.send_for_rejection(command).await?, Some(Rejection::SettingsChanged)) {
+                    if matches!(self.send(command).await?, Err(Rejection::SettingsChanged)) {
                         return Ok(false);
                     }
                 }

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use cairn_storage_api::client::blocks::BLOCK_LEN;
 use cairn_storage_api::client::{
-    Client, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
+    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::record::RepairEntry;
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::{
     DamagedCopy, Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus,
 };
@@ -45,6 +45,9 @@ pub struct Disk {
     /// The number of calls of `list_spans`, and of the pieces that they returned.
     pub listings: AtomicUsize,
     pub listed_pieces: AtomicUsize,
+    /// The delivered hints of garbage, each with whether its chunk was still referenced.
+    pub hints: Mutex<Vec<(ChunkId, bool)>>,
+    referenced: Arc<Mutex<HashSet<[u8; 32]>>>,
 }
 
 #[derive(Default)]
@@ -53,7 +56,10 @@ pub struct Cluster {
     pub down: Mutex<HashSet<DiskId>>,
     pub disks: HashMap<DiskId, Arc<Disk>>,
     pub silent_groups: Mutex<HashSet<GroupId>>,
-    pub referenced: Mutex<HashSet<[u8; 32]>>,
+    pub referenced: Arc<Mutex<HashSet<[u8; 32]>>>,
+    /// The referenced chunks that no object needs, until garbage collection removes their references.
+    pub deleted: Mutex<HashSet<[u8; 32]>>,
+    pub pressure: Mutex<Pressure>,
     /// The chunks that a listing of references returns.
     pub references: Mutex<std::collections::BTreeSet<ChunkId>>,
     pub queue: Mutex<Vec<RepairEntry>>,
@@ -84,7 +90,23 @@ pub fn row(slots: &[u8], filling: &[u8], leaving: &[(u8, u8)]) -> Row {
     }
 }
 
+/// Returns a table of one row.
+pub fn table(epoch: u64, disks: &[u8], filling: &[u8]) -> Arc<Table> {
+    Arc::new(Table::new(vec![Row { epoch: Epoch(epoch), ..row(disks, filling, &[]) }]).unwrap())
+}
+
 impl Fake {
+    /// Creates a cluster of five disks, with all copies on the first three.
+    pub fn with_one_row() -> Arc<Self> {
+        let fake = Self::new(5);
+        fake.change_map(|map| {
+            (map.epoch, map.layout.epoch, map.layout.copies) = (Epoch(1), Epoch(1), Some(table(1, &[1, 2, 3], &[])));
+            // The shortest `walk_every`, and a scheduled scan every 84 seconds.
+            map.settings.gc_grace_ms = Some(1_000);
+        });
+        fake
+    }
+
     /// Creates a cluster with `disks` disks, each on a node of its own, and two metadata groups besides the root group.
     pub fn new(disks: u8) -> Arc<Self> {
         let numbers = 1..=disks;
@@ -106,8 +128,11 @@ impl Fake {
             groups: (0..=2).map(|group| GroupEntry::new(GroupId(group), Vec::new())).collect(),
             ..ClusterMap::default()
         };
-        let disks = numbers.map(|number| (disk_id(number), Arc::default())).collect();
-        let cluster = Arc::new(Cluster { map: Mutex::new(Arc::new(map)), disks, ..Cluster::default() });
+        let referenced = Arc::default();
+        let disks = numbers
+            .map(|number| (disk_id(number), Disk { referenced: Arc::clone(&referenced), ..Disk::default() }.into()))
+            .collect();
+        let cluster = Arc::new(Cluster { map: Mutex::new(Arc::new(map)), disks, referenced, ..Cluster::default() });
         let client = Client::new(cluster.clone(), cluster.clone());
         Arc::new(Self { client, cluster, pace: Pace::new(1 << 30, 1 << 30), pressure: Mutex::default() })
     }
@@ -142,11 +167,15 @@ impl Fake {
         let shards = stripe::encode(chunk, scheme, &[data]).unwrap();
         let shards: Vec<Bytes> = shards.into_iter().map(|parts| parts.concat().into()).collect();
         for ((shard, data), disk) in scheme.shards().zip(&shards).zip(disks).filter(|(_, disk)| **disk != 0) {
-            self.disk(disk_id(*disk)).chunks.lock().insert(chunk.with_shard(shard), data.clone());
+            self.store(*disk, chunk.with_shard(shard), data.clone());
         }
         self.cluster.referenced.lock().insert(chunk.hash);
         self.cluster.references.lock().insert(chunk);
         (chunk, shards)
+    }
+
+    pub fn store(&self, disk: u8, id: ChunkId, data: impl Into<Bytes>) {
+        self.disk(disk_id(disk)).chunks.lock().insert(id, data.into());
     }
 
     pub fn disk(&self, id: DiskId) -> &Disk {
@@ -155,16 +184,17 @@ impl Fake {
 }
 
 impl MetaService for Cluster {
-    fn command(
-        &self,
-        _: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, _: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         *self.knows_of_lag.lock() = *self.lags.lock();
         match envelope.command {
             Command::QueueRepair { hashes, known } if known.is_empty() => self.damaged.lock().extend(hashes),
             Command::FinishRepair { done } => {
                 self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
+            }
+            Command::CollectGarbage { .. } => {
+                let deleted = std::mem::take(&mut *self.deleted.lock());
+                self.referenced.lock().retain(|hash| !deleted.contains(hash));
+                return ready(Ok(Ok(Outcome::Progress { taken: deleted.len() as _, more: false }))).boxed();
             }
             _ => {}
         }
@@ -175,14 +205,17 @@ impl MetaService for Cluster {
         if self.silent_groups.lock().contains(&group) {
             return ready(Err(ServiceError::Unavailable)).boxed();
         }
-        let referenced = |hashes: Vec<[u8; 32]>| -> Vec<bool> {
-            let known = self.referenced.lock();
-            hashes.iter().map(|hash| known.contains(hash)).collect()
-        };
+        let (known, deleted) = (self.referenced.lock(), self.deleted.lock());
+        let referenced = |hashes: Vec<[u8; 32]>| hashes.iter().map(|hash| known.contains(hash)).collect();
         let grace_ms = if *self.knows_of_lag.lock() { u64::MAX } else { GRACE_MS };
         let answer = match query {
             Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms },
-            Query::Referenced { hashes } | Query::Needed { hashes } => Answer::Referenced(referenced(hashes)),
+            Query::Referenced { hashes } => Answer::Referenced(referenced(hashes)),
+            Query::Needed { hashes } => {
+                Answer::Referenced(hashes.iter().map(|hash| known.contains(hash) && !deleted.contains(hash)).collect())
+            }
+            Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
+            Query::Pressure => Answer::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {
                 let listed = self.references.lock();
                 let hashes = listed.iter().filter(|chunk| chunk.group == group && Some(chunk.hash) > after);
@@ -302,8 +335,10 @@ impl RangeService for Disk {
         self.respond(|disk| pieces.iter().map(|piece| disk.chunks.lock().remove(&piece.id).is_some()).collect())
     }
 
-    fn hint_garbage(&self, _: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
-        self.respond(|_| ())
+    fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
+        self.respond(|_| {
+            self.hints.lock().extend(ids.iter().map(|id| (*id, self.referenced.lock().contains(&id.hash))))
+        })
     }
 
     fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {

@@ -100,6 +100,7 @@ mod model;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_storage_testing::fixtures::disk;
 
     const GRACE: u64 = 10_000;
     const NOW: UnixMillis = 1_000_000;
@@ -135,10 +136,6 @@ mod tests {
             assert_eq!(gc_verdict(&info, false, NOW, GRACE), Verdict::Touch);
         }
         assert_eq!(gc_verdict(&touched, true, NOW, GRACE), Verdict::Keep);
-    }
-
-    fn disk(number: u8) -> DiskId {
-        DiskId([number; 16])
     }
 
     fn has(stored_ms: u64) -> CopyState {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cairn_storage_api::meta::command::{DeleteTarget, NewBody, WriteCondition};
-use cairn_storage_api::meta::record::{Attributes, BucketRecord, ChunkEntry, ETag};
+use cairn_storage_api::meta::record::{BucketRecord, ChunkEntry};
 use cairn_storage_api::meta::{Answer, Batch, Command, Envelope, Outcome, Query, Rejection};
 use cairn_storage_base::types::{BucketId, ClusterSettings, Grace, GroupId, ManifestId, OperationId, Pressure, UserId};
 use cairn_storage_meta::{GroupStore, column_families};
@@ -118,14 +118,7 @@ impl Model {
             deleted_ms: 0,
             _directory: dir,
         };
-        let bucket = BucketRecord {
-            id: BUCKET,
-            name: "b".to_owned(),
-            owner: UserId([9; 16]),
-            region: String::new(),
-            created_ms: now,
-            sealed: false,
-        };
+        let bucket = BucketRecord { created_ms: now, ..BucketRecord::new(BUCKET, "b", UserId([9; 16])) };
         model.apply(Command::CreateBucket { bucket }).unwrap();
         model.apply(Command::SetGrace { grace_ms }).unwrap();
         model.step(Step::Touch);
@@ -162,17 +155,7 @@ impl Model {
             homes: vec![1],
             oldest_touch_age_ms: self.now - self.touched_ms,
         };
-        Command::PutObject {
-            bucket: BUCKET,
-            key: "k".to_owned(),
-            condition: WriteCondition::Always,
-            owner: UserId([9; 16]),
-            size: 5,
-            etag: ETag { md5: [0; 16], parts: None },
-            checksum: None,
-            attributes: Attributes::default(),
-            body,
-        }
+        cairn_storage_testing::fixtures::put(BUCKET, "k", 5, body)
     }
 
     fn step(&mut self, step: Step) {

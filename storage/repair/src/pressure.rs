@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::meta::{Answer, Command, Query, RootCommand};
+use cairn_storage_api::meta::{Command, RootCommand, queries};
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskState, Grace, PressureChange, ROOT_GROUP};
 
@@ -27,9 +27,8 @@ pub fn grace(world: &dyn World) -> Grace {
 /// # Errors
 /// The root group does not respond.
 pub async fn fetch_grace(world: &dyn World) -> Result<Grace, ServiceError> {
-    if let Answer::Pressure(pressure) = world.client().query(ROOT_GROUP, Query::Pressure).await? {
-        *world.pressure().lock() = pressure;
-    }
+    let pressure = world.client().read(ROOT_GROUP, queries::Pressure {}).await?;
+    *world.pressure().lock() = pressure;
     Ok(grace(world))
 }
 
@@ -58,7 +57,7 @@ async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
         .any(|disk| takes_chunks(disk.id) && pressure.is_caused_by(disk.capacity, disk.free));
     if active != pressure.active {
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
-        drop(world.client().command(ROOT_GROUP, Command::Root(change)).await?);
+        drop(world.client().submit(ROOT_GROUP, Command::Root(change)).await?);
         let Grace(grace_ms) = fetch_grace(world).await?;
         tracing::warn!(
             active,

@@ -179,7 +179,7 @@ async fn report(world: &dyn World, id: ChunkId) {
             tokio::time::sleep(PAUSE).await;
         }
         let command = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-        if matches!(world.client().command(id.chunk().group, command).await, Ok(Ok(_))) {
+        if matches!(world.client().submit(id.chunk().group, command).await, Ok(Ok(_))) {
             return;
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_storage_api::client::{DiskError, ServiceError};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{DiskId, GroupId, now_ms};
 use cairn_storage_chunk::{ChunkStore, StoredPiece};
 
@@ -56,7 +56,7 @@ pub async fn mark_and_sweep(
         .any(|((_, info, _), live)| gc_verdict(info, *live, now, grace_ms) == Verdict::Drop)
     {
         // The barrier that `gc_verdict` needs. A rejected command is in the log as well.
-        drop(world.client().command(group, Command::Nothing).await?);
+        drop(world.client().submit(group, Command::Nothing).await?);
         (referenced, grace_ms) = query_references(world, group, pieces).await?;
     }
     let (mut touch, mut condemn, mut expired, mut damaged) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -103,8 +103,8 @@ async fn query_references(
     pieces: &[StoredPiece],
 ) -> Result<(Vec<bool>, u64), StepError> {
     let hashes = pieces.iter().map(|(id, ..)| id.hash).collect();
-    match world.client().query(group, Query::Collectable { hashes }).await? {
-        Answer::Collectable { referenced, grace_ms } if referenced.len() == pieces.len() => Ok((referenced, grace_ms)),
+    match world.client().read(group, queries::Collectable { hashes }).await? {
+        (referenced, grace_ms) if referenced.len() == pieces.len() => Ok((referenced, grace_ms)),
         _ => Err(StepError::Answer),
     }
 }
@@ -122,7 +122,7 @@ async fn queue_damaged(
         damaged.into_iter().zip(needed).filter(|(_, needed)| *needed).map(|(damaged, _)| damaged).unzip();
     if !hashes.is_empty() {
         let command = Command::QueueRepair { hashes, known: Vec::new() };
-        world.client().command(group, command).await?.map_err(|_| StepError::Answer)?;
+        world.client().submit(group, command).await?.map_err(|_| StepError::Answer)?;
     }
     Ok(segments.into_iter().flatten().collect())
 }

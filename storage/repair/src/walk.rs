@@ -340,7 +340,7 @@ impl DiskScan {
             self.unsettled = true;
             let hashes = missing.into_iter().collect();
             let command = Command::QueueRepair { hashes, known: vec![self.disk] };
-            if let Err(rejection) = self.world.client().command(group, command).await? {
+            if let Err(rejection) = self.world.client().submit(group, command).await? {
                 tracing::warn!(%group, %rejection, "a group rejected a request to queue repairs");
             }
         }
@@ -374,7 +374,7 @@ impl DiskScan {
                     // That disk still lists its copy, so no scan finds it missing. If this command is lost, the next
                     // scan repeats it.
                     let command = Command::QueueRepair { hashes: vec![chunk.hash], known: Vec::new() };
-                    let _ = self.world.client().command(chunk.group, command).await;
+                    let _ = self.world.client().submit(chunk.group, command).await;
                 }
                 false
             }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::backup::{self, BackupError, Session};
-use cairn_storage_api::meta::command::{NewBody, WriteCondition};
-use cairn_storage_api::meta::record::{Attributes, BucketRecord, ETag};
+use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::record::BucketRecord;
 use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 use cairn_storage_meta::archive::Archive;
@@ -27,17 +27,7 @@ async fn connect_gateway(node: &Node) -> Client {
 }
 
 async fn put(client: &Client, group: GroupId, number: u64) {
-    let command = Command::PutObject {
-        bucket: BUCKET,
-        key: number.to_string(),
-        condition: WriteCondition::Always,
-        owner: UserId::default(),
-        size: 0,
-        etag: ETag { md5: [0; 16], parts: None },
-        checksum: None,
-        attributes: Attributes::default(),
-        body: NewBody::Empty,
-    };
+    let command = cairn_storage_testing::fixtures::put(BUCKET, number.to_string(), 0, NewBody::Empty);
     client.command(group, command).await.unwrap().unwrap();
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{self, Observed, Standing};
-use cairn_storage_api::meta::{Command, Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
 use cairn_storage_raft::{Origin, ReplicaStatus};
@@ -192,13 +192,11 @@ impl Observed for Inner {
 /// # Errors
 /// Fails if the root group does not respond, or the cluster map has changed.
 pub async fn replace_map(view: &View, expected: Epoch, new: ClusterMap) -> Result<(), SettleError> {
-    let replace = RootCommand::ReplaceMap { expected, map: new };
-    match view.client.command(ROOT_GROUP, Command::Root(replace)).await? {
-        Ok(Outcome::Map(map)) => {
-            view.inner.set_map(*map);
+    match view.client.submit(ROOT_GROUP, commands::ReplaceMap { expected, map: new }).await? {
+        Ok(map) => {
+            view.inner.set_map(map);
             Ok(())
         }
-        Ok(_) => Err(SettleError::Answer),
         Err(rejection) => {
             if rejection == Rejection::MapChanged {
                 view.inner.refresh.notify_one();

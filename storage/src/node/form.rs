@@ -11,7 +11,7 @@ use cairn_storage_api::client::{Disks, ServiceError};
 use cairn_storage_api::cluster::space::weight_of_capacity;
 use cairn_storage_api::cluster::{RootCredentials, StartError};
 use cairn_storage_api::meta::record::UserRecord;
-use cairn_storage_api::meta::{Answer, Command, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, queries};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::{
     ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, Level, NodeEntry, NodeId,
@@ -119,7 +119,7 @@ pub async fn form(
     if let Some(root) = root {
         set_root_user(view, root).await?;
     }
-    match view.client.command(ROOT_GROUP, Command::Root(RootCommand::FormCluster { map })).await? {
+    match view.client.submit(ROOT_GROUP, Command::Root(RootCommand::FormCluster { map })).await? {
         Ok(_) | Err(Rejection::Exists) => refresh_map(view).await.map(drop),
         Err(rejection) => Err(rejection.into()),
     }
@@ -165,7 +165,7 @@ pub async fn settle_once(
     }
     // `cairn recover` may have lost the log entry that allowed this map.
     if new.level() > roots.level() {
-        view.client.command(ROOT_GROUP, Command::SetLevel { level: new.level() }).await??;
+        view.client.submit(ROOT_GROUP, Command::SetLevel { level: new.level() }).await??;
     }
     if new != roots {
         control::replace_map(view, roots.epoch, new).await?;
@@ -186,7 +186,7 @@ pub async fn settle_once(
     commit_level(&view.client, &map, view.client.level()).await?;
     let grace_ms = cairn_storage_repair::fetch_grace(view).await?.chunks_ms();
     for group in map.metadata_groups() {
-        view.client.command(group, Command::SetGrace { grace_ms }).await??;
+        view.client.submit(group, Command::SetGrace { grace_ms }).await??;
     }
     if let Some(root) = root
         && set_root_user(view, root).await?
@@ -240,11 +240,11 @@ fn reconciled(map: &ClusterMap, node: &NodeEntry, disks: &[(DiskId, u32)]) -> Cl
 
 /// Fetches the newest cluster map from the root group, adopts it, and returns it.
 pub async fn refresh_map(view: &View) -> Result<ClusterMap, SettleError> {
-    match view.client.query(ROOT_GROUP, Query::Map).await? {
-        Answer::Map(Some(map)) if map.cluster == view.inner.cluster => {
-            view.inner.set_map((*map).clone());
+    match view.client.read(ROOT_GROUP, queries::Map {}).await? {
+        Some(map) if map.cluster == view.inner.cluster => {
+            view.inner.set_map(map.clone());
             // Reject the response of a root group that predates the last `cairn recover`.
-            if view.inner.map().generation != map.generation { Err(SettleError::Answer) } else { Ok(*map) }
+            if view.inner.map().generation != map.generation { Err(SettleError::Answer) } else { Ok(map) }
         }
         _ => Err(SettleError::Answer),
     }
@@ -253,7 +253,7 @@ pub async fn refresh_map(view: &View) -> Result<ClusterMap, SettleError> {
 /// Stores the root user's keys. Returns whether that changed them.
 async fn set_root_user(view: &View, root: &RootCredentials) -> Result<bool, SettleError> {
     let (access_key, keyring) = (root.access_key.clone(), &view.inner.options.master_keys);
-    if let Answer::User(Some(user)) = view.client.query(ROOT_GROUP, Query::UserByAccessKey { access_key }).await?
+    if let Some(user) = view.client.read(ROOT_GROUP, queries::UserByAccessKey { access_key }).await?
         && user.root
     {
         match keyring.open_secret_key(&user.access_key, &user.secret_key) {
@@ -278,6 +278,6 @@ async fn set_root_user(view: &View, root: &RootCredentials) -> Result<bool, Sett
         root: true,
         created_ms: cairn_storage_base::types::now_ms(),
     };
-    view.client.command(ROOT_GROUP, Command::Root(RootCommand::SetRootUser { user })).await??;
+    view.client.submit(ROOT_GROUP, Command::Root(RootCommand::SetRootUser { user })).await??;
     Ok(true)
 }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use cairn_storage_api::client::{Disks, MetaService, ServiceError};
+use cairn_storage_api::client::{CommandResult, Disks, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Envelope, Query};
 use cairn_storage_base::types::{DiskId, GroupId};
 use cairn_storage_net::wire::message::MAX_LOOKUP_KEY_LEN;
 use futures::FutureExt;
@@ -34,11 +34,7 @@ impl Groups {
 }
 
 impl MetaService for Groups {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.0.replicas.command(group, envelope)
     }
 

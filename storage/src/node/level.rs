@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::upgrade::{OLD_GATEWAY_WINDOW, commit_level};
 use cairn_storage_api::client::{Disks, ServiceError};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::LevelReport;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{Level, Levels, ROOT_GROUP};
@@ -167,8 +167,8 @@ pub async fn follow(view: Arc<View>) {
 /// Commits `level` in all Raft groups and on this node, if the root group has committed it. That commit decides the
 /// upgrade.
 async fn complete_upgrade(view: &View, level: Level) -> Result<(), String> {
-    let committed = view.client.query(ROOT_GROUP, Query::Level).await.map_err(|error| error.to_string())?;
-    if !matches!(committed, Answer::Level(committed) if committed >= level) {
+    let committed = view.client.read(ROOT_GROUP, queries::Level {}).await.map_err(|error| error.to_string())?;
+    if committed < level {
         return Ok(());
     }
     commit_level(&view.client, &view.inner.map(), level).await.map_err(|error| error.to_string())?;

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use cairn_storage_api::client::upgrade::{self, UpgradeError};
-use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_net::cluster::identity::{self, Found};
 use cairn_storage_net::cluster::{Founding, Identity, claim};
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Attributes, ChunkEntry, DirectoryState, ETag, VersionSelector};
+use cairn_storage_api::meta::record::{ChunkEntry, DirectoryState, VersionSelector};
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, RootCommand};
 use cairn_storage_base::types::{BucketId, ChunkId, ClusterSettings, DiskId, ManifestId, ROOT_GROUP, UserId};
 use cairn_storage_net::remote;
@@ -41,14 +41,7 @@ pub(super) async fn create_test_bucket(client: &Client, name: &str) -> BucketId 
     let Outcome::Directory(entry) = client.command(ROOT_GROUP, Command::Root(reserve)).await.unwrap().unwrap() else {
         panic!("not a directory entry");
     };
-    let bucket = cairn_storage_api::meta::record::BucketRecord {
-        id: entry.id,
-        name: name.to_owned(),
-        owner,
-        region: entry.region,
-        created_ms: entry.created_ms,
-        sealed: false,
-    };
+    let bucket = entry.clone().into();
     client.command(GROUP, Command::CreateBucket { bucket }).await.unwrap().unwrap();
     let activate = RootCommand::ActivateBucket { name: name.to_owned(), bucket: entry.id };
     client.command(ROOT_GROUP, Command::Root(activate)).await.unwrap().unwrap();
@@ -90,17 +83,7 @@ pub(super) async fn put_on(
         homes: vec![(1 << disks.len()) - 1],
         oldest_touch_age_ms: 0,
     };
-    let command = Command::PutObject {
-        bucket,
-        key: key.to_owned(),
-        condition: WriteCondition::Always,
-        owner: UserId::random(),
-        size: data.len() as u64,
-        etag: ETag { md5: [0; 16], parts: None },
-        checksum: None,
-        attributes: Attributes::default(),
-        body,
-    };
+    let command = cairn_storage_testing::fixtures::put(bucket, key, data.len() as u64, body);
     client.command(GROUP, command).await.unwrap().unwrap();
     chunk
 }
@@ -545,17 +528,12 @@ async fn small_puts_per_second() {
             tokio::spawn(async move {
                 let mut count = 0u64;
                 while Instant::now() < until {
-                    let command = Command::PutObject {
+                    let command = cairn_storage_testing::fixtures::put(
                         bucket,
-                        key: format!("{worker}/{count}"),
-                        condition: WriteCondition::Always,
-                        owner: UserId::random(),
-                        size: 4096,
-                        etag: ETag { md5: [0; 16], parts: None },
-                        checksum: None,
-                        attributes: Attributes::default(),
-                        body: NewBody::Inline { id: ManifestId::random(), bytes: Bytes::from(vec![7; 4096]) },
-                    };
+                        format!("{worker}/{count}"),
+                        4096,
+                        NewBody::Inline { id: ManifestId::random(), bytes: Bytes::from(vec![7; 4096]) },
+                    );
                     client.command(GROUP, command).await.unwrap().unwrap();
                     count += 1;
                 }

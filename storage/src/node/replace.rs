@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::{Client, RepairService};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, GroupEntry, Row};
@@ -75,10 +75,7 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
     for group in map.metadata_groups() {
         let mut after = None;
         loop {
-            let Answer::References(hashes) = client.query(group, Query::References { after, limit: PAGE }).await?
-            else {
-                return Err(SettleError::Answer);
-            };
+            let hashes = client.read(group, queries::References { after, limit: PAGE }).await?;
             let Some(last) = hashes.last() else { break };
             after = Some(*last);
             let mut missing: Vec<_> = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
@@ -118,9 +115,7 @@ async fn absent(disks: &[Arc<dyn RepairService>], mut pieces: Vec<ChunkId>) -> V
 async fn queued_repairs(view: &View, map: &ClusterMap) -> Result<u64, SettleError> {
     let mut queued = 0;
     for group in &map.groups {
-        let Answer::Statistics(statistics) = view.client.query(group.id, Query::Statistics).await? else {
-            return Err(SettleError::Answer);
-        };
+        let statistics = view.client.read(group.id, queries::Statistics {}).await?;
         queued += statistics.queued_repairs;
     }
     Ok(queued)

@@ -2,17 +2,48 @@
 
 use std::sync::Arc;
 
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::query::{ObjectQuery, Wanted};
-use cairn_storage_api::meta::record::VersionSelector;
+use cairn_storage_api::meta::record::{Attributes, Body, ETag, VersionRecord, VersionSelector};
 use cairn_storage_api::status::{DiskNews, NodeNews, Overview};
 use cairn_storage_base::types::{
     BucketId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId, ReplicaId,
+    UserId, VersionId,
 };
 
 /// Returns a Raft group id and a lookup query for the object whose key is `number`.
 pub fn key(number: usize) -> (GroupId, ObjectQuery) {
     let (bucket, key) = (BucketId(1), number.to_string());
     (GroupId(1), ObjectQuery { bucket, key, which: VersionSelector::Current, wanted: Wanted::All, limit: 1 })
+}
+
+const ETAG: ETag = ETag { md5: [0; 16], parts: None };
+
+/// Returns a null version without attributes.
+pub fn version(size: u64, body: Body) -> VersionRecord {
+    let (version, owner, attributes) = (VersionId::default(), UserId::default(), Attributes::default());
+    VersionRecord { version, modified_ms: 0, size, etag: ETAG, checksum: None, owner, attributes, body, null: true }
+}
+
+/// Returns an unconditional write of an object without attributes.
+pub fn put(bucket: BucketId, key: impl Into<String>, size: u64, body: NewBody) -> Command {
+    let (key, condition, owner) = (key.into(), WriteCondition::Always, UserId::default());
+    let attributes = Attributes::default();
+    Command::PutObject { bucket, key, condition, owner, size, etag: ETAG, checksum: None, attributes, body }
+}
+
+/// Returns the heartbeat of a disk that is up, with five chunks that are in place.
+pub fn disk_news(id: DiskId, capacity: u64, free: u64) -> DiskNews {
+    let (lives, ended) = (Vec::new(), Vec::new());
+    DiskNews { id, lives, began: 0, synced: 0, up: true, capacity, free, chunks: 5, misplaced: 0, settled: true, ended }
+}
+
+/// Returns pseudorandom bytes, so that no two ranges of them are equal.
+pub fn noise(len: usize, seed: u8) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut bytes);
+    bytes
 }
 
 /// Returns the id of the disk of node `number` in [`cluster`].
@@ -40,19 +71,7 @@ pub fn cluster(nodes: u8) -> Overview {
         version: String::new(),
         epoch: map.epoch,
         settled_per_minute: 0,
-        disks: vec![DiskNews {
-            id: disk(number),
-            lives: Vec::new(),
-            began: 0,
-            synced: 0,
-            up: true,
-            capacity: 10,
-            free: 5,
-            chunks: 5,
-            misplaced: 0,
-            settled: true,
-            ended: Vec::new(),
-        }],
+        disks: vec![disk_news(disk(number), 10, 5)],
     };
     let nodes = (1..=nodes).map(news).collect();
     Overview { map: Arc::new(map), nodes, leaders: Vec::new(), refused: Vec::new() }

@@ -1,25 +1,20 @@
-//! Names the objects, noncurrent versions, parts of open uploads and history that need given chunks:
-//! `POST /_cairn/admin/v1/fsck/objects[?bucket=B&after=KEY&version=POSITION]` with a JSON list of chunks.
-//!
-//! The response covers one page of one bucket: `{"checked", "next": {"bucket", "after", "version"}, "objects":
-//! ["s3://BUCKET/KEY[?versionId=ID | ?uploadId=ID&partNumber=N | ?history]"],
-//! "more"}`. `next` holds the query of the next page. If `more` is true, the chunks have more references than one
-//! request examines, so the client should send fewer chunks.
+//! Names the objects, noncurrent versions, parts of open uploads and history that need given chunks.
 
 use std::collections::{BTreeSet, HashSet};
 
+use cairn_gateway_admin_types::chunks::{Affected, SearchCursor};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_gateway_protocol::operation::version_name;
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryQuery, SavedState};
+use cairn_storage_api::meta::history::SavedState;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry};
 use cairn_storage_api::meta::record::{Body, DirectoryEntry, UploadRecord, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::{TypedQuery, queries};
 use cairn_storage_base::types::{ChunkId, Level, ManifestId, UploadId};
-use serde_json::{Value, json};
 
 /// The most entries (manifests, versions, chunks or parts) that one metadata query returns.
 const PAGE: u32 = 10_000;
@@ -36,24 +31,21 @@ const HISTORY_PREFIX: &str = "history-";
 ///
 /// # Errors
 /// `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Result<Value, S3Error> {
+pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Result<Affected, S3Error> {
     request.document_len = MAX_CHUNKS_LEN;
     let document = request.read_document(gateway).await?;
     let texts: Vec<String> =
-        serde_json::from_slice(&document).map_err(|_| invalid("The body must be a JSON list of chunks."))?;
+        serde_json::from_slice(&document).map_err(|_| invalid_argument("The body must be a JSON list of chunks."))?;
     drop(document);
     let chunks: Result<Vec<ChunkId>, _> = texts.iter().map(|text| text.parse().map(ChunkId::chunk)).collect();
-    let chunks = chunks.map_err(|_| invalid("The list contains an invalid chunk ID."))?;
+    let chunks = chunks.map_err(|_| invalid_argument("The list contains an invalid chunk ID."))?;
 
     let bucket = match request.query.get("bucket") {
-        Some(name) => match gateway.root_query(pass, Query::Directory { name: name.to_owned() }).await? {
-            Answer::Directory(entry) => entry,
-            _ => return Err(unexpected("Directory")),
-        },
+        Some(name) => gateway.directory_entry(pass, name).await?,
         None => bucket_after(gateway, pass, None).await?,
     };
     let Some(bucket) = bucket else {
-        return Ok(json!({ "checked": 0, "next": null, "objects": [], "more": false }));
+        return Ok(Affected::default());
     };
     let hashes = chunks.iter().filter(|id| id.group == bucket.group).map(|id| id.hash).collect();
     let mut search = Search::new(gateway.client(pass), &bucket, hashes).await?;
@@ -74,13 +66,17 @@ pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Res
         last => last,
     };
     let next = match last {
-        Some((key, position)) => Some(json!({ "bucket": bucket.name, "after": key, "version": position })),
-        None => bucket_after(gateway, pass, Some(bucket.name.clone()))
-            .await?
-            .map(|next| json!({ "bucket": next.name, "after": null })),
+        Some((key, position)) => {
+            Some(SearchCursor { bucket: bucket.name.clone(), after: Some(key), version: Some(position) })
+        }
+        None => bucket_after(gateway, pass, Some(bucket.name.clone())).await?.map(|next| SearchCursor {
+            bucket: next.name,
+            after: None,
+            version: None,
+        }),
     };
     let more = search.manifests.len() >= PAGE as usize;
-    Ok(json!({ "checked": search.checked, "next": next, "objects": search.found, "more": more }))
+    Ok(Affected { checked: search.checked as u64, next, objects: search.found, more })
 }
 
 /// The search through one page of a bucket.
@@ -103,26 +99,21 @@ impl<'a> Search<'a> {
     async fn new(client: &'a Client, bucket: &'a DirectoryEntry, hashes: HashSet<[u8; 32]>) -> Result<Self, S3Error> {
         let mut manifests = BTreeSet::new();
         if !hashes.is_empty() {
-            let query = Query::Referrers { hashes: hashes.iter().copied().collect(), limit: PAGE };
-            let Answer::Referrers(found) = client.query(bucket.group, query).await? else {
-                return Err(unexpected("Referrers"));
-            };
-            manifests = found;
+            let query = queries::Referrers { hashes: hashes.iter().copied().collect(), limit: PAGE };
+            manifests = client.read(bucket.group, query).await?;
         }
         Ok(Self { client, bucket, hashes, manifests, queries: 0, checked: 0, found: Vec::new() })
     }
 
-    async fn query(&mut self, query: Query) -> Result<Answer, S3Error> {
+    async fn query<Q: TypedQuery>(&mut self, query: Q) -> Result<Q::Response, S3Error> {
         self.queries += 1;
-        Ok(self.client.query(self.bucket.group, query).await?)
+        Ok(self.client.read(self.bucket.group, query).await?)
     }
 
     async fn versions(&mut self, from: ListFrom, after: Option<VersionSelector>) -> Result<Next, S3Error> {
         let (bucket, prefix, delimiter) = (self.bucket.id, String::new(), None);
-        let query = Query::Versions { bucket, prefix, delimiter, from, after, limit: PAGE };
-        let Answer::Versions { entries, more, .. } = self.query(query).await? else {
-            return Err(unexpected("Versions"));
-        };
+        let query = queries::Versions { bucket, prefix, delimiter, from, after, limit: PAGE };
+        let Page { entries, more } = self.query(query).await?;
         let mut last = None;
         for entry in entries {
             let VersionEntry::Version { key, record, is_latest } = entry else { continue };
@@ -142,11 +133,8 @@ impl<'a> Search<'a> {
 
     /// Searches the past versions that snapshots and the history window hold.
     async fn history(&mut self, after: Option<(String, u128)>) -> Result<Next, S3Error> {
-        let query = HistoryQuery::Saved { bucket: self.bucket.id, after, limit: PAGE };
-        let Answer::History(answer) = self.query(Query::History(Box::new(query))).await? else {
-            return Err(unexpected("Saved"));
-        };
-        let HistoryAnswer::Saved { entries, more, .. } = *answer else { return Err(unexpected("Saved")) };
+        let query = queries::Saved { bucket: self.bucket.id, after, limit: PAGE };
+        let Page { entries, more } = self.query(query).await?;
         let mut last = None;
         for SavedState { key, position, record } in entries {
             if let Some(record) = record {
@@ -171,9 +159,7 @@ impl<'a> Search<'a> {
         }
         let mut offset = 0;
         while offset < record.size {
-            let Answer::Chunks(spans) = self.query(Query::Chunks { manifest, offset, limit: PAGE }).await? else {
-                return Err(unexpected("Chunks"));
-            };
+            let spans = self.query(queries::Chunks { manifest, offset, limit: PAGE }).await?;
             if spans.iter().any(|span| self.hashes.contains(&span.hash)) {
                 return Ok(true);
             }
@@ -186,17 +172,15 @@ impl<'a> Search<'a> {
 
     async fn uploads(&mut self, from: ListFrom, after_upload: Option<UploadId>) -> Result<Next, S3Error> {
         let (bucket, prefix, delimiter) = (self.bucket.id, String::new(), None);
-        let query = Query::Uploads { bucket, prefix, delimiter, from, after_upload, limit: MAX_QUERIES as u32 };
-        let Answer::Uploads { entries, more, .. } = self.query(query).await? else {
-            return Err(unexpected("Uploads"));
-        };
+        let query = queries::Uploads { bucket, prefix, delimiter, from, after_upload, limit: MAX_QUERIES as u32 };
+        let Page { entries, more } = self.query(query).await?;
         let mut last = None;
         for entry in entries {
             let UploadEntry::Upload(UploadRecord { id, key, .. }) = entry else { continue };
             self.checked += 1;
-            let query = Query::Parts { bucket, key: key.clone(), upload: id, after: 0, limit: PAGE };
-            let Answer::Parts { parts, .. } = self.query(query).await? else { return Err(unexpected("Parts")) };
-            for part in parts {
+            let query = queries::Parts { bucket, key: key.clone(), upload: id, after: 0, limit: PAGE };
+            let (_, parts) = self.query(query).await?;
+            for part in parts.entries {
                 if matches!(part.body, Body::Manifest(manifest) if self.manifests.contains(&manifest)) {
                     self.found
                         .push(format!("s3://{}/{key}?uploadId={id}&partNumber={}", self.bucket.name, part.number));
@@ -209,13 +193,6 @@ impl<'a> Search<'a> {
 }
 
 async fn bucket_after(gateway: &Gateway, pass: Pass, after: Option<String>) -> Result<Option<DirectoryEntry>, S3Error> {
-    let query = Query::DirectoryList { owner: None, prefix: String::new(), after, limit: 1 };
-    match gateway.root_query(pass, query).await? {
-        Answer::DirectoryList { entries, .. } => Ok(entries.into_iter().next()),
-        _ => Err(unexpected("DirectoryList")),
-    }
-}
-
-fn invalid(text: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, text)
+    let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: 1 };
+    Ok(gateway.read_root(pass, query).await?.entries.into_iter().next())
 }

@@ -1,24 +1,14 @@
-//! Cluster-wide settings. `GET /_cairn/admin/v1/config` returns `{"gc_grace_ms", "gc_pressure_percent",
-//! "gc_pressure_grace_ms", "out_after_ms"}`. `POST .../config/gc-grace`, `.../gc-pressure-grace` and `.../out-after`
-//! with `?ms=N`, and `.../gc-pressure` with `?percent=N` or `?percent=off`, change one setting and return the same JSON
-//! as `GET`. That JSON also has `"failures"`, `"placement"` and `"redundancy"`, which the `redundancy` module changes.
-//!
-//! `POST .../config/history-window?ms=N` sets the default history window of buckets, and 0 turns it off. Each metadata
-//! group stores a copy. `"history_window_ms"` is the longest of them, and `"history_window_consistent"` says whether
-//! all groups responded with the same. Both are `null` below cluster level 4.
-//!
-//! `POST .../config/dedup`, `.../average-chunk` and `.../compression` with `?value=` change the default storage rule,
-//! which the JSON has as `"dedup"`, `"average_chunk"` (in bytes) and `"compression"`.
+//! Cluster-wide settings. `redundancy` changes `failures`, `placement` and `redundancy`. Each metadata group stores a copy
+//! of the default history window.
 
 use std::time::{Duration, Instant};
 
-use cairn_gateway_core::gate::Pass;
-use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryCommand, HistoryQuery, MAX_WINDOW_MS};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Level, Pressure, PressureChange};
-use serde_json::{Value, json};
+use cairn_gateway_admin_types::settings::Config;
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::history::{HistoryCommand, MAX_WINDOW_MS};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
+use cairn_storage_base::types::{ClusterMap, DataLayout, Grace, Level, Pressure, PressureChange, ROOT_GROUP};
 
 use super::storage_rules;
 
@@ -31,29 +21,28 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The valid range of durations, in milliseconds: one second to ten years.
 const BOUNDS_MS: std::ops::RangeInclusive<u64> = 1000..=3_652 * 24 * 60 * 60 * 1000;
 
-pub async fn show(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
-    Ok(render(gateway, pass, &newest(gateway, pass).await?, &pressure(gateway, pass).await?).await)
+pub async fn show(client: &Client) -> Result<Config, S3Error> {
+    Ok(render(client, &newest(client).await?, &pressure(client).await?).await)
 }
 
-pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>) -> Result<Value, S3Error> {
+pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Config, S3Error> {
     if name == "history-window" {
-        return set_history_window(gateway, pass, value).await;
+        return set_history_window(client, value).await;
     }
     if storage_rules::SETTINGS.contains(&name) {
-        storage_rules::check_level(gateway)?;
+        storage_rules::check_level(client.level())?;
         let value = value.unwrap_or_default();
-        let map =
-            change_map(gateway, pass, |map| storage_rules::change_default(&mut map.storage_rule, name, value)).await?;
+        let map = change_map(client, |map| storage_rules::change_default(&mut map.storage_rule, name, value)).await?;
         tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
         // This gateway's next write must already follow the new rule.
-        gateway.client(pass).refreshed_map().await;
-        return Ok(render(gateway, pass, &map, &pressure(gateway, pass).await?).await);
+        client.refreshed_map().await;
+        return Ok(render(client, &map, &pressure(client).await?).await);
     }
     if name == "gc-pressure" {
         let rule = "The value of gc-pressure must be from 0% to 100%, or off.";
         let percent = (value != Some("off")).then(|| value.unwrap_or_default().parse()).transpose();
         let percent = percent.map_err(|_| S3Error::with(Code::InvalidArgument, rule))?;
-        return change_pressure(gateway, pass, PressureChange::Percent(percent), rule).await;
+        return change_pressure(client, PressureChange::Percent(percent), rule).await;
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
@@ -65,7 +54,7 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The duration must be from a second to ten years."))?;
     if name == "gc-pressure-grace" {
         let rule = "The duration must be at least an hour, to protect uploads and downloads in progress.";
-        return change_pressure(gateway, pass, PressureChange::GraceMs(ms), rule).await;
+        return change_pressure(client, PressureChange::GraceMs(ms), rule).await;
     }
     let change = |map: &mut ClusterMap| {
         match name {
@@ -74,11 +63,11 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: Option<&str>)
         }
         Ok(())
     };
-    let map = change_map(gateway, pass, change).await?;
+    let map = change_map(client, change).await?;
     tracing::info!(name, ms, epoch = %map.epoch, "changed a cluster setting");
-    let pressure = pressure(gateway, pass).await?;
-    notify_groups(gateway, pass, &map, Grace::of(&map.settings, &pressure)).await;
-    Ok(render(gateway, pass, &map, &pressure).await)
+    let pressure = pressure(client).await?;
+    notify_groups(client, &map, Grace::of(&map.settings, &pressure)).await;
+    Ok(render(client, &map, &pressure).await)
 }
 
 /// Yields once for each attempt to change the cluster map. The time counts from the end of the first attempt.
@@ -94,34 +83,33 @@ pub(super) fn too_many_conflicts() -> S3Error {
 
 /// Applies `change` to the newest cluster map, and returns the committed result.
 async fn change_map(
-    gateway: &Gateway,
-    pass: Pass,
+    client: &Client,
     change: impl Fn(&mut ClusterMap) -> Result<(), S3Error>,
-) -> Result<Box<ClusterMap>, S3Error> {
+) -> Result<ClusterMap, S3Error> {
     for () in attempts() {
-        let mut map = newest(gateway, pass).await?;
+        let mut map = newest(client).await?;
         change(&mut map)?;
-        match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map }).await? {
-            Ok(Outcome::Map(map)) => return Ok(map),
+        match client.submit(ROOT_GROUP, commands::ReplaceMap { expected: map.epoch, map }).await? {
+            Ok(map) => return Ok(map),
             Err(Rejection::MapChanged) => {}
-            _ => return Err(unexpected("ReplaceMap")),
+            Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
     Err(too_many_conflicts())
 }
 
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.
-async fn set_history_window(gateway: &Gateway, pass: Pass, value: Option<&str>) -> Result<Value, S3Error> {
-    let available = gateway.level().require(Level::V4, "The setting history-window");
+async fn set_history_window(client: &Client, value: Option<&str>) -> Result<Config, S3Error> {
+    let available = client.level().require(Level::V4, "The setting history-window");
     available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
     let rule = "The history window must be from a second to ten years, or off.";
     let window_ms = if value == Some("off") { Some(0) } else { value.and_then(|value| value.parse().ok()) };
     let window_ms = window_ms.filter(|ms| *ms == 0 || (1000..=MAX_WINDOW_MS).contains(ms));
     let window_ms = window_ms.ok_or_else(|| S3Error::with(Code::InvalidArgument, rule))?;
-    let map = newest(gateway, pass).await?;
+    let map = newest(client).await?;
     let sent = map.metadata_groups().map(|group| async move {
-        let command = Command::History(Box::new(HistoryCommand::SetDefaultWindow { window_ms }));
-        (!matches!(gateway.client(pass).command(group, command).await, Ok(Ok(_)))).then(|| group.to_string())
+        let command = HistoryCommand::SetDefaultWindow { window_ms };
+        (!matches!(client.submit(group, command).await, Ok(Ok(_)))).then(|| group.to_string())
     });
     let failed: Vec<_> = futures::future::join_all(sent).await.into_iter().flatten().collect();
     if !failed.is_empty() {
@@ -132,66 +120,53 @@ async fn set_history_window(gateway: &Gateway, pass: Pass, value: Option<&str>) 
         return Err(S3Error::with(Code::ServiceUnavailable, problem));
     }
     tracing::info!(name = "history-window", ms = window_ms, "changed a cluster setting");
-    show(gateway, pass).await
+    show(client).await
 }
 
 /// Returns the longest default history window among the metadata groups that respond, and whether every group has it.
-async fn history_window(gateway: &Gateway, pass: Pass, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
-    if gateway.level() < Level::V4 {
+async fn history_window(client: &Client, map: &ClusterMap) -> (Option<u64>, Option<bool>) {
+    if client.level() < Level::V4 {
         return (None, None);
     }
-    let asked = map.metadata_groups().map(|group| async move {
-        let asked = gateway.client(pass).query(group, Query::History(Box::new(HistoryQuery::DefaultWindow)));
-        let Ok(Ok(Answer::History(answer))) = tokio::time::timeout(GROUP_TIMEOUT, asked).await else { return None };
-        if let HistoryAnswer::DefaultWindow(window_ms) = *answer { Some(window_ms) } else { None }
+    let responses = map.metadata_groups().map(|group| async move {
+        tokio::time::timeout(GROUP_TIMEOUT, client.read(group, queries::DefaultWindow {})).await.ok()?.ok()
     });
-    let windows = futures::future::join_all(asked).await;
+    let windows = futures::future::join_all(responses).await;
     let longest = windows.iter().flatten().max().copied();
     (longest, Some(longest.is_some() && windows.iter().all(|window| *window == longest)))
 }
 
 /// Changes a setting that makes garbage collection run sooner when disks are nearly full. `rule` is the error message
 /// if the root group rejects the value.
-async fn change_pressure(
-    gateway: &Gateway,
-    pass: Pass,
-    change: PressureChange,
-    rule: &'static str,
-) -> Result<Value, S3Error> {
+async fn change_pressure(client: &Client, change: PressureChange, rule: &'static str) -> Result<Config, S3Error> {
     let summary = match &change {
         PressureChange::Percent(Some(percent)) => format!("gc-pressure {percent}%"),
         PressureChange::Percent(None) => "gc-pressure off".to_owned(),
         PressureChange::GraceMs(ms) => format!("gc-pressure-grace {ms} ms"),
         PressureChange::Active(is_active) => format!("pressure active: {is_active}"),
     };
-    match gateway.root_command(pass, RootCommand::ChangePressure(change)).await? {
+    match client.submit(ROOT_GROUP, RootCommand::ChangePressure(change)).await? {
         Ok(_) => tracing::info!(change = summary, "changed a cluster setting"),
         Err(Rejection::Invalid) => return Err(S3Error::with(Code::InvalidArgument, rule)),
-        Err(_) => return Err(unexpected("ChangePressure")),
+        Err(rejection) => return Err(unexpected_rejection(rejection)),
     }
-    show(gateway, pass).await
+    show(client).await
 }
 
-pub async fn pressure(gateway: &Gateway, pass: Pass) -> Result<Pressure, S3Error> {
-    match gateway.root_query(pass, Query::Pressure).await? {
-        Answer::Pressure(pressure) => Ok(pressure),
-        _ => Err(unexpected("Pressure")),
-    }
+pub async fn pressure(client: &Client) -> Result<Pressure, S3Error> {
+    Ok(client.read(ROOT_GROUP, queries::Pressure {}).await?)
 }
 
-pub async fn newest(gateway: &Gateway, pass: Pass) -> Result<ClusterMap, S3Error> {
-    match gateway.root_query(pass, Query::Map).await? {
-        Answer::Map(Some(map)) => Ok(*map),
-        _ => Err(unexpected("Map")),
-    }
+pub async fn newest(client: &Client) -> Result<ClusterMap, S3Error> {
+    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or_else(|| unexpected("Map"))
 }
 
 /// Sends the new grace time of garbage collection to all metadata groups now, instead of waiting for each group's
 /// leader to apply it.
-async fn notify_groups(gateway: &Gateway, pass: Pass, map: &ClusterMap, grace: Grace) {
+async fn notify_groups(client: &Client, map: &ClusterMap, grace: Grace) {
     let grace_ms = grace.chunks_ms();
     let sent = map.metadata_groups().map(|group| async move {
-        let sent = gateway.client(pass).command(group, Command::SetGrace { grace_ms });
+        let sent = client.submit(group, Command::SetGrace { grace_ms });
         if !matches!(tokio::time::timeout(GROUP_TIMEOUT, sent).await, Ok(Ok(Ok(_)))) {
             tracing::warn!(%group, "failed to send the new grace period to a group; its leader will apply it later");
         }
@@ -204,20 +179,19 @@ pub fn placement_name(layout: &DataLayout) -> &'static str {
     if layout.uses_ranges() { "ranges" } else { "rendezvous" }
 }
 
-pub async fn render(gateway: &Gateway, pass: Pass, map: &ClusterMap, pressure: &Pressure) -> Value {
-    let (history_window_ms, history_window_consistent) = history_window(gateway, pass, map).await;
-    json!({
-        "average_chunk": map.storage_rule.average_chunk,
-        "compression": map.storage_rule.compression,
-        "dedup": map.storage_rule.dedup,
-        "failures": map.layout.failures,
-        "placement": placement_name(&map.layout),
-        "redundancy": map.layout.redundancy.to_string(),
-        "gc_grace_ms": map.settings.gc_grace_ms(),
-        "gc_pressure_percent": pressure.percent,
-        "gc_pressure_grace_ms": pressure.grace_ms,
-        "history_window_ms": history_window_ms,
-        "history_window_consistent": history_window_consistent,
-        "out_after_ms": map.settings.out_after_ms(),
-    })
+pub async fn render(client: &Client, map: &ClusterMap, pressure: &Pressure) -> Config {
+    let (history_window_ms, history_window_consistent) = history_window(client, map).await;
+    Config {
+        gc_grace_ms: map.settings.gc_grace_ms(),
+        gc_pressure_percent: pressure.percent,
+        gc_pressure_grace_ms: pressure.grace_ms,
+        out_after_ms: map.settings.out_after_ms(),
+        failures: Some(map.layout.failures),
+        placement: Some(placement_name(&map.layout).to_owned()),
+        redundancy: Some(map.layout.redundancy.to_string()),
+        history_window_ms,
+        history_window_consistent,
+        storage_rule: Some(map.storage_rule),
+        change: None,
+    }
 }

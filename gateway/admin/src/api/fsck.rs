@@ -1,35 +1,18 @@
-//! Cross-checks metadata and chunks in both directions, one page at a time:
-//!
-//! - `POST /_cairn/admin/v1/fsck/groups/ID[?after=HASH][&verify][&repair]`: are all chunks that the Raft group's
-//!   manifests refer to on their assigned disks? With `verify` every copy is read. With `repair` missing copies are
-//!   queued for repair.
-//! - `POST /_cairn/admin/v1/fsck/disks/ID[?after=CHUNK]`: does the metadata still refer to the disk's chunks?
-//! - `POST /_cairn/admin/v1/fsck/metadata/ID[?after=running][&verify]`: is the disk's metadata database damaged? With
-//!   `verify` the whole database is read. The response also has `"damaged"`, the objects whose bodies are affected.
-//!
-//! Without `repair` nothing is changed. The `affected` module names the objects that need a lost chunk.
-//!
-//! The response is `{"checked", "next", "position", "unreachable_copies", "garbage_chunks", "garbage_bytes",
-//! "misplaced", "findings": [{"problem", "chunk", "disks"}]}`. `next` is the cursor of the next page, and `position`
-//! the progress from 0 to 1. Garbage and misplaced chunks are not findings: garbage is collected within the grace time
-//! (`gc-grace`), and misplaced chunks are moved to their assigned disks or converted to their form.
-//!
-//! A shard counts as a copy. A chunk that has several forms during a conversion is checked in its best one.
+//! Cross-checks metadata and chunks in both directions, one page at a time. Without `repair` nothing is changed. The
+//! `affected` module names the objects that need a lost chunk.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use cairn_gateway_core::gate::Pass;
-use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_admin_types::chunks::{Check, Finding, FindingKind, PieceState};
+use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument, unexpected_rejection};
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{Listed, MetadataCheck};
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId};
-use serde_json::{Value, json};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId, ROOT_GROUP};
 
-use super::copies::{self, Copies, Copy, Piece};
+use super::copies::{self, Copies, Piece};
 
 /// Chunks per page, without and with `verify`.
 const PAGE: u32 = 1000;
@@ -48,33 +31,27 @@ pub struct CheckOptions {
 ///
 /// # Errors
 /// `InvalidArgument`, or the group does not respond. An unreachable disk is reported in the response instead.
-pub async fn group(
-    gateway: &Gateway,
-    pass: Pass,
-    group: &str,
-    after: Option<&str>,
-    options: CheckOptions,
-) -> Result<Value, S3Error> {
-    let group = GroupId(group.parse().map_err(|_| invalid("The Raft group ID is not valid: it must be a number."))?);
+pub async fn group(client: &Client, group: &str, after: Option<&str>, options: CheckOptions) -> Result<Check, S3Error> {
+    let group =
+        GroupId(group.parse().map_err(|_| invalid_argument("The Raft group ID is not valid: it must be a number."))?);
     let after = match after {
         None => None,
         Some(text) => {
             let mut hash = [0; 32];
             hex::decode_to_slice(text, &mut hash)
-                .map_err(|_| invalid("The after parameter is not a valid chunk hash."))?;
+                .map_err(|_| invalid_argument("The after parameter is not a valid chunk hash."))?;
             Some(hash)
         }
     };
-    let client = gateway.client(pass);
     let limit = if options.verify { PAGE_TO_READ } else { PAGE };
-    let hashes = match client.query(group, Query::References { after, limit }).await? {
-        Answer::References(hashes) => hashes,
-        Answer::Invalid => return Err(invalid("This Raft group holds no buckets, so it has no chunks to check.")),
-        _ => return Err(unexpected("References")),
-    };
+    if group == ROOT_GROUP {
+        return Err(invalid_argument("This Raft group holds no buckets, so it has no chunks to check."));
+    }
+    let hashes = client.read(group, queries::References { after, limit }).await?;
     let ids: Vec<ChunkId> = hashes.iter().map(|hash| ChunkId { group, hash: *hash }).collect();
     let looked = copies::locate(client, &client.map(), &ids, options.verify).await;
-    let unreachable = looked.iter().flat_map(|copies| &copies.homes).filter(|piece| piece.state == Copy::Unreachable);
+    let unreachable =
+        looked.iter().flat_map(|copies| &copies.homes).filter(|piece| piece.state == PieceState::Unreachable);
     let unreachable = unreachable.count();
     let mut bad: Vec<Copies> = looked.into_iter().filter(|copies| problem(copies).is_some()).collect();
     if !bad.is_empty() {
@@ -83,16 +60,17 @@ pub async fn group(
     if options.repair && !bad.is_empty() {
         let command =
             Command::QueueRepair { hashes: bad.iter().map(|copies| copies.chunk.hash).collect(), known: Vec::new() };
-        client.command(group, command).await?.map_err(|_| unexpected("QueueRepair"))?;
+        client.submit(group, command).await?.map_err(unexpected_rejection)?;
     }
     let next = hashes.last().filter(|_| hashes.len() == limit as usize);
-    Ok(json!({
-        "checked": hashes.len(),
-        "next": next.map(hex::encode),
-        "position": next.map_or(1.0, share),
-        "unreachable_copies": unreachable,
-        "findings": bad.iter().map(finding).collect::<Vec<_>>(),
-    }))
+    Ok(Check {
+        checked: Some(hashes.len() as u64),
+        next: next.map(hex::encode),
+        position: Some(next.map_or(1.0, share)),
+        unreachable_copies: Some(unreachable as u64),
+        findings: bad.iter().filter_map(finding).collect(),
+        ..Check::default()
+    })
 }
 
 /// Rechecks suspect chunks after a delay, and returns those that still have a problem and that an object or upload
@@ -111,30 +89,26 @@ async fn recheck(client: &Client, group: GroupId, bad: Vec<Copies>) -> Result<Ve
 
 /// Returns a chunk's most severe problem, if it has any. A disk that is down is not a problem while the other disks
 /// can serve the chunk.
-pub(super) fn problem(copies: &Copies) -> Option<&'static str> {
-    let at_home = |copy: Copy| copies.homes.iter().any(|piece| piece.state == copy);
+pub(super) fn problem(copies: &Copies) -> Option<FindingKind> {
+    let at_home = |copy: PieceState| copies.homes.iter().any(|piece| piece.state == copy);
     match copies.is_recoverable() {
-        false if copies.has(Copy::Unreachable) => Some("unreachable"),
+        false if copies.has(PieceState::Unreachable) => Some(FindingKind::Unreachable),
         // A later read may succeed, so the chunk is not reported as lost.
-        _ if copies.has(Copy::Unreadable) => Some("unreadable"),
-        false => Some("lost"),
-        true if copies.has(Copy::Corrupt) => Some("corrupt"),
-        true => at_home(Copy::Missing).then_some("missing"),
+        _ if copies.has(PieceState::Unreadable) => Some(FindingKind::Unreadable),
+        false => Some(FindingKind::Lost),
+        true if copies.has(PieceState::Corrupt) => Some(FindingKind::Corrupt),
+        true => at_home(PieceState::Missing).then_some(FindingKind::Missing),
     }
 }
 
-fn finding(copies: &Copies) -> Value {
-    let bad = copies.homes.iter().filter(|piece| piece.state != Copy::Whole);
+fn finding(copies: &Copies) -> Option<Finding> {
+    let bad = copies.homes.iter().filter(|piece| piece.state != PieceState::Whole);
     let describe = |Piece { disk, id, state }: &Piece| match id.shard() {
         Some(shard) => format!("{disk} {} shard {}", state.name(), shard.index()),
         None => format!("{disk} {}", state.name()),
     };
-    json!({
-        "problem": problem(copies),
-        "chunk": copies.chunk.to_string(),
-        "form": copies.form.to_string(),
-        "disks": bad.map(describe).collect::<Vec<_>>(),
-    })
+    let (chunk, form) = (copies.chunk.to_string(), Some(copies.form.to_string()));
+    Some(Finding { problem: problem(copies)?, chunk, form, disks: bad.map(describe).collect() })
 }
 
 /// Whether a piece that `disk` lists has to move to another disk, or to be converted.
@@ -166,13 +140,12 @@ fn position_on_disk(map: &ClusterMap, piece: ChunkId) -> f64 {
 ///
 /// # Errors
 /// `InvalidArgument`, or `ServiceUnavailable` if the disk or a group does not respond.
-pub async fn disk(gateway: &Gateway, pass: Pass, disk: &str, after: Option<&str>) -> Result<Value, S3Error> {
-    let disk: DiskId = disk.parse().map_err(|_| invalid("The disk ID is not valid."))?;
+pub async fn disk(client: &Client, disk: &str, after: Option<&str>) -> Result<Check, S3Error> {
+    let disk: DiskId = disk.parse().map_err(|_| invalid_argument("The disk ID is not valid."))?;
     let after: Option<ChunkId> = match after {
         None => None,
-        Some(text) => Some(text.parse().map_err(|_| invalid("The after parameter is not a valid chunk ID."))?),
+        Some(text) => Some(text.parse().map_err(|_| invalid_argument("The after parameter is not a valid chunk ID."))?),
     };
-    let client = gateway.client(pass);
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
     let chunks = service.list(after, PAGE).await.map_err(|_| Code::ServiceUnavailable)?;
     let map = client.map();
@@ -181,14 +154,11 @@ pub async fn disk(gateway: &Gateway, pass: Pass, disk: &str, after: Option<&str>
     for chunks in chunks.chunk_by(|left, right| left.id.group == right.id.group) {
         let Some(group) = chunks.first().map(|first| first.id.chunk().group) else { continue };
         if !groups.contains(&group) {
-            let unknown = |listed: &Listed| json!({ "problem": "of an unknown group", "chunk": listed.id.to_string(), "disks": [disk.to_string()] });
-            findings.extend(chunks.iter().map(unknown));
+            findings.extend(chunks.iter().map(|listed| Finding::on_disk(FindingKind::UnknownGroup, listed.id, disk)));
             continue;
         }
         let hashes = chunks.iter().map(|listed| listed.id.hash).collect();
-        let Answer::Referenced(referenced) = client.query(group, Query::Referenced { hashes }).await? else {
-            return Err(unexpected("Referenced"));
-        };
+        let referenced = client.read(group, queries::Referenced { hashes }).await?;
         for (listed, referenced) in chunks.iter().zip(referenced) {
             if !referenced {
                 garbage_chunks += 1;
@@ -200,15 +170,16 @@ pub async fn disk(gateway: &Gateway, pass: Pass, disk: &str, after: Option<&str>
     }
     let next = chunks.last().filter(|_| chunks.len() == PAGE as usize).map(|listed| listed.id);
     let position = next.map_or(1.0, |next| position_on_disk(&map, next));
-    Ok(json!({
-        "checked": chunks.len(),
-        "next": next.map(|next| next.to_string()),
-        "position": position,
-        "garbage_chunks": garbage_chunks,
-        "garbage_bytes": garbage_bytes,
-        "misplaced": misplaced,
-        "findings": findings,
-    }))
+    Ok(Check {
+        checked: Some(chunks.len() as u64),
+        next: next.map(|next| next.to_string()),
+        position: Some(position),
+        garbage_chunks: Some(garbage_chunks),
+        garbage_bytes: Some(garbage_bytes),
+        misplaced: Some(misplaced),
+        findings,
+        ..Check::default()
+    })
 }
 
 /// Reports damage in a disk's metadata database. With `verify`, the first request starts a full check, and later
@@ -218,8 +189,8 @@ pub async fn metadata(
     disk: &str,
     after: Option<&str>,
     options: CheckOptions,
-) -> Result<Value, S3Error> {
-    let disk: DiskId = disk.parse().map_err(|_| invalid("The disk ID is not valid."))?;
+) -> Result<Check, S3Error> {
+    let disk: DiskId = disk.parse().map_err(|_| invalid_argument("The disk ID is not valid."))?;
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or(Code::ServiceUnavailable)?;
     let check = match options.verify {
         true => service.check_metadata(after.is_none()).await,
@@ -227,26 +198,24 @@ pub async fn metadata(
             service.condition().await.map(|condition| Some(MetadataCheck::Done(condition.unwrap_or_default().metadata)))
         }
     };
-    let finding =
-        |problem: &str, detail: String| json!([{ "problem": problem, "chunk": detail, "disks": [disk.to_string()] }]);
+    let found =
+        |problem, detail: &str| Check { findings: vec![Finding::on_disk(problem, detail, disk)], ..Check::default() };
     Ok(match check.map_err(|_| Code::ServiceUnavailable)? {
-        Some(MetadataCheck::Running) => json!({ "next": "running", "position": 0.0, "findings": [] }),
-        Some(MetadataCheck::Done(damage)) if damage.families.is_empty() => json!({ "findings": [] }),
-        Some(MetadataCheck::Done(damage)) => {
-            json!({ "findings": finding("damaged metadata", damage.families.join(", ")), "damaged": damage.objects })
+        Some(MetadataCheck::Running) => {
+            Check { next: Some("running".to_owned()), position: Some(0.0), ..Check::default() }
         }
-        Some(MetadataCheck::Failed(cause)) => json!({ "findings": finding("unchecked metadata", cause) }),
-        None => json!({ "findings": finding("unchecked metadata", "the node runs an older release".to_owned()) }),
+        Some(MetadataCheck::Done(damage)) if damage.families.is_empty() => Check::default(),
+        Some(MetadataCheck::Done(damage)) => {
+            Check { damaged: Some(damage.objects), ..found(FindingKind::DamagedMetadata, &damage.families.join(", ")) }
+        }
+        Some(MetadataCheck::Failed(cause)) => found(FindingKind::UncheckedMetadata, &cause),
+        None => found(FindingKind::UncheckedMetadata, "the node runs an older release"),
     })
 }
 
 /// Returns the fraction of all hashes that sort before this one, given that hashes are uniformly distributed.
 fn share(hash: &[u8; 32]) -> f64 {
     hash.first_chunk::<8>().map_or(0.0, |first| u64::from_be_bytes(*first) as f64 / u64::MAX as f64)
-}
-
-fn invalid(text: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, text)
 }
 
 #[cfg(test)]
@@ -257,8 +226,8 @@ mod tests {
     #[test]
     fn an_unreadable_copy_is_a_finding_and_a_disk_that_is_down_is_not() {
         let of = |assigned| (problem(&copies::found(assigned)), copies::found(assigned).is_damaged());
-        assert_eq!(of("copies:wu"), (Some("unreadable"), true));
-        assert_eq!(of("copies:mu"), (Some("unreadable"), true));
+        assert_eq!(of("copies:wu"), (Some(FindingKind::Unreadable), true));
+        assert_eq!(of("copies:mu"), (Some(FindingKind::Unreadable), true));
         assert_eq!(of("copies:w?"), (None, false));
     }
 
@@ -268,16 +237,16 @@ mod tests {
             ("4+2:wwwwww copies:mmm", None),
             ("4+2:wwww?? copies:mm?", None),
             ("4+2:wmmmmm copies:www", None),
-            ("4+2:wwwwmm copies:mmm", Some("missing")),
-            ("4+2:wwwmmm copies:wmm", Some("missing")),
-            ("4+2:wwcwww copies:mmm", Some("corrupt")),
-            ("4+2:wwwmm? copies:mmm", Some("unreachable")),
-            ("4+2:mmmmm? copies:mmm", Some("unreachable")),
-            ("4+2:wwwcmm copies:mmm 2+2:wmmm", Some("lost")),
+            ("4+2:wwwwmm copies:mmm", Some(FindingKind::Missing)),
+            ("4+2:wwwmmm copies:wmm", Some(FindingKind::Missing)),
+            ("4+2:wwcwww copies:mmm", Some(FindingKind::Corrupt)),
+            ("4+2:wwwmm? copies:mmm", Some(FindingKind::Unreachable)),
+            ("4+2:mmmmm? copies:mmm", Some(FindingKind::Unreachable)),
+            ("4+2:wwwcmm copies:mmm 2+2:wmmm", Some(FindingKind::Lost)),
         ] {
             assert_eq!(problem(&copies::found(assigned)), expected, "{assigned}");
         }
         let shown = finding(&copies::found("4+2:wwcwww copies:mmm"));
-        assert_eq!(shown["disks"], json!([format!("{} corrupt shard 2", DiskId([2; 16]))]));
+        assert_eq!(shown.unwrap().disks, [format!("{} corrupt shard 2", DiskId([2; 16]))]);
     }
 }

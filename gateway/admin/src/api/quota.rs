@@ -1,60 +1,48 @@
-//! Bucket and user quotas. `GET /_cairn/admin/v1/quota/BUCKET` returns `{"bucket", "bytes", "objects", "used_bytes",
-//! "used_objects", "counted"}`; without a quota, all but the first are `null`. `POST` with `?bytes=N&objects=N` sets
-//! the quota (an omitted limit is unlimited) and `DELETE` removes it; both return the same as `GET`. A quota is not
-//! enforced until the existing objects have been counted. `"history_bytes"` and `"history_objects"` are the past
-//! versions that snapshots and the history window hold, with or without a quota; they are `null` below cluster level 4.
-//!
-//! `/_cairn/admin/v1/user-quota/NAME` does the same for all buckets that a user owns, with `"user"` for `"bucket"`.
+//! Bucket and user quotas. A quota is not enforced until the existing objects have been counted.
 
+use cairn_gateway_admin_types::settings::{self, BucketQuota, UserQuota};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::shares;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
-use cairn_storage_api::meta::history::{HistoryAnswer, HistoryQuery, Overview};
-use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Quota, Usage};
-use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
-use cairn_storage_base::types::Level;
-use serde_json::{Value, json};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::history::Overview;
+use cairn_storage_api::meta::record::{Amount, DirectoryEntry, DirectoryState, Quota, Usage};
+use cairn_storage_api::meta::{Command, Rejection, queries};
+use cairn_storage_base::types::{Level, ROOT_GROUP};
 
 /// Sets or removes a bucket's quota if the request asks for that, and returns the quota and usage.
 ///
 /// # Errors
 /// `NoSuchBucket`, `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn handle(gateway: &Gateway, pass: Pass, request: &Request, bucket: &str) -> Result<Value, S3Error> {
+pub async fn handle(client: &Client, request: &Request, bucket: &str) -> Result<BucketQuota, S3Error> {
     if let Some(quota) = requested_quota(request)? {
-        set(gateway, pass, bucket, quota).await?;
+        set(client, bucket, quota).await?;
     }
-    let usage = usage(gateway, pass, bucket).await?;
-    let history = history(gateway, pass, bucket).await?;
-    let of = |field: fn(&Usage) -> Option<u64>| usage.as_ref().and_then(field);
-    Ok(json!({
-        "bucket": bucket,
-        "bytes": of(|usage| usage.quota.bytes),
-        "objects": of(|usage| usage.quota.objects),
-        "used_bytes": of(|usage| Some(usage.bytes)),
-        "used_objects": of(|usage| Some(usage.objects)),
-        "counted": usage.as_ref().map(|usage| usage.counts_from.is_none()),
-        "history_bytes": history.as_ref().map(|history| history.bytes),
-        "history_objects": history.as_ref().map(|history| history.objects),
-    }))
+    let usage = usage(client, bucket).await?;
+    let history = history(client, bucket).await?;
+    let quota = render(usage.map(|usage| (usage.counts_from.is_none(), usage)));
+    let (history_bytes, history_objects) = history.map(|history| (history.bytes, history.objects)).unzip();
+    Ok(BucketQuota { bucket: bucket.to_owned(), quota, history_bytes, history_objects })
+}
+
+/// Renders a quota's usage, given whether the existing objects have been counted.
+fn render(usage: Option<(bool, Usage)>) -> settings::Quota {
+    let (counted, usage) = usage.unzip();
+    let Quota { bytes, objects } = usage.as_ref().map(|usage| usage.quota).unwrap_or_default();
+    let (used_bytes, used_objects) = usage.map(|usage| (usage.bytes, usage.objects)).unzip();
+    settings::Quota { bytes, objects, used_bytes, used_objects, counted }
 }
 
 /// Fetches the overview of a bucket's history. Returns `None` if the cluster level has no history.
-async fn history(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Option<Overview>, S3Error> {
-    if gateway.level() < Level::V4 {
+async fn history(client: &Client, bucket: &str) -> Result<Option<Overview>, S3Error> {
+    if client.level() < Level::V4 {
         return Ok(None);
     }
-    let entry = entry(gateway, pass, bucket).await?;
-    let query = Query::History(Box::new(HistoryQuery::Overview { bucket: entry.id }));
-    let Answer::History(answer) = gateway.client(pass).query(entry.group, query).await? else {
-        return Err(unexpected("Overview"));
-    };
-    match *answer {
-        HistoryAnswer::Overview { settings: Some(_), overview } => Ok(Some(overview)),
-        answer if answer.settings() == Some(None) => Err(no_such_bucket(bucket)),
-        _ => Err(unexpected("Overview")),
-    }
+    let entry = entry(client, bucket).await?;
+    let overview = client.read(entry.group, queries::Overview { bucket: entry.id }).await?;
+    overview.map(Some).ok_or_else(|| no_such_bucket(bucket))
 }
 
 /// Sets or removes a user's quota if the request asks for that, and returns the quota and usage.
@@ -62,8 +50,8 @@ async fn history(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Option<O
 /// # Errors
 /// `NoSuchEntity`, `InvalidArgument`, `AccessDenied` if another user changes root's quota, or the error of a Raft group
 /// that does not respond.
-pub async fn of_user(gateway: &Gateway, pass: Pass, request: &Request, name: &str) -> Result<Value, S3Error> {
-    gateway.forget_users().await;
+pub async fn of_user(gateway: &Gateway, pass: Pass, request: &Request, name: &str) -> Result<UserQuota, S3Error> {
+    gateway.refresh_users().await;
     let unknown = || S3Error::with(Code::NoSuchEntity, format!("There is no user {name}."));
     let (owner, _) = gateway.user_by_name(name).await?.ok_or_else(unknown)?;
     let (client, user) = (gateway.client(pass), owner.id);
@@ -75,15 +63,10 @@ pub async fn of_user(gateway: &Gateway, pass: Pass, request: &Request, name: &st
         tracing::info!(user = name, quota = describe(quota), "the quota of a user was changed");
     }
     let all = shares::all(client, user).await?;
-    let (quota, (objects, bytes)) = (all.iter().flatten().next().map(|share| share.quota), shares::held(&all));
-    Ok(json!({
-        "user": name,
-        "bytes": quota.and_then(|quota| quota.bytes),
-        "objects": quota.and_then(|quota| quota.objects),
-        "used_bytes": quota.and(Some(bytes)),
-        "used_objects": quota.and(Some(objects)),
-        "counted": quota.map(|quota| shares::are_counted(&all, quota)),
-    }))
+    let (quota, Amount { objects, bytes }) = (all.iter().flatten().next().map(|share| share.quota), shares::held(&all));
+    let usage =
+        quota.map(|quota| (shares::are_counted(&all, quota), Usage { quota, bytes, objects, counts_from: None }));
+    Ok(UserQuota { user: name.to_owned(), quota: render(usage) })
 }
 
 /// Parses the requested quota: `None` for a read, `Some(None)` for a removal.
@@ -110,16 +93,16 @@ fn requested_quota(request: &Request) -> Result<Option<Option<Quota>>, S3Error> 
 ///
 /// # Errors
 /// `NoSuchBucket`, or the error of a Raft group that does not respond.
-pub async fn set(gateway: &Gateway, pass: Pass, bucket: &str, quota: Option<Quota>) -> Result<(), S3Error> {
-    let entry = entry(gateway, pass, bucket).await?;
+pub async fn set(client: &Client, bucket: &str, quota: Option<Quota>) -> Result<(), S3Error> {
+    let entry = entry(client, bucket).await?;
     let command = Command::SetQuota { bucket: entry.id, quota };
-    match gateway.client(pass).command(entry.group, command).await? {
+    match client.submit(entry.group, command).await? {
         Ok(_) => {
             tracing::info!(bucket, quota = describe(quota), "the quota of a bucket was changed");
             Ok(())
         }
         Err(Rejection::UnknownBucket) => Err(no_such_bucket(bucket)),
-        Err(_) => Err(unexpected("SetQuota")),
+        Err(rejection) => Err(unexpected_rejection(rejection)),
     }
 }
 
@@ -127,17 +110,18 @@ pub async fn set(gateway: &Gateway, pass: Pass, bucket: &str, quota: Option<Quot
 ///
 /// # Errors
 /// As [`set`].
-pub async fn usage(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<Option<Usage>, S3Error> {
-    let entry = entry(gateway, pass, bucket).await?;
-    match gateway.client(pass).query(entry.group, Query::Usage { bucket: entry.id }).await? {
-        // A bucket without limits is counted only for its owner's quota.
-        Answer::Usage(usage) => Ok(usage.filter(|usage| usage.quota != Quota::default())),
-        _ => Err(unexpected("Usage")),
-    }
+pub async fn usage(client: &Client, bucket: &str) -> Result<Option<Usage>, S3Error> {
+    let entry = entry(client, bucket).await?;
+    let usage = client.read(entry.group, queries::Usage { bucket: entry.id }).await?;
+    // A bucket without limits is counted only for its owner's quota.
+    Ok(usage.filter(|usage| usage.quota != Quota::default()))
 }
 
-pub(super) async fn entry(gateway: &Gateway, pass: Pass, bucket: &str) -> Result<DirectoryEntry, S3Error> {
-    let entry = gateway.directory_entry(pass, bucket).await?.filter(|entry| entry.state == DirectoryState::Active);
+pub(super) async fn entry(client: &Client, bucket: &str) -> Result<DirectoryEntry, S3Error> {
+    let entry = client
+        .read(ROOT_GROUP, queries::Directory { name: bucket.to_owned() })
+        .await?
+        .filter(|entry| entry.state == DirectoryState::Active);
     entry.ok_or_else(|| no_such_bucket(bucket))
 }
 

@@ -1,19 +1,12 @@
-//! The settings that decide how data is protected: `POST /_cairn/admin/v1/config/failures?value=1|2`,
-//! `.../placement?value=ranges` and `.../redundancy?value=copies|K%2BM`. With `&dry-run` nothing is changed. A change
-//! after which the data would not fit needs `&force`.
-//!
-//! The response is that of `GET .../config`, with `"change": {"applied", "unchanged", "moves_data", "object_bytes",
-//! "moved_bytes", "disk_bytes_before", "disk_bytes_after", "needed_free_bytes", "free_bytes"}`. The sizes are estimates
-//! that take every object to consist of long, distinct chunks.
+//! The settings that decide how data is protected: `failures`, `placement` and `redundancy`. A change after which the
+//! data would not fit must be forced.
 
-use cairn_gateway_core::gate::Pass;
-use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_admin_types::settings::{Change, Config};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{ClusterMap, Form, Level};
+use cairn_storage_api::meta::{Rejection, commands, queries};
+use cairn_storage_base::types::{ClusterMap, Form, Level, ROOT_GROUP};
 use futures::future::try_join_all;
-use serde_json::{Value, json};
 
 use super::capacity::{self, overhead};
 use super::config;
@@ -50,14 +43,14 @@ struct Estimate {
 /// # Errors
 /// `InvalidArgument` for a bad value, `OperationAborted` for one that this cluster cannot take, or the error of a Raft
 /// group that does not respond.
-pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, mode: Mode) -> Result<Value, S3Error> {
-    let (client, Mode { is_dry_run, is_forced }) = (gateway.client(pass), mode);
+pub async fn set(client: &Client, name: &str, value: &str, mode: Mode) -> Result<Config, S3Error> {
+    let Mode { is_dry_run, is_forced } = mode;
     let refused = |message: String| S3Error::with(Code::OperationAborted, message);
     let setting = parse(name, value).map_err(|message| S3Error::with(Code::InvalidArgument, message))?;
     client.level().require(Level::V3, &format!("The setting {name}")).map_err(|error| refused(format!("{error}.")))?;
-    let pressure = config::pressure(gateway, pass).await?;
+    let pressure = config::pressure(client).await?;
     for () in config::attempts() {
-        let map = config::newest(gateway, pass).await?;
+        let map = config::newest(client).await?;
         let new = changed(&map, setting).map_err(refused)?;
         let (object_bytes, spaces) = (object_bytes(client, &map).await?, capacity::spaces(client, &map).await?);
         let is_unchanged = new == map;
@@ -73,28 +66,27 @@ pub async fn set(gateway: &Gateway, pass: Pass, name: &str, value: &str, mode: M
         let current = if is_dry_run || is_unchanged {
             map
         } else {
-            match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map: new }).await? {
-                Ok(Outcome::Map(map)) => {
+            match client.submit(ROOT_GROUP, commands::ReplaceMap { expected: map.epoch, map: new }).await? {
+                Ok(map) => {
                     tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
-                    ClusterMap::clone(&map)
+                    map
                 }
                 Err(Rejection::MapChanged) => continue,
-                _ => return Err(unexpected("ReplaceMap")),
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         };
-        let mut response = config::render(gateway, pass, &current, &pressure).await;
-        response["change"] = json!({
-            "applied": !is_dry_run && !is_unchanged,
-            "unchanged": is_unchanged,
-            "moves_data": estimate.moves_data,
-            "object_bytes": object_bytes,
-            "moved_bytes": estimate.moved,
-            "disk_bytes_before": estimate.before,
-            "disk_bytes_after": estimate.after,
-            "needed_free_bytes": estimate.needed_free,
-            "free_bytes": free_bytes,
-        });
-        return Ok(response);
+        let change = Change {
+            applied: !is_dry_run && !is_unchanged,
+            unchanged: is_unchanged,
+            moves_data: estimate.moves_data,
+            object_bytes,
+            moved_bytes: estimate.moved,
+            disk_bytes_before: estimate.before,
+            disk_bytes_after: estimate.after,
+            needed_free_bytes: estimate.needed_free,
+            free_bytes,
+        };
+        return Ok(Config { change: Some(change), ..config::render(client, &current, &pressure).await });
     }
     Err(refused("The cluster map kept changing, so the setting was not changed. Try again.".to_owned()))
 }
@@ -171,13 +163,9 @@ fn estimate(map: &ClusterMap, new: &ClusterMap, object_bytes: u64, misplaced: f6
 }
 
 async fn object_bytes(client: &Client, map: &ClusterMap) -> Result<u64, S3Error> {
-    let sizes = map.metadata_groups().map(|group| async move {
-        match client.query(group, Query::Statistics).await? {
-            Answer::Statistics(statistics) => Ok(statistics.object_bytes),
-            _ => Err(unexpected("Statistics")),
-        }
-    });
-    Ok(try_join_all(sizes).await?.into_iter().fold(0, u64::saturating_add))
+    let statistics =
+        try_join_all(map.metadata_groups().map(|group| client.read(group, queries::Statistics {}))).await?;
+    Ok(statistics.iter().map(|statistics| statistics.object_bytes).fold(0, u64::saturating_add))
 }
 
 /// Estimates what the `stored` bytes of pieces take under `new`. They may be in any form of `map`, and the size of the

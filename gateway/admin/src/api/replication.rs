@@ -2,51 +2,47 @@
 
 use std::time::Duration;
 
+use cairn_gateway_admin_types::backup::{Replication, Target};
 use cairn_gateway_admin_types::status::ReplicationQueue;
-use cairn_gateway_core::gate::Pass;
-use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::Targets;
-use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::replication::{Backlog, ReplicationAnswer, ReplicationQuery};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::replication::Backlog;
 use cairn_storage_base::types::{Level, now_ms};
 use futures::future::join_all;
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns `{targets, buckets, complete}`. `complete` is false if a group did not respond, whose buckets are missing.
-pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
-    let targets = gateway.settings().replication.all().iter();
-    let targets: Vec<Value> =
-        targets.map(|own| json!({ "name": own.name, "endpoint": own.endpoint, "buckets": own.buckets })).collect();
-    let (buckets, is_complete) = backlogs(gateway, gateway.client(pass)).await;
-    Ok(json!({ "targets": targets, "buckets": buckets, "complete": is_complete }))
+pub async fn status(client: &Client, targets: &Targets) -> Replication {
+    let (buckets, complete) = backlogs(client, targets).await;
+    let targets = targets.all().iter().cloned();
+    let targets = targets.map(|own| Target { name: own.name, endpoint: own.endpoint, buckets: own.buckets }).collect();
+    Replication { targets, buckets, complete }
 }
 
 /// Returns one element for each bucket and destination, and whether every group responded.
-pub(super) async fn backlogs(gateway: &Gateway, client: &Client) -> (Vec<ReplicationQueue>, bool) {
+pub(super) async fn backlogs(client: &Client, targets: &Targets) -> (Vec<ReplicationQueue>, bool) {
     if client.level() < Level::V4 {
         return (Vec::new(), true);
     }
-    let query = || Query::Replication(Box::new(ReplicationQuery::Backlogs));
-    let queries: Vec<_> =
-        client.map().metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, query()))).collect();
+
+    let queries: Vec<_> = client
+        .map()
+        .metadata_groups()
+        .map(|group| timeout(GROUP_TIMEOUT, client.read(group, queries::Backlogs {})))
+        .collect();
     let (mut backlogs, mut is_complete) = (Vec::new(), true);
-    for answer in join_all(queries).await {
-        if let Ok(Ok(Answer::Replication(answer))) = answer
-            && let ReplicationAnswer::Backlogs(more) = *answer
-        {
+    for response in join_all(queries).await {
+        if let Ok(Ok(more)) = response {
             backlogs.extend(more);
         } else {
             is_complete = false;
         }
     }
     backlogs.sort_by(|one, other| (&one.bucket_name, &one.destination).cmp(&(&other.bucket_name, &other.destination)));
-    let targets = &gateway.settings().replication;
+
     (backlogs.iter().map(|backlog| render(backlog, targets)).collect(), is_complete)
 }
 

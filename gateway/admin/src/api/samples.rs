@@ -3,12 +3,9 @@
 use std::sync::Arc;
 
 use cairn_storage_base::types::{
-    ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Form, NodeEntry, NodeId, Row, Scheme, ShardTable, Slot, Table,
+    ClusterMap, DataLayout, DiskEntry, DiskState, Form, NodeEntry, NodeId, Row, Scheme, ShardTable, Slot, Table,
 };
-
-pub fn disk(number: u8) -> DiskId {
-    DiskId([number; 16])
-}
+pub use cairn_storage_testing::fixtures::disk;
 
 /// One node with disks 0 to 5, at 4+2. Each table has one row, in which disk `n` has slot `n`.
 pub fn coded_map() -> ClusterMap {

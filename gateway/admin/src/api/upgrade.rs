@@ -1,15 +1,12 @@
-//! The admin routes of `cairn upgrade`: `GET /_cairn/admin/v1/upgrade` and `POST /_cairn/admin/v1/upgrade/finish`.
-//!
-//! Both return `{"level", "newest_level", "nodes": [{"id", "address", "supported_level", "required_level"}],
-//! "blockers": [text]}`. A node's levels are `null` if it does not respond.
+//! The admin routes of `cairn upgrade`.
 
+use cairn_gateway_admin_types::settings::{NodeLevels, Upgrade};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::upgrade::{self, NodeSurvey, Survey, UpgradeError};
 use cairn_storage_base::types::Level;
-use serde_json::{Value, json};
 
-pub async fn status(client: &Client) -> Value {
+pub async fn status(client: &Client) -> Upgrade {
     render(&upgrade::survey(client).await)
 }
 
@@ -19,7 +16,7 @@ pub async fn status(client: &Client) -> Value {
 /// # Errors
 /// `OperationAborted` with the reasons why the level cannot be raised, or the error of a root group that does not
 /// respond.
-pub async fn finish(client: &Client) -> Result<Value, S3Error> {
+pub async fn finish(client: &Client) -> Result<Upgrade, S3Error> {
     match upgrade::finish(client).await {
         Ok(survey) => Ok(render(&survey)),
         Err(UpgradeError::Service(error)) => Err(error.into()),
@@ -27,19 +24,15 @@ pub async fn finish(client: &Client) -> Result<Value, S3Error> {
     }
 }
 
-fn render(survey: &Survey) -> Value {
+fn render(survey: &Survey) -> Upgrade {
     let node = |NodeSurvey { node, report }: &NodeSurvey| {
         let levels = report.as_ref().ok().map(|report| match report {
             Some(report) => (report.supported, report.levels.required),
             None => (Level::V1, Level::V1),
         });
-        let (supported, required) = levels.unzip();
-        json!({ "id": node.id.0, "address": node.address, "supported_level": supported, "required_level": required })
+        let (supported_level, required_level) = levels.map(|(supported, required)| (supported.0, required.0)).unzip();
+        NodeLevels { id: node.id.0, address: node.address.clone(), supported_level, required_level }
     };
-    json!({
-        "level": survey.level,
-        "newest_level": Level::NEWEST,
-        "nodes": survey.nodes.iter().map(node).collect::<Vec<_>>(),
-        "blockers": survey.blockers(Level::NEWEST),
-    })
+    let (nodes, blockers) = (survey.nodes.iter().map(node).collect(), survey.blockers(Level::NEWEST));
+    Upgrade { level: survey.level.0, newest_level: Level::NEWEST.0, nodes, blockers }
 }

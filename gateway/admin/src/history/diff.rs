@@ -1,18 +1,17 @@
-//! Lists the keys that differ between two points: `{"changes": [{"key", "change", "from", "to"}], "next"}`. A page may
-//! be empty although `next` is set. The response shows no more of an object than a listing does.
+//! Lists the keys that differ between two points. The response shows no more of an object than a listing does.
 
+use cairn_gateway_admin_types::history::{self as shown, ChangeKind, Diff, Object};
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::gate::history::{self, Action};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::iso_8601;
-use cairn_storage_api::meta::history::{Difference, HistoryAnswer, HistoryQuery, MAX_KEYS, Point};
+use cairn_storage_api::meta::history::{Difference, MAX_KEYS, Point};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::VersionRecord;
-use cairn_storage_api::meta::{Answer, Query};
-use serde_json::{Value, json};
 
-use super::input::{self, invalid};
+use super::input;
 
 /// The most keys in a page.
 pub const PAGE_LEN: u32 = MAX_KEYS as u32;
@@ -23,7 +22,7 @@ pub struct Page {
     pub next: Option<String>,
 }
 
-pub async fn get(gateway: &Gateway, request: Request) -> Result<Value, S3Error> {
+pub async fn get(gateway: &Gateway, request: Request) -> Result<Diff, S3Error> {
     let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
     let (prefix, after) = (parameter("prefix").unwrap_or_default(), parameter("after"));
     request.trail.place(&request.bucket, prefix);
@@ -35,10 +34,10 @@ pub async fn get(gateway: &Gateway, request: Request) -> Result<Value, S3Error> 
     let limit = match parameter("limit").map(str::parse::<u32>) {
         None => PAGE_LEN,
         Some(Ok(limit @ 1..)) => limit.min(PAGE_LEN),
-        Some(_) => return Err(invalid("`limit` must be a positive number.")),
+        Some(_) => return Err(invalid_argument("`limit` must be a positive number.")),
     };
     let Page { entries, next } = page(&access, (Some(&from), &to), prefix, after, limit).await?;
-    Ok(json!({ "changes": entries.iter().map(render).collect::<Vec<_>>(), "next": next }))
+    Ok(Diff { changes: entries.iter().map(render).collect(), next })
 }
 
 /// Fetches up to `limit` keys after `after` that differ between two points. Without `from`, every key at `to` differs.
@@ -51,24 +50,21 @@ pub async fn page(
 ) -> Result<Page, S3Error> {
     let query = |bucket| {
         let (from, to, prefix, after) = (from.cloned(), to.clone(), prefix.to_owned(), after.map(str::to_owned));
-        Query::History(Box::new(HistoryQuery::Diff { bucket, from, to, prefix, after, limit }))
+        queries::Diff { bucket, from, to, prefix, after, limit }
     };
-    let Answer::History(answer) = Box::pin(access.query(query)).await?.1 else { return Err(unexpected("Diff")) };
-    match *answer {
-        HistoryAnswer::Diff { entries, next, .. } => Ok(Page { entries, next }),
-        _ => Err(unexpected("Diff")),
-    }
+    let (entries, next) = Box::pin(access.read(query)).await?.1;
+    Ok(Page { entries, next })
 }
 
-fn render(Difference { key, from, to }: &Difference) -> Value {
+fn render(Difference { key, from, to }: &Difference) -> shown::Difference {
     let change = match (from, to) {
-        (None, _) => "added",
-        (_, None) => "removed",
-        _ => "modified",
+        (None, _) => ChangeKind::Added,
+        (_, None) => ChangeKind::Removed,
+        _ => ChangeKind::Modified,
     };
-    json!({ "key": key, "change": change, "from": from.as_deref().map(object), "to": to.as_deref().map(object) })
+    shown::Difference { key: key.clone(), change, from: from.as_deref().map(object), to: to.as_deref().map(object) }
 }
 
-fn object(record: &VersionRecord) -> Value {
-    json!({ "size": record.size, "etag": record.etag.to_string(), "modified": iso_8601(record.modified_ms) })
+fn object(record: &VersionRecord) -> Object {
+    Object { size: record.size, etag: record.etag.to_string(), modified: iso_8601(record.modified_ms) }
 }

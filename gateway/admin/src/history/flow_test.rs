@@ -174,7 +174,7 @@ async fn half_forked() -> World {
     let denied = with_policy(&world.ann, &[deny("s3:GetObject", OBJECTS)]);
     world.call(&denied, "POST bucket/fork", json!({ "name": "fork" })).await.unwrap();
     let quota = Quota { bytes: None, objects: Some(1) };
-    quota::set(&world.cluster.gateway, test_pass(), "fork", Some(quota)).await.unwrap();
+    quota::set(world.cluster.gateway.client(test_pass()), "fork", Some(quota)).await.unwrap();
     let step = world.ok("POST bucket/fork", json!({ "name": "fork" })).await;
     assert_eq!((&step["copied"], column(&step["failures"], "code")), (&json!(1), vec!["QuotaExceeded".to_owned()]));
     world
@@ -198,7 +198,7 @@ async fn an_unfinished_fork_is_closed_and_resumes_at_its_first_moment() {
     assert_eq!(world.code(&ann, "POST bucket/fork", other).await, Code::InvalidBucketState);
 
     world.put("b", "changed").await;
-    quota::set(&world.cluster.gateway, test_pass(), "fork", None).await.unwrap();
+    quota::set(world.cluster.gateway.client(test_pass()), "fork", None).await.unwrap();
     let step = world.ok("POST bucket/fork", json!({ "name": "fork" })).await;
     assert_eq!((&step["copied"], &step["done"]), (&json!(1), &json!(true)));
     assert_eq!(world.get(&ann, "/fork/a").await.unwrap() + &world.get(&ann, "/fork/b").await.unwrap(), "12");

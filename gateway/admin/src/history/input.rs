@@ -5,25 +5,22 @@ use cairn_gateway_core::gate::history::check_point;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::bucket_name::parse_point;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use cairn_storage_api::meta::history::Point;
 use serde::de::DeserializeOwned;
 
-pub fn invalid(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
-}
-
 /// Reads the request's JSON body. `form` shows the expected fields in the error message.
 pub async fn body<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request, form: &str) -> Result<T, S3Error> {
     let document = request.read_document(gateway).await?;
-    serde_json::from_slice(&document).map_err(|error| invalid(format!("The body must be JSON, {form}: {error}.")))
+    serde_json::from_slice(&document)
+        .map_err(|error| invalid_argument(format!("The body must be JSON, {form}: {error}.")))
 }
 
 /// Parses the POINT in the parameter `name`, and records it in the audit line.
 pub fn point(request: &Request, name: &str, text: &str) -> Result<Point, S3Error> {
     let point = parse_point(text).ok_or_else(|| {
-        invalid(format!("`{name}` must be now, the name of a snapshot, or a time such as 20261227T101500Z."))
+        invalid_argument(format!("`{name}` must be now, the name of a snapshot, or a time such as 20261227T101500Z."))
     })?;
     if point != Point::Now {
         request.trail.subject(Subject::Snapshot, text);
@@ -35,6 +32,6 @@ pub fn point(request: &Request, name: &str, text: &str) -> Result<Point, S3Error
 pub fn check_key(name: &str, key: &str) -> Result<(), S3Error> {
     match key.len() <= MAX_KEY_LEN {
         true => Ok(()),
-        false => Err(invalid(format!("`{name}` must not be longer than {MAX_KEY_LEN} bytes."))),
+        false => Err(invalid_argument(format!("`{name}` must not be longer than {MAX_KEY_LEN} bytes."))),
     }
 }

@@ -1,19 +1,5 @@
 //! The history API under `/_cairn/history/BUCKET`: snapshots, the history window, restores and forks. It is JSON,
 //! signed like the admin API, and authorized against the bucket (`gate/history`).
-//!
-//! A POINT is `now`, the name of a snapshot, or a time such as `20261227T101500Z`.
-//!
-//! | Route below the bucket | Request | Module |
-//! | --- | --- | --- |
-//! | `GET` | | `overview` |
-//! | `PUT window` | `{"window_ms"}` | `overview` |
-//! | `PUT`, `DELETE schedules/NAME` | `{"every_ms", "keep"}` | `overview` |
-//! | `POST snapshots`, `DELETE snapshots/NAME` | `{"name", "at"}` | `snapshots` |
-//! | `GET diff` | `?from=POINT&to=POINT&prefix=&after=&limit=` | `diff` |
-//! | `POST restore` | `{"to", "prefix", "dry_run", "no_undo", "cursor"}` | `restore` |
-//! | `POST`, `DELETE fork` | `{"name", "at"}` | `fork` |
-//! | `POST purge` | `{"key"}` | `purge` |
-//!
 //! A restore, a fork and a purge each do about a second of work per request, and the client repeats the request.
 
 mod diff;
@@ -32,7 +18,7 @@ use cairn_gateway_protocol::error::Code;
 use futures::future::BoxFuture;
 use http::Method;
 
-use crate::api::json_response;
+use crate::response::json_response;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route<'a> {
@@ -97,20 +83,21 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
     request.trail.place(&request.bucket, "");
     check_available(gateway, &request.caller)?;
     let route = Route::of(&request.method, &path).filter(|_| !request.bucket.is_empty());
-    let response = match route.ok_or(Code::MethodNotAllowed)? {
-        Route::Overview => Box::pin(overview::get(gateway, request)).await,
-        Route::CreateSnapshot => Box::pin(snapshots::create(gateway, request)).await,
-        Route::DeleteSnapshot(name) => Box::pin(snapshots::delete(gateway, request, name)).await,
-        Route::PutWindow => Box::pin(overview::put_window(gateway, request)).await,
-        Route::PutSchedule(name) => Box::pin(overview::put_schedule(gateway, request, name)).await,
-        Route::DeleteSchedule(name) => Box::pin(overview::delete_schedule(gateway, request, name)).await,
-        Route::Diff => Box::pin(diff::get(gateway, request)).await,
-        Route::Restore => Box::pin(restore::step(gateway, request)).await,
-        Route::Fork => Box::pin(fork::step(gateway, request)).await,
-        Route::AbortFork => Box::pin(fork::abort(gateway, request)).await,
-        Route::Purge => Box::pin(purge::step(gateway, request)).await,
-    };
-    response.map(json_response)
+    match route.ok_or(Code::MethodNotAllowed)? {
+        Route::Overview => Box::pin(overview::get(gateway, request)).await.map(json_response),
+        Route::CreateSnapshot => Box::pin(snapshots::create(gateway, request)).await.map(json_response),
+        Route::DeleteSnapshot(name) => Box::pin(snapshots::delete(gateway, request, name)).await.map(json_response),
+        Route::PutWindow => Box::pin(overview::put_window(gateway, request)).await.map(json_response),
+        Route::PutSchedule(name) => Box::pin(overview::put_schedule(gateway, request, name)).await.map(json_response),
+        Route::DeleteSchedule(name) => {
+            Box::pin(overview::delete_schedule(gateway, request, name)).await.map(json_response)
+        }
+        Route::Diff => Box::pin(diff::get(gateway, request)).await.map(json_response),
+        Route::Restore => Box::pin(restore::step(gateway, request)).await.map(json_response),
+        Route::Fork => Box::pin(fork::step(gateway, request)).await.map(json_response),
+        Route::AbortFork => Box::pin(fork::abort(gateway, request)).await.map(json_response),
+        Route::Purge => Box::pin(purge::step(gateway, request)).await.map(json_response),
+    }
 }
 
 #[cfg(test)]

@@ -1,27 +1,25 @@
-//! Returns the keys under a prefix to a snapshot or a past time. A step returns `{"changes": [{"key", "action",
-//! "size"}], "failures": [{"key", "code", "message"}], "undo", "cursor"}`, and the client repeats its request with
-//! `cursor` until that is null.
+//! Returns the keys under a prefix to a snapshot or a past time. The client repeats its request with the
+//! returned cursor until that is null.
 //!
 //! Each page is a diff against the bucket as it is, so repeating a step or a whole restore is harmless. The source is
 //! pinned with a snapshot, because the window or a schedule could otherwise drop it halfway.
 
+use cairn_gateway_admin_types::call::encode;
+use cairn_gateway_admin_types::history::{self as shown, Failure, Restore as Options, RestoreStep, Restored};
 use cairn_gateway_core::audit::{Subject, Trail};
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::gate::history::{self, Action, Transfer};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::iso_8601;
-use cairn_storage_api::meta::Rejection;
 use cairn_storage_api::meta::history::{Difference, Point, SnapshotKind};
 use cairn_storage_base::types::now_ms;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::diff::{self, PAGE_LEN, Page};
-use super::input::{self, invalid};
 use super::step::{Deadline, MAX_TRIES, failure, rejected};
-use super::{overview, snapshots};
+use super::{input, overview, snapshots};
 
 /// How long an undo snapshot lasts, unless the bucket's window is longer: 24 hours.
 const MIN_UNDO_LIFETIME_MS: u64 = 24 * 60 * 60 * 1000;
@@ -32,19 +30,6 @@ const MAX_UNDOS_PER_SECOND: u32 = 100;
 const MAX_RESPONSE_LEN: usize = 1 << 20;
 /// The approximate size of an entry in the response without its key, in bytes.
 const ENTRY_LEN: usize = 64;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Options {
-    to: String,
-    #[serde(default)]
-    prefix: String,
-    #[serde(default)]
-    dry_run: bool,
-    #[serde(default)]
-    no_undo: bool,
-    cursor: Option<String>,
-}
 
 /// The progress of a restore. It is sealed for the client, because the last step deletes the snapshot that it names.
 #[derive(Default, Serialize, Deserialize)]
@@ -62,12 +47,12 @@ struct Restore<'a> {
     options: &'a Options,
     to: Point,
     cursor: Cursor,
-    changes: Vec<Value>,
-    failures: Vec<Value>,
+    changes: Vec<Restored>,
+    failures: Vec<Failure>,
     response_len: usize,
 }
 
-pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Error> {
+pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep, S3Error> {
     // Authorization needs the prefix, which is in the body.
     let form = r#"{"to", "prefix", "dry_run", "no_undo", "cursor"}"#;
     let options: Options = input::body(gateway, &mut request, form).await?;
@@ -79,13 +64,14 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Er
 
     // A cursor is valid only for the same request of the same caller.
     let Options { prefix, dry_run, no_undo, .. } = &options;
-    let request_id = json!([entry.id.to_string(), request.caller.id.to_string(), options.to, prefix, dry_run, no_undo]);
+    let request_id =
+        encode(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
     let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}"));
     let cursor = match &options.cursor {
         None => Cursor::default(),
         Some(sealed) => {
             let opened = keyring.open_text(&purpose, sealed).ok().and_then(|plain| postcard::from_bytes(&plain).ok());
-            opened.ok_or_else(|| invalid("The cursor is not from this restore. Start again without it."))?
+            opened.ok_or_else(|| invalid_argument("The cursor is not from this restore. Start again without it."))?
         }
     };
 
@@ -121,7 +107,7 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Er
         keyring.seal_text(&purpose, &plain).map_err(|_| Code::InternalError)
     };
     let next = (!is_done).then(sealed).transpose()?;
-    Ok(json!({ "changes": changes, "failures": failures, "undo": cursor.undo, "cursor": next }))
+    Ok(RestoreStep { changes, failures, undo: cursor.undo, cursor: next })
 }
 
 impl Restore<'_> {
@@ -227,7 +213,7 @@ impl Restore<'_> {
         if !self.options.dry_run {
             let copied = Box::pin(transfer.send(&self.source())).await?;
             for (result, copied) in results.iter_mut().filter(|result| result.is_ok()).zip(copied) {
-                *result = copied.map(drop).map_err(|rejection: Rejection| rejected("Copy", rejection));
+                *result = copied.map(drop).map_err(rejected);
             }
         }
         Ok(results)
@@ -241,9 +227,9 @@ impl Restore<'_> {
         self.response_len += key.len() + ENTRY_LEN;
         match result {
             Ok(()) => {
-                let action = if to.is_some() { "restore" } else { "delete" };
+                let action = if to.is_some() { shown::Action::Restore } else { shown::Action::Delete };
                 let size = to.as_ref().or(from.as_ref()).map_or(0, |record| record.size);
-                self.changes.push(json!({ "key": key, "action": action, "size": size }));
+                self.changes.push(Restored { key: key.clone(), action, size });
             }
             Err(error) => {
                 self.response_len += error.message().len();

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use cairn_gateway_admin_types::history::Failure;
 use cairn_gateway_core::gate::{Access, history};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
-use cairn_storage_api::meta::history::HistoryCommand;
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_storage_api::meta::{Rejection, TypedCommand};
 use cairn_storage_base::types::BucketId;
-use serde_json::{Value, json};
 
 /// How long a step keeps starting new work.
 const STEP_TIME: Duration = Duration::from_secs(1);
@@ -29,26 +28,27 @@ impl Deadline {
 }
 
 /// Sends a history command for the bucket of `access`.
-pub async fn send(
+pub async fn send<C: TypedCommand>(
     access: &Access,
-    command: impl Fn(BucketId) -> HistoryCommand,
-) -> Result<Result<Outcome, Rejection>, S3Error> {
-    Ok(Box::pin(access.command(|bucket| Command::History(Box::new(command(bucket))))).await?.1)
+    command: impl Fn(BucketId) -> C,
+) -> Result<Result<C::Response, Rejection>, S3Error> {
+    Ok(Box::pin(access.submit(command)).await?.1)
 }
 
-/// Returns the error for a rejection that any history command may get. `command` names the command in the log.
-pub fn rejected(command: &'static str, rejection: Rejection) -> S3Error {
+/// Returns the error for a rejection that any history command may get.
+#[track_caller]
+pub fn rejected(rejection: Rejection) -> S3Error {
     match rejection {
         Rejection::History(error) => history::error(error),
         Rejection::QuotaExceeded => Code::QuotaExceeded.into(),
         Rejection::Locked => S3Error::with(Code::AccessDenied, "Access Denied: Object Lock protects the version."),
         Rejection::SourceChanged => S3Error::with(Code::OperationAborted, "The key kept changing. Try again."),
         Rejection::Damaged => S3Error::with(Code::ServiceUnavailable, "Metadata is damaged; see `cairn status`."),
-        _ => unexpected(command),
+        _ => unexpected_rejection(rejection),
     }
 }
 
 /// Renders a key that a restore or a fork could not copy.
-pub fn failure(key: &str, error: &S3Error) -> Value {
-    json!({ "key": key, "code": error.code.as_str(), "message": error.message() })
+pub fn failure(key: &str, error: &S3Error) -> Failure {
+    Failure { key: key.to_owned(), code: error.code.as_str().to_owned(), message: error.message().to_owned() }
 }

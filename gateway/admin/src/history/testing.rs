@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_core::identity::{Caller, Identity, Rights};
 use cairn_gateway_core::request::{Request, Unread};
 use cairn_gateway_policy::{Kind, Policy};
@@ -13,7 +14,7 @@ use cairn_storage_api::meta::RootCommand;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
-use crate::new_user::{NewUser, new_user};
+use crate::new_user::new_user;
 
 pub const BUCKET: &str = "arn:aws:s3:::bucket";
 pub const OBJECTS: &str = "arn:aws:s3:::bucket/*";
@@ -34,7 +35,7 @@ impl World {
         let user = new_user(NewUser { name: name.to_owned(), display_name: None }).unwrap();
         let added = self.cluster.gateway.root_command(test_pass(), RootCommand::AddUser { user: user.clone() });
         added.await.unwrap().unwrap();
-        self.cluster.gateway.forget_users().await;
+        self.cluster.gateway.refresh_users().await;
         with_policy(&Identity::from(&user), statements)
     }
 

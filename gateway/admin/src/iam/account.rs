@@ -13,15 +13,15 @@ use super::input::CallInput;
 const USERS_QUOTA: u64 = 100_000;
 
 /// Handles `GetAccountSummary`: writes the entity counts and their quotas.
-pub(super) fn summary(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let table = ask.table;
+pub(super) fn summary(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let table = input.table;
     document.open("SummaryMap");
     for (key, value) in [
         ("Users", table.users.iter().filter(|user| !user.root).count() as u64),
         ("Groups", table.groups.len() as u64),
         ("Roles", table.roles.len() as u64),
         ("Policies", table.policies.len() as u64),
-        ("Providers", super::providers::names(ask).len() as u64),
+        ("Providers", super::input::provider_names(input).len() as u64),
         ("UsersQuota", USERS_QUOTA),
         ("GroupsQuota", MAX_GROUPS),
         ("PoliciesQuota", MAX_POLICIES),

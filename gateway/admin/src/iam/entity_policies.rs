@@ -6,9 +6,8 @@ use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::Holder;
 use cairn_storage_api::meta::record::Entity;
 
-use super::input::{CallInput, no_such, no_such_policy};
-use super::table::ActionTarget;
-use super::{policies, show};
+use super::input::{ActionTarget, CallInput, no_such, no_such_policy};
+use super::{lookup, policies, show};
 use crate::identities::{built_in, checked};
 
 /// A user, IAM group or role, with its attached and inline policies.
@@ -21,9 +20,9 @@ struct PolicyHolder<'a> {
     inline: &'a [(String, String)],
 }
 
-fn held<'a>(ask: &CallInput<'a>) -> Result<PolicyHolder<'a>, S3Error> {
-    if ask.about == ActionTarget::Group {
-        let group = ask.group()?;
+fn held<'a>(input: &CallInput<'a>) -> Result<PolicyHolder<'a>, S3Error> {
+    if input.target == ActionTarget::Group {
+        let group = input.group()?;
         return Ok(PolicyHolder {
             holder: Holder::Group(group.name.clone()),
             element: "GroupName",
@@ -32,8 +31,8 @@ fn held<'a>(ask: &CallInput<'a>) -> Result<PolicyHolder<'a>, S3Error> {
             inline: &group.inline,
         });
     }
-    if ask.about == ActionTarget::Role {
-        let role = ask.role()?;
+    if input.target == ActionTarget::Role {
+        let role = input.role()?;
         return Ok(PolicyHolder {
             holder: Holder::Role(role.name.clone()),
             element: "RoleName",
@@ -42,8 +41,8 @@ fn held<'a>(ask: &CallInput<'a>) -> Result<PolicyHolder<'a>, S3Error> {
             inline: &role.inline,
         });
     }
-    let user = ask.user()?;
-    let (attached, inline) = match ask.rights(user) {
+    let user = input.user()?;
+    let (attached, inline) = match input.rights(user) {
         Some(rights) => (&rights.policies[..], &rights.inline[..]),
         None => (&[][..], &[][..]),
     };
@@ -53,62 +52,67 @@ fn held<'a>(ask: &CallInput<'a>) -> Result<PolicyHolder<'a>, S3Error> {
 
 impl<'a> PolicyHolder<'a> {
     /// Returns the name and text of the inline policy that `PolicyName` names.
-    fn own(&self, ask: &CallInput<'a>) -> Result<(&'a str, &'a str), S3Error> {
-        let name = ask.name("PolicyName")?;
+    fn own(&self, input: &CallInput<'a>) -> Result<(&'a str, &'a str), S3Error> {
+        let name = input.name("PolicyName")?;
         let found = self.inline.iter().find(|(own, _)| own == name);
         found.map(|(name, text)| (name.as_str(), text.as_str())).ok_or_else(|| no_such("policy", name))
     }
 }
 
 /// Handles `AttachUserPolicy`, `AttachGroupPolicy` and `AttachRolePolicy`.
-pub(super) fn attach(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    Ok(attachment(ask, held(ask)?.holder, policies::named(ask)?.name, true))
+pub(super) fn attach(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    Ok(attachment(input, held(input)?.holder, lookup::named_policy(input)?.name, true))
 }
 
 /// Handles `DetachUserPolicy`, `DetachGroupPolicy` and `DetachRolePolicy`.
-pub(super) fn detach(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (held, (name, arn)) = (held(ask)?, ask.policy_arn()?);
-    match ask.arn(Entity::Policy, name) == arn && held.attached.iter().any(|attached| attached == name) {
-        true => Ok(attachment(ask, held.holder, name, false)),
+pub(super) fn detach(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let (held, (name, arn)) = (held(input)?, input.policy_arn()?);
+    match input.arn(Entity::Policy, name) == arn && held.attached.iter().any(|attached| attached == name) {
+        true => Ok(attachment(input, held.holder, name, false)),
         false => Err(no_such_policy(arn)),
     }
 }
 
-fn attachment(ask: &CallInput<'_>, holder: Holder, policy: &str, attached: bool) -> RootCommand {
-    RootCommand::Attach { holder, policy: policy.to_owned(), attached, builtin: built_in(ask.table, policy).is_some() }
+fn attachment(input: &CallInput<'_>, holder: Holder, policy: &str, attached: bool) -> RootCommand {
+    RootCommand::Attach {
+        holder,
+        policy: policy.to_owned(),
+        attached,
+        builtin: built_in(input.table, policy).is_some(),
+    }
 }
 
 /// Handles `ListAttachedUserPolicies`, `ListAttachedGroupPolicies` and `ListAttachedRolePolicies`.
-pub(super) fn list_attached(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let held = held(ask)?;
-    let names: Vec<_> = held.attached.iter().filter(|name| ask.is_at_prefix(Entity::Policy, name)).cloned().collect();
-    ask.page(document, "AttachedPolicies", &names, String::as_str, |document, name| {
-        document.text("PolicyName", name).text("PolicyArn", &ask.arn(Entity::Policy, name));
+pub(super) fn list_attached(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let held = held(input)?;
+    let names: Vec<_> = held.attached.iter().filter(|name| input.is_at_prefix(Entity::Policy, name)).cloned().collect();
+    input.page(document, "AttachedPolicies", &names, String::as_str, |document, name| {
+        document.text("PolicyName", name).text("PolicyArn", &input.arn(Entity::Policy, name));
     })?;
     Ok(None)
 }
 
 /// Handles `PutUserPolicy`, `PutGroupPolicy` and `PutRolePolicy`, which set an inline policy.
-pub(super) fn put(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (holder, name) = (held(ask)?.holder, checked(ask.name("PolicyName")?)?);
-    Ok(RootCommand::SetInline { holder, name, text: Some(policies::text(ask)?) })
+pub(super) fn put(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let (holder, name) = (held(input)?.holder, checked(input.name("PolicyName")?)?);
+    Ok(RootCommand::SetInline { holder, name, text: Some(policies::text(input)?) })
 }
 
 /// Handles `GetUserPolicy`, `GetGroupPolicy` and `GetRolePolicy`, which return an inline policy.
-pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let held = held(ask)?;
-    let (name, text) = held.own(ask)?;
+pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let held = held(input)?;
+    let (name, text) = held.own(input)?;
     document.text(held.element, held.name).text("PolicyName", name);
     show::text(document, "PolicyDocument", text);
     Ok(None)
 }
 
 /// Handles `ListUserPolicies`, `ListGroupPolicies` and `ListRolePolicies`, which list the inline policies.
-pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    ask.page(
+pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    input.page(
         document,
         "PolicyNames",
-        held(ask)?.inline,
+        held(input)?.inline,
         |(name, _)| name,
         |document, (name, _)| {
             document.content(name);
@@ -118,8 +122,8 @@ pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Optio
 }
 
 /// Handles `DeleteUserPolicy`, `DeleteGroupPolicy` and `DeleteRolePolicy`, which remove an inline policy.
-pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let held = held(ask)?;
-    let name = held.own(ask)?.0.to_owned();
+pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let held = held(input)?;
+    let name = held.own(input)?.0.to_owned();
     Ok(RootCommand::SetInline { holder: held.holder, name, text: None })
 }

@@ -3,7 +3,7 @@
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 
-use super::Api;
+use super::api::Api;
 
 /// Maps an S3 or admin API error code to its IAM and STS equivalent.
 pub(super) fn code(code: Code) -> Code {

@@ -1,14 +1,12 @@
-use std::sync::Arc;
-
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, payload_hash, presign, sign_headers, uri_encode};
 use cairn_gateway_server::middleware::Service;
-use cairn_gateway_server::options::{Hooks, Limits};
+use cairn_gateway_server::options::Hooks;
 use cairn_gateway_testing::{Cluster, test_pass};
-use cairn_storage_api::meta::record::UserRecord;
-use cairn_storage_base::types::{UserId, now_ms};
+use cairn_storage_api::meta::RootCommand;
+use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::BodyExt;
 
@@ -35,22 +33,8 @@ fn keys(access_key: &str, secret_key: &str) -> Keys {
 }
 
 async fn world() -> World {
-    let cluster = Cluster::new().await;
-    let user = UserRecord {
-        id: UserId::random(),
-        name: "root".into(),
-        display_name: "Root".into(),
-        access_key: "RK".into(),
-        secret_key: "RS".into(),
-        root: true,
-        created_ms: 0,
-    };
-    let gateway = &cluster.gateway;
-    gateway.root_command(test_pass(), RootCommand::SetRootUser { user }).await.unwrap().unwrap();
-    gateway.forget_users().await;
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
-    let service = Service::new(gateway.clone(), hooks);
+    let cluster = Cluster::new().await.with_root().await;
+    let service = Service::new(cluster.gateway.clone(), Hooks::default());
     World { service, cluster, ann: keys("AK", "SK"), root: keys("RK", "RS") }
 }
 
@@ -160,7 +144,7 @@ fn actions_are_supported_unimplemented_or_invalid() {
     assert_eq!(said("Action=CreateUser&Version=2010-05-08&Tags.member.1.Other=a"), Err(Code::NotImplemented));
     assert_eq!(said("Action=GetUser&Version=2010-05-08&UserName=a&UserName=b"), Err(Code::ValidationError));
     assert_eq!(said("Action=GetUser&Version=2010-05-08&UserName=%ff"), Err(Code::ValidationError));
-    assert!(ROWS.iter().all(|row| !UNIMPLEMENTED.contains(&row.name)));
+    assert!(ACTIONS.iter().all(|row| !UNIMPLEMENTED.contains(&row.name)));
 }
 
 #[tokio::test]
@@ -180,7 +164,7 @@ async fn a_caller_without_a_policy_can_read_only_its_own_identity() {
     world.ok("CreateUser", &[bea]).await;
     world.ok("PutUserPolicy", &[bea, ("PolicyName", "p"), ("PolicyDocument", &text)]).await;
     let elsewhere = world.new_key(&world.root, &[bea]).await;
-    for row in ROWS.iter().filter(|row| *row.api == IAM) {
+    for row in ACTIONS.iter().filter(|row| *row.api == IAM) {
         let parameters = [
             ("UserName", "ann"),
             ("GroupName", "g"),
@@ -191,7 +175,7 @@ async fn a_caller_without_a_policy_can_read_only_its_own_identity() {
             ("Url", "https://id.example.com"),
             ("OpenIDConnectProviderArn", "arn:aws:iam::000000000000:oidc-provider/id.example.com"),
         ];
-        let taken: Vec<_> = parameters.into_iter().filter(|(name, _)| row.takes.contains(name)).collect();
+        let taken: Vec<_> = parameters.into_iter().filter(|(name, _)| row.parameters.contains(name)).collect();
         for by in [&world.ann, &elsewhere] {
             assert_eq!(world.fail(by, row.name, &taken).await, code(403, "AccessDenied"), "{}", row.name);
         }
@@ -370,14 +354,8 @@ async fn a_narrowed_key_of_root_is_no_administrator_and_one_of_a_user_is_narrowe
         let user = table.users.iter().find(|user| user.name == name).unwrap().id;
         let (access_key, secret_key) = crate::new_user::new_keys();
         let key = cairn_storage_api::meta::record::AccessKey {
-            access_key: access_key.clone(),
-            secret_key: secret_key.clone(),
-            user,
-            description: String::new(),
-            created_ms: 0,
-            disabled: false,
-            expires_ms: None,
             policy: Some(narrowing),
+            ..cairn_storage_api::meta::record::AccessKey::new(user, access_key.clone(), secret_key.clone(), 0)
         };
         crate::identities::change(&world.cluster.gateway, test_pass(), RootCommand::AddKey { key }).await.unwrap();
         let by = (access_key, secret_key);
@@ -451,9 +429,9 @@ async fn concurrent_changes_are_detected_when_the_command_is_applied() {
     let table = crate::identities::table(gateway, test_pass()).await.unwrap();
     let decided = |action: &str, parameters: &[(&str, &str)]| {
         let Call { row, params } = find(&IAM, &form(action, IAM.version, parameters)).unwrap();
-        let ask =
-            CallInput { caller: &world.cluster.caller, params: &params, about: row.about, table: &table, oidc: None };
-        decide(row, &ask, &mut Document::within(row.response, IAM.namespace)).unwrap().unwrap().command
+        let input =
+            CallInput { caller: &world.cluster.caller, params: &params, target: row.target, table: &table, oidc: None };
+        decide(row, &input, &mut Document::within(row.response, IAM.namespace)).unwrap().unwrap().command
     };
     let does = async |command: RootCommand| crate::identities::change(gateway, test_pass(), command).await;
     let text = policy("Allow", "s3:*", "*");
@@ -532,26 +510,8 @@ async fn lists_come_in_pages() {
 fn a_revoked_key_is_rejected_even_if_it_is_cached() {
     use cairn_storage_api::meta::record::{AccessKey, UserRecord, UserRights};
     let id = cairn_storage_base::types::UserId([7; 16]);
-    let text = |text: &str| text.to_owned();
-    let user = UserRecord {
-        id,
-        name: text("ann"),
-        display_name: String::new(),
-        access_key: text("FIRST"),
-        secret_key: String::new(),
-        root: false,
-        created_ms: 0,
-    };
-    let key = |name: &str, disabled, expires_ms| AccessKey {
-        access_key: text(name),
-        secret_key: String::new(),
-        user: id,
-        description: String::new(),
-        created_ms: 0,
-        disabled,
-        expires_ms,
-        policy: None,
-    };
+    let user = UserRecord::new(id, "ann", "FIRST", "");
+    let key = |name: &str, disabled, expires_ms| AccessKey { disabled, expires_ms, ..AccessKey::new(id, name, "", 0) };
     let caller = cairn_gateway_core::identity::Identity::from(&user);
     let keys = vec![key("GOOD", false, None), key("OFF", true, None), key("PAST", false, Some(1))];
     let mut table = UserTable { users: vec![user], keys, ..UserTable::default() };
@@ -587,6 +547,6 @@ async fn a_policy_that_was_stored_before_its_name_was_built_in_keeps_its_meaning
 fn the_documentation_names_every_action_that_is_there() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/access.md")).unwrap();
     let words: Vec<_> = page.split(|letter: char| !letter.is_alphabetic()).collect();
-    let missing: Vec<_> = ROWS.iter().filter(|row| !words.contains(&row.name)).collect();
+    let missing: Vec<_> = ACTIONS.iter().filter(|row| !words.contains(&row.name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

@@ -1,5 +1,7 @@
 //! The input of an IAM handler, with helpers for parameters, lookups and pagination.
 
+use std::collections::BTreeSet;
+
 use cairn_gateway_core::identity::{ACCOUNT, Identity, Library, arn, built_in_arn};
 use cairn_gateway_federation::oidc::Oidc;
 use cairn_gateway_policy::builtin;
@@ -8,12 +10,10 @@ use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{
-    Details, Entity, Group, MAX_IDENTITY_NAME_LEN, MAX_PATH_LEN, Role, UserRecord, UserRights,
+    Details, Entity, Group, MAX_IDENTITY_NAME_LEN, MAX_PATH_LEN, MAX_PROVIDER_TEXT_LEN, Role, UserRecord, UserRights,
 };
 use cairn_storage_base::types::now_ms;
 
-use super::providers;
-use super::table::ActionTarget;
 use crate::form::{invalid, members};
 use crate::identities::{built_in, checked_path};
 
@@ -26,7 +26,7 @@ const MAX_ITEMS: usize = 1_000;
 pub(super) struct CallInput<'a> {
     pub caller: &'a Identity,
     pub params: &'a Params,
-    pub about: ActionTarget,
+    pub target: ActionTarget,
     pub table: &'a UserTable,
     pub oidc: Option<&'a Oidc>,
 }
@@ -36,7 +36,7 @@ impl<'a> CallInput<'a> {
     /// request spells the name. For a listing it is the ARN of the requested path.
     pub fn resource(&self) -> Result<String, S3Error> {
         let of = |entity, name| self.arn(entity, self.known_name(entity, name).unwrap_or(name));
-        Ok(match self.about {
+        Ok(match self.target {
             ActionTarget::Caller | ActionTarget::Account => "*".to_owned(),
             ActionTarget::User if self.optional("UserName").is_none() => self.caller.arn().to_owned(),
             ActionTarget::User => of(Entity::User, self.name("UserName")?),
@@ -44,8 +44,8 @@ impl<'a> CallInput<'a> {
             ActionTarget::Group => of(Entity::Group, self.name("GroupName")?),
             ActionTarget::Role => of(Entity::Role, self.name("RoleName")?),
             ActionTarget::Policy => self.policy_arn()?.1.to_owned(),
-            ActionTarget::Provider => of(Entity::Provider, providers::name_in_arn(self)?),
-            ActionTarget::New(Entity::Provider) => of(Entity::Provider, providers::name_in_url(self)?),
+            ActionTarget::Provider => of(Entity::Provider, provider_in_arn(self)?),
+            ActionTarget::New(Entity::Provider) => of(Entity::Provider, provider_in_url(self)?),
             ActionTarget::New(entity) => arn(entity, &self.path()?, self.name(name_parameter(entity))?),
             ActionTarget::All(entity) => arn(entity, self.prefix()?, ""),
         })
@@ -58,7 +58,7 @@ impl<'a> CallInput<'a> {
             Entity::User => &self.user_of_name(name).ok()?.name,
             Entity::Group => &find(table.groups.iter(), |group| &group.name, name)?.name,
             Entity::Role => &find(table.roles.iter(), |role| &role.name, name)?.name,
-            Entity::Provider => return providers::names(self).into_iter().find(|known| *known == name),
+            Entity::Provider => return provider_names(self).into_iter().find(|known| *known == name),
             Entity::Policy => match find(builtin::ALL.iter(), |policy| policy.0, name) {
                 Some(policy) => return Some(policy.0),
                 None => &find(table.policies.iter(), |policy| &policy.name, name)?.name,
@@ -302,4 +302,54 @@ pub(crate) fn current_identity(table: &UserTable, caller: &Identity, access_key:
 
 fn check_len(name: &str) -> Result<&str, S3Error> {
     if name.len() <= MAX_IDENTITY_NAME_LEN { Ok(name) } else { Err(invalid("A name can have at most 128 characters.")) }
+}
+
+/// The target of an action, which determines the ARN that it is authorized against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ActionTarget {
+    /// The action concerns only the caller, so the IAM dispatcher checks no policy for it.
+    Caller,
+    /// The action targets the user named by the request's `UserName` parameter, or the caller if that is absent.
+    User,
+    /// The action targets the user named by the request's `PolicySourceArn` parameter.
+    Source,
+    /// The action targets the IAM group named by the request's `GroupName` parameter.
+    Group,
+    /// The action targets the role named by the request's `RoleName` parameter.
+    Role,
+    /// The action targets the policy named by the request's `PolicyArn` parameter.
+    Policy,
+    /// The action targets the identity provider named by the request's `OpenIDConnectProviderArn` parameter.
+    Provider,
+    /// The action creates an entity of this kind under the request's `Path` parameter.
+    New(Entity),
+    /// The action targets all entities of this kind under the request's `PathPrefix` parameter.
+    All(Entity),
+    /// The action targets no specific resource, so it is authorized against `*`.
+    Account,
+}
+
+/// Returns the names of all providers.
+pub(super) fn provider_names<'a>(input: &CallInput<'a>) -> BTreeSet<&'a str> {
+    input.table.providers.iter().map(|provider| provider.name.as_str()).chain(input.oidc.map(Oidc::name)).collect()
+}
+
+pub(super) fn provider_in_arn<'a>(input: &CallInput<'a>) -> Result<&'a str, S3Error> {
+    let name = input.text("OpenIDConnectProviderArn")?.strip_prefix(&arn(Entity::Provider, "/", ""));
+    name.filter(|name| name.len() <= MAX_PROVIDER_TEXT_LEN)
+        .ok_or_else(|| invalid("OpenIDConnectProviderArn is not a valid provider ARN."))
+}
+
+/// Returns the provider name in `Url`. User info, queries, escapes and dot segments are rejected, so that policies see
+/// the same host and path that are fetched.
+pub(super) fn provider_in_url<'a>(input: &CallInput<'a>) -> Result<&'a str, S3Error> {
+    let url = input.text("Url")?;
+    let is_plain = |name: &&str| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
+            && !name.starts_with('/')
+            && !name.split('/').any(|segment| matches!(segment, "." | ".."))
+    };
+    let is_url = url.len() <= MAX_PROVIDER_TEXT_LEN && reqwest::Url::parse(url).is_ok();
+    let problem = "Url must consist of https://, a host and an optional path, and have at most 255 characters.";
+    url.strip_prefix("https://").filter(is_plain).filter(|_| is_url).ok_or_else(|| invalid(problem))
 }

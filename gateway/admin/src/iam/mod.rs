@@ -7,6 +7,8 @@
 //! Source: IAM API Reference; Security Token Service API Reference.
 
 mod account;
+mod api;
+mod change;
 mod details;
 mod effects;
 mod entity_policies;
@@ -14,6 +16,7 @@ mod error;
 mod groups;
 mod input;
 mod keys;
+mod lookup;
 mod policies;
 mod providers;
 mod roles;
@@ -30,39 +33,25 @@ use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Identity, Signer};
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, not_implemented};
 use cairn_gateway_protocol::operation::parse_query;
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::commands::Created;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::{Command, Outcome, RootCommand};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
+pub use self::api::{Api, IAM, STS};
+use self::change::Change;
 pub(crate) use self::effects::{AdminCall, Effect};
 pub use self::error::error;
-use self::input::CallInput;
+use self::input::{ActionTarget, CallInput};
 pub(crate) use self::input::{current_identity, identity};
-use self::table::{ActionTarget, Handle, ROWS, Row, UNIMPLEMENTED};
+use self::table::{ACTIONS, Action, Handle, UNIMPLEMENTED};
 use crate::sts::{self, resolve_signer};
-
-/// One of the services that speak the query protocol.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Api {
-    /// The service's name in logs and metrics.
-    pub name: &'static str,
-    /// The service's name in signature scopes and policy actions.
-    pub service: &'static str,
-    version: &'static str,
-    namespace: &'static str,
-}
-
-pub static IAM: Api =
-    Api { name: "Iam", service: "iam", version: "2010-05-08", namespace: "https://iam.amazonaws.com/doc/2010-05-08/" };
-
-pub static STS: Api =
-    Api { name: "Sts", service: "sts", version: "2011-06-15", namespace: "https://sts.amazonaws.com/doc/2011-06-15/" };
 
 /// The maximum number of copies of the user table (all users and their permissions) that requests hold in memory
 /// concurrently. Each may take about 40 MiB.
@@ -90,7 +79,7 @@ static TABLE_PERMITS: Semaphore = Semaphore::const_new(TABLES);
 /// A requested action with its parameters.
 #[derive(Debug)]
 pub struct Call {
-    row: &'static Row,
+    row: &'static Action,
     params: Params,
 }
 
@@ -101,37 +90,11 @@ impl Call {
     }
 }
 
-/// The change that a handler requests: the command for the root group, and how to write the response once it is
-/// applied.
-struct Change {
-    command: RootCommand,
-    show: Option<WriteCreated>,
-}
-
-/// Writes the XML that describes a new entity, given the values that the root group assigned: the creation time and the
-/// policy version.
-type WriteCreated = Box<dyn FnOnce(&mut Document, u64, u32) + Send>;
-
-impl Change {
-    /// Returns a change whose created entity is written in the XML element `element`.
-    fn creating(
-        command: RootCommand,
-        element: &'static str,
-        show: impl FnOnce(&mut Document, u64, u32) + Send + 'static,
-    ) -> Self {
-        let show = move |document: &mut Document, at_ms, version| {
-            show(document.open(element), at_ms, version);
-            document.close();
-        };
-        Self { command, show: Some(Box::new(show)) }
-    }
-}
-
 /// Returns whether a form requests an action that needs no signature, because it carries its own credentials.
 pub fn allows_unsigned(form: &str) -> bool {
-    let is_one = |row: &Row| matches!(row.handle, Handle::Grants(grant) if grant.allows_unsigned());
+    let is_one = |row: &Action| matches!(row.handle, Handle::Grants(grant) if grant.allows_unsigned());
     let params = parse_query(form).unwrap_or_default();
-    ROWS.iter().filter(|row| is_one(row)).any(|row| params.get("Action") == Some(row.name))
+    ACTIONS.iter().filter(|row| is_one(row)).any(|row| params.get("Action") == Some(row.name))
 }
 
 /// Parses a form and finds the requested action.
@@ -153,7 +116,7 @@ pub fn find(api: &'static Api, form: &str) -> Result<Call, S3Error> {
         // An empty name would otherwise count as absent, and select the caller.
         return Err(S3Error::with(Code::ValidationError, "The parameter UserName is empty."));
     }
-    let Some(row) = ROWS.iter().find(|row| row.api == api && row.name == action && version == api.version) else {
+    let Some(row) = ACTIONS.iter().find(|row| row.api == api && row.name == action && version == api.version) else {
         if version == api.version && UNIMPLEMENTED.contains(&action) {
             return Err(not_implemented(action));
         }
@@ -163,8 +126,8 @@ pub fn find(api: &'static Api, form: &str) -> Result<Call, S3Error> {
     };
     // Reject unsupported parameters: an ignored permissions boundary would appear to be enforced.
     let takes = |name: &str| match name.split_once(".member.") {
-        None if LISTS.contains(&name) => row.takes.contains(&name) && params.get(name) == Some(""),
-        None => ["Action", "Version"].contains(&name) || row.takes.contains(&name),
+        None if LISTS.contains(&name) => row.parameters.contains(&name) && params.get(name) == Some(""),
+        None => ["Action", "Version"].contains(&name) || row.parameters.contains(&name),
         Some((list, member)) => {
             let fields: &[&str] = match list {
                 "Tags" => &[".Key", ".Value"],
@@ -176,7 +139,7 @@ pub fn find(api: &'static Api, form: &str) -> Result<Call, S3Error> {
             // The members of a list within a member are numbered, too.
             let inner = field.trim_end_matches(|digit: char| digit.is_ascii_digit());
             let field = if inner.ends_with(".member.") { inner } else { field };
-            LISTS.contains(&list) && row.takes.contains(&list) && fields.contains(&field)
+            LISTS.contains(&list) && row.parameters.contains(&list) && fields.contains(&field)
         }
     };
     let unsupported = names.into_iter().find(|name| !takes(name));
@@ -200,52 +163,52 @@ pub fn respond<'a>(
 async fn respond_unboxed(gateway: &Gateway, call: &Call, request: &Request, signer: Option<&Signer>) -> Reply {
     let row = call.row;
     request.trail.iam_parameters(&call.params);
-    if row.about == ActionTarget::User && call.params.get("UserName").is_none() {
+    if row.target == ActionTarget::User && call.params.get("UserName").is_none() {
         request.trail.subject(Subject::User, &request.caller.name);
     }
     let mut document = Document::within(row.response, row.api.namespace);
     let nobody = UserTable::default();
     let oidc = gateway.settings().oidc.as_ref();
-    let ask = CallInput { caller: &request.caller, params: &call.params, about: row.about, table: &nobody, oidc };
+    let input = CallInput { caller: &request.caller, params: &call.params, target: row.target, table: &nobody, oidc };
     if let Handle::Grants(grant) = row.handle {
         sts::respond(gateway, grant, &call.params, (request, signer), document.open(row.result)).await?;
         document.close();
-    } else if row.about == ActionTarget::Caller {
-        decide(row, &ask, &mut document)?;
+    } else if row.target == ActionTarget::Caller {
+        decide(row, &input, &mut document)?;
     } else {
         let signer = signer.ok_or(Code::MissingAuthenticationToken)?;
         let action = format!("{}:{}", row.api.service, row.name);
-        let pass = gate::admit_to_table(gateway, request, &action, &ask.resource()?)?;
+        let pass = gate::admit_to_table(gateway, request, &action, &input.resource()?)?;
         let (change, judged) = {
-            let _room = table_permit().await?;
+            let _permit = table_permit().await?;
             let table = crate::identities::table(gateway, pass).await?;
             // Authorize with the current permissions, not the cached ones, because the effect may be permanent.
             let now = match signer.token {
                 None => current_identity(&table, &request.caller, &signer.access_key).ok_or(Code::AccessDenied)?,
                 Some(_) => {
-                    gateway.forget_users().await;
+                    gateway.refresh_users().await;
                     Identity::clone(&resolve_signer(signer, gateway).await?.caller)
                 }
             };
-            let ask = CallInput { caller: &now, table: &table, ..ask };
-            let facts = details::facts(&ask)?;
-            gate::admit_to_identities(gateway, request, &now, (&action, &ask.resource()?), &facts)?;
-            if let Some((action, resource)) = details::additional_permission(&ask, &action)? {
+            let input = CallInput { caller: &now, table: &table, ..input };
+            let facts = details::facts(&input)?;
+            gate::admit_to_identities(gateway, request, &now, (&action, &input.resource()?), &facts)?;
+            if let Some((action, resource)) = details::additional_permission(&input, &action)? {
                 gate::admit_to_identities(gateway, request, &now, (&action, &resource), &facts)?;
             }
-            let change = decide(row, &ask, &mut document)?;
+            let change = decide(row, &input, &mut document)?;
             if let Some(change) = &change {
                 request.trail.command(&table, &change.command);
             }
-            (change, details::authorized_entity(&ask))
+            (change, details::authorized_entity(&input))
         };
         if let Some(Change { command, show }) = change {
             let outcome =
                 crate::identities::apply_as(gateway, pass, command, |command| Command::Iam { judged, command }).await;
-            gateway.forget_users().await;
+            gateway.refresh_users().await;
             let outcome = outcome?;
             if let Some(show) = show {
-                let Outcome::Created { at_ms, version } = outcome else { return Err(unexpected(row.name)) };
+                let Created { at_ms, version } = outcome.try_into()?;
                 show(document.open(row.result), at_ms, version);
                 document.close();
             }
@@ -261,27 +224,23 @@ async fn respond_unboxed(gateway: &Gateway, call: &Call, request: &Request, sign
 /// # Errors
 /// `SlowDown` if no permit becomes available in time.
 pub(crate) async fn table_permit() -> Result<SemaphorePermit<'static>, S3Error> {
-    let room = timeout(TABLE_PERMIT_TIMEOUT, TABLE_PERMITS.acquire()).await.ok().and_then(Result::ok);
-    room.ok_or_else(|| Code::SlowDown.into())
+    let permit = timeout(TABLE_PERMIT_TIMEOUT, TABLE_PERMITS.acquire()).await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| Code::SlowDown.into())
 }
 
 /// Runs the handler, which writes its response and returns the change to apply, if any.
-fn decide(row: &Row, ask: &CallInput<'_>, document: &mut Document) -> Result<Option<Change>, S3Error> {
+fn decide(row: &Action, input: &CallInput<'_>, document: &mut Document) -> Result<Option<Change>, S3Error> {
     match row.handle {
         Handle::Shows(show) => {
             document.open(row.result);
-            let command = show(ask, document)?;
+            let command = show(input, document)?;
             document.close();
             Ok(command.map(|command| Change { command, show: None }))
         }
-        Handle::Does(change) => Ok(Some(Change { command: change(ask)?, show: None })),
-        Handle::Makes(make) => make(ask).map(Some),
+        Handle::Does(change) => Ok(Some(Change { command: change(input)?, show: None })),
+        Handle::Makes(make) => make(input).map(Some),
         Handle::Grants(_) => Ok(None),
     }
-}
-
-fn not_implemented(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {what}"))
 }
 
 #[cfg(test)]

@@ -10,21 +10,22 @@ use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{Details, Entity};
 
-use super::input::{CallInput, name_parameter, no_such_policy};
+use super::change::Change;
+use super::input::{CallInput, name_parameter};
 use super::show::{self, Managed};
-use super::{Change, details};
-use crate::identities::{all_built_in, checked, validate_policy};
+use super::{details, lookup};
+use crate::identities::{checked, validate_policy};
 
 /// Returns the validated `PolicyDocument` parameter.
-pub(super) fn text(ask: &CallInput<'_>) -> Result<String, S3Error> {
-    validate_policy(ask.text("PolicyDocument")?.as_bytes(), Kind::Identity)
+pub(super) fn text(input: &CallInput<'_>) -> Result<String, S3Error> {
+    validate_policy(input.text("PolicyDocument")?.as_bytes(), Kind::Identity)
 }
 
 /// Handles `CreatePolicy`.
-pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
-    let (name, description) = (checked(ask.name("PolicyName")?)?, details::description(ask)?.unwrap_or_default());
-    let new = NewEntity::Policy { name: name.clone(), text: text(ask)?, description: description.clone() };
-    let (command, details) = details::create(ask, new)?;
+pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
+    let (name, description) = (checked(input.name("PolicyName")?)?, details::description(input)?.unwrap_or_default());
+    let new = NewEntity::Policy { name: name.clone(), text: text(input)?, description: description.clone() };
+    let (command, details) = details::create(input, new)?;
     Ok(Change::creating(command, "Policy", move |document, created_ms, _| {
         let details = &Details { description, ..details };
         let policy = Managed { name: &name, text: "", created_ms, updated_ms: created_ms, details, is_built_in: false };
@@ -34,9 +35,9 @@ pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
 }
 
 /// Handles `GetPolicy`.
-pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let policy = named(ask)?;
-    let attached = attachments(ask.table).get(policy.name).copied().unwrap_or_default();
+pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let policy = lookup::named_policy(input)?;
+    let attached = attachments(input.table).get(policy.name).copied().unwrap_or_default();
     show::policy(document.open("Policy"), &policy, attached);
     show::tags(document, policy.details);
     document.close();
@@ -44,14 +45,14 @@ pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option
 }
 
 /// Handles `ListEntitiesForPolicy`. Users, IAM groups and roles are paginated together, as one list.
-pub(super) fn list_entities(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let (table, policy, is_used) = (ask.table, named(ask)?.name, is_for_permissions(ask)?);
-    let only = ask.one_of("EntityFilter", &["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"])?;
+pub(super) fn list_entities(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let (table, policy, is_used) = (input.table, lookup::named_policy(input)?.name, is_for_permissions(input)?);
+    let only = input.one_of("EntityFilter", &["User", "Role", "Group", "LocalManagedPolicy", "AWSManagedPolicy"])?;
     let has = |policies: &[String]| is_used && policies.iter().any(|name| name == policy);
     let ids: HashSet<_> = table.rights.iter().filter(|(_, rights)| has(&rights.policies)).map(|(id, _)| id).collect();
     let mut found = Vec::new();
     let mut add = |entity: Entity, name: &str, id: String| {
-        if only.is_none_or(|only| only.eq_ignore_ascii_case(entity.as_str())) && ask.is_at_prefix(entity, name) {
+        if only.is_none_or(|only| only.eq_ignore_ascii_case(entity.as_str())) && input.is_at_prefix(entity, name) {
             found.push((format!("{}/{name}", entity.as_str()), entity, name.to_owned(), id));
         }
     };
@@ -59,12 +60,12 @@ pub(super) fn list_entities(ask: &CallInput<'_>, document: &mut Document) -> Res
         add(Entity::User, &user.name, user.id.to_string());
     }
     for group in table.groups.iter().filter(|group| has(&group.policies)) {
-        add(Entity::Group, &group.name, show::group_id(group, ask.details(Entity::Group, &group.name)));
+        add(Entity::Group, &group.name, show::group_id(group, input.details(Entity::Group, &group.name)));
     }
     for role in table.roles.iter().filter(|role| has(&role.policies)) {
         add(Entity::Role, &role.name, role.id.to_string());
     }
-    let shown = ask.paged(document, &found, |(key, ..)| key)?;
+    let shown = input.paged(document, &found, |(key, ..)| key)?;
     for (kind, list, element) in [
         (Entity::User, "PolicyUsers", "UserId"),
         (Entity::Group, "PolicyGroups", "GroupId"),
@@ -80,73 +81,35 @@ pub(super) fn list_entities(ask: &CallInput<'_>, document: &mut Document) -> Res
 }
 
 /// Returns `false` if the request asks only for permissions boundaries, which Cairn does not have.
-fn is_for_permissions(ask: &CallInput<'_>) -> Result<bool, S3Error> {
-    Ok(ask.one_of("PolicyUsageFilter", &["PermissionsPolicy", "PermissionsBoundary"])? != Some("PermissionsBoundary"))
+fn is_for_permissions(input: &CallInput<'_>) -> Result<bool, S3Error> {
+    Ok(input.one_of("PolicyUsageFilter", &["PermissionsPolicy", "PermissionsBoundary"])? != Some("PermissionsBoundary"))
 }
 
 /// Handles `ListPolicies`.
-pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let attached = attachments(ask.table);
+pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let attached = attachments(input.table);
     let count = |policy: &Managed<'_>| attached.get(policy.name).copied().unwrap_or_default();
-    let scope = ask.one_of("Scope", &["All", "AWS", "Local"])?.unwrap_or("All");
-    let (only_attached, is_used) = (ask.flag("OnlyAttached")?, is_for_permissions(ask)?);
+    let scope = input.one_of("Scope", &["All", "AWS", "Local"])?.unwrap_or("All");
+    let (only_attached, is_used) = (input.flag("OnlyAttached")?, is_for_permissions(input)?);
     let is_wanted = |policy: &Managed<'_>| {
         let of_scope = scope == "All" || (scope == "AWS") == policy.is_built_in;
-        is_used && of_scope && ask.is_at_prefix(Entity::Policy, policy.name) && (!only_attached || count(policy) > 0)
+        is_used && of_scope && input.is_at_prefix(Entity::Policy, policy.name) && (!only_attached || count(policy) > 0)
     };
-    let policies: Vec<_> = all(ask.table).filter(is_wanted).collect();
+    let policies: Vec<_> = lookup::all_policies(input.table).filter(is_wanted).collect();
     let show = |document: &mut Document, policy: &Managed<'_>| show::policy(document, policy, count(policy));
-    ask.page(document, "Policies", &policies, |policy| policy.name, show)?;
+    input.page(document, "Policies", &policies, |policy| policy.name, show)?;
     Ok(None)
 }
 
 /// Handles `DeletePolicy`.
-pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let name = own(ask)?;
-    match ask.details(Entity::Policy, name).other_versions.is_empty() {
+pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let name = lookup::own_policy(input)?;
+    match input.details(Entity::Policy, name).other_versions.is_empty() {
         true => Ok(RootCommand::RemoveBarePolicy { name: name.to_owned() }),
         false => {
             Err(S3Error::with(Code::DeleteConflict, "Cannot delete a policy, must delete its other versions first."))
         }
     }
-}
-
-/// Returns the managed policy that the `PolicyArn` parameter names.
-pub(super) fn named<'a>(ask: &CallInput<'a>) -> Result<Managed<'a>, S3Error> {
-    let (name, arn) = ask.policy_arn()?;
-    all(ask.table)
-        .find(|policy| policy.name == name && ask.arn(Entity::Policy, name) == arn)
-        .ok_or_else(|| no_such_policy(arn))
-}
-
-/// Returns the name of the requested policy. Fails for a built-in policy, which cannot be modified.
-pub(super) fn own<'a>(ask: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let policy = named(ask)?;
-    match policy.is_built_in {
-        true => Err(S3Error::with(Code::UnmodifiableEntity, "The policy is built in and cannot be modified.")),
-        false => Ok(policy.name),
-    }
-}
-
-fn all(table: &UserTable) -> impl Iterator<Item = Managed<'_>> {
-    let details = move |name: &str| Details::among(&table.details, Entity::Policy, name);
-    let builtin = all_built_in(table).map(move |(name, text)| Managed {
-        name,
-        text,
-        created_ms: 0,
-        updated_ms: 0,
-        details: details(name),
-        is_built_in: true,
-    });
-    let own = table.policies.iter().map(move |policy| Managed {
-        name: &policy.name,
-        text: &policy.text,
-        created_ms: policy.created_ms,
-        updated_ms: policy.updated_ms,
-        details: details(&policy.name),
-        is_built_in: false,
-    });
-    builtin.chain(own)
 }
 
 /// Counts the attachments of each policy.

@@ -1,40 +1,37 @@
 //! OpenID Connect providers. The provider configured by the operator is listed too, but cannot be modified. This module
 //! never contacts a provider; STS fetches the provider's signing keys when it receives a token.
 
-use std::collections::BTreeSet;
-
-use cairn_gateway_core::identity::arn;
-use cairn_gateway_federation::oidc::Oidc;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::{Document, can_carry};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::record::{Entity, MAX_PROVIDER_TEXT_LEN, OidcProvider, ProviderChange};
 
-use super::input::{CallInput, no_such};
-use super::{Change, details, show};
+use super::change::Change;
+use super::input::{CallInput, provider_in_url, provider_names};
+use super::{details, lookup, show};
 use crate::form::invalid;
 
 /// The length of a certificate thumbprint, a SHA-1 hash in hexadecimal. As in AWS, only the length is checked.
 const THUMBPRINT_LEN: usize = 40;
 
 /// Handles `CreateOpenIDConnectProvider`.
-pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
-    let name = name_in_url(ask)?.to_owned();
-    let arn = ask.resource()?;
-    let client_ids = ask.members("ClientIDList.member.").into_iter().map(client_id).collect::<Result<_, _>>()?;
-    let provider = OidcProvider { name, client_ids, thumbprints: thumbprints(ask)?, created_ms: 0 };
-    let (command, details) = details::create(ask, NewEntity::Provider(provider))?;
+pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
+    let name = provider_in_url(input)?.to_owned();
+    let arn = input.resource()?;
+    let client_ids = input.members("ClientIDList.member.").into_iter().map(client_id).collect::<Result<_, _>>()?;
+    let provider = OidcProvider { name, client_ids, thumbprints: thumbprints(input)?, created_ms: 0 };
+    let (command, details) = details::create(input, NewEntity::Provider(provider))?;
     let show =
         move |document: &mut Document, _, _| show::tags(document.text("OpenIDConnectProviderArn", &arn), &details);
     Ok(Change { command, show: Some(Box::new(show)) })
 }
 
 /// Handles `GetOpenIDConnectProvider`.
-pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let (name, own) = (named(ask)?, own(ask).ok());
+pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let (name, own) = (lookup::named_provider(input)?, lookup::own_provider(input).ok());
     document.text("Url", name);
-    let client_ids = own.map(|own| &own.client_ids).or(ask.oidc.map(|oidc| &oidc.client_ids));
+    let client_ids = own.map(|own| &own.client_ids).or(input.oidc.map(|oidc| &oidc.client_ids));
     for (list, members) in [("ClientIDList", client_ids), ("ThumbprintList", own.map(|own| &own.thumbprints))] {
         document.open(list);
         for member in members.into_iter().flatten() {
@@ -43,83 +40,43 @@ pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option
         document.close();
     }
     if let Some(own) = own {
-        show::tags(document.time("CreateDate", own.created_ms), ask.details(Entity::Provider, name));
+        show::tags(document.time("CreateDate", own.created_ms), input.details(Entity::Provider, name));
     }
     Ok(None)
 }
 
 /// Handles `ListOpenIDConnectProviders`.
-pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
     document.open("OpenIDConnectProviderList");
-    for name in names(ask) {
-        document.open("member").text("Arn", &ask.arn(Entity::Provider, name)).close();
+    for name in provider_names(input) {
+        document.open("member").text("Arn", &input.arn(Entity::Provider, name)).close();
     }
     document.close();
     Ok(None)
 }
 
 /// Handles `DeleteOpenIDConnectProvider`.
-pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    Ok(RootCommand::RemoveProvider { name: own(ask)?.name.clone() })
+pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    Ok(RootCommand::RemoveProvider { name: lookup::own_provider(input)?.name.clone() })
 }
 
 /// Handles `AddClientIDToOpenIDConnectProvider`.
-pub(super) fn add_client_id(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    change(ask, ProviderChange::AddClientId(client_id(ask.text("ClientID")?)?))
+pub(super) fn add_client_id(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    change(input, ProviderChange::AddClientId(client_id(input.text("ClientID")?)?))
 }
 
 /// Handles `RemoveClientIDFromOpenIDConnectProvider`.
-pub(super) fn remove_client_id(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    change(ask, ProviderChange::RemoveClientId(client_id(ask.text("ClientID")?)?))
+pub(super) fn remove_client_id(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    change(input, ProviderChange::RemoveClientId(client_id(input.text("ClientID")?)?))
 }
 
 /// Handles `UpdateOpenIDConnectProviderThumbprint`.
-pub(super) fn set_thumbprints(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    change(ask, ProviderChange::Thumbprints(thumbprints(ask)?))
+pub(super) fn set_thumbprints(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    change(input, ProviderChange::Thumbprints(thumbprints(input)?))
 }
 
-fn change(ask: &CallInput<'_>, change: ProviderChange) -> Result<RootCommand, S3Error> {
-    Ok(RootCommand::ChangeProvider { name: own(ask)?.name.clone(), change })
-}
-
-/// Returns the names of all providers.
-pub(super) fn names<'a>(ask: &CallInput<'a>) -> BTreeSet<&'a str> {
-    ask.table.providers.iter().map(|provider| provider.name.as_str()).chain(ask.oidc.map(Oidc::name)).collect()
-}
-
-/// Returns the name of the requested provider, which must exist.
-pub(super) fn named<'a>(ask: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let name = name_in_arn(ask)?;
-    ask.known_name(Entity::Provider, name).ok_or_else(|| no_such("OpenID Connect provider", name))
-}
-
-/// Returns the requested provider. Fails for the provider that the operator configured, which cannot be modified.
-pub(super) fn own<'a>(ask: &CallInput<'a>) -> Result<&'a OidcProvider, S3Error> {
-    let name = named(ask)?;
-    let found = ask.table.providers.iter().find(|provider| provider.name == name);
-    found.ok_or_else(|| {
-        S3Error::with(Code::UnmodifiableEntity, "This provider is set by --oidc-issuer and cannot be modified.")
-    })
-}
-
-pub(super) fn name_in_arn<'a>(ask: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let name = ask.text("OpenIDConnectProviderArn")?.strip_prefix(&arn(Entity::Provider, "/", ""));
-    name.filter(|name| name.len() <= MAX_PROVIDER_TEXT_LEN)
-        .ok_or_else(|| invalid("OpenIDConnectProviderArn is not a valid provider ARN."))
-}
-
-/// Returns the provider name in `Url`. User info, queries, escapes and dot segments are rejected, so that policies see
-/// the same host and path that are fetched.
-pub(super) fn name_in_url<'a>(ask: &CallInput<'a>) -> Result<&'a str, S3Error> {
-    let url = ask.text("Url")?;
-    let is_plain = |name: &&str| {
-        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
-            && !name.starts_with('/')
-            && !name.split('/').any(|segment| matches!(segment, "." | ".."))
-    };
-    let is_url = url.len() <= MAX_PROVIDER_TEXT_LEN && reqwest::Url::parse(url).is_ok();
-    let problem = "Url must consist of https://, a host and an optional path, and have at most 255 characters.";
-    url.strip_prefix("https://").filter(is_plain).filter(|_| is_url).ok_or_else(|| invalid(problem))
+fn change(input: &CallInput<'_>, change: ProviderChange) -> Result<RootCommand, S3Error> {
+    Ok(RootCommand::ChangeProvider { name: lookup::own_provider(input)?.name.clone(), change })
 }
 
 fn client_id(id: &str) -> Result<String, S3Error> {
@@ -129,8 +86,8 @@ fn client_id(id: &str) -> Result<String, S3Error> {
     }
 }
 
-fn thumbprints(ask: &CallInput<'_>) -> Result<Vec<String>, S3Error> {
-    let all = ask.members("ThumbprintList.member.");
+fn thumbprints(input: &CallInput<'_>) -> Result<Vec<String>, S3Error> {
+    let all = input.members("ThumbprintList.member.");
     match all.iter().all(|one| one.len() == THUMBPRINT_LEN && can_carry(one)) {
         true => Ok(all.into_iter().map(str::to_owned).collect()),
         false => Err(invalid("A thumbprint must have 40 characters.")),

@@ -8,9 +8,10 @@ use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::record::{Entity, Role, RoleChange};
 use cairn_storage_base::types::UserId;
 
+use super::change::Change;
 use super::details::{self, description};
 use super::input::CallInput;
-use super::{Change, show};
+use super::show;
 use crate::form::invalid;
 use crate::identities::{checked, validate_policy};
 
@@ -18,20 +19,20 @@ use crate::identities::{checked, validate_policy};
 const MAX_SESSION: std::ops::RangeInclusive<u32> = 3_600..=43_200;
 
 /// Handles `CreateRole`.
-pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
-    let name = checked(ask.name("RoleName")?)?;
+pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
+    let name = checked(input.name("RoleName")?)?;
     if name.len() > 64 {
         return Err(invalid("A role name can have at most 64 characters."));
     }
     let role = Role {
         id: UserId::random(),
         name,
-        description: description(ask)?.unwrap_or_default(),
-        trust: trust(ask, "AssumeRolePolicyDocument")?,
-        max_session_seconds: max_session(ask)?.unwrap_or(*MAX_SESSION.start()),
+        description: description(input)?.unwrap_or_default(),
+        trust: trust(input, "AssumeRolePolicyDocument")?,
+        max_session_seconds: max_session(input)?.unwrap_or(*MAX_SESSION.start()),
         ..Role::default()
     };
-    let (command, details) = details::create(ask, NewEntity::Role(role.clone()))?;
+    let (command, details) = details::create(input, NewEntity::Role(role.clone()))?;
     Ok(Change::creating(command, "Role", move |document, created_ms, _| {
         show::role(document, &Role { created_ms, ..role }, &details);
         show::tags(document, &details);
@@ -39,49 +40,49 @@ pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
 }
 
 /// Handles `GetRole`.
-pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    write(ask, document, ask.role()?);
+pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    write(input, document, input.role()?);
     Ok(None)
 }
 
-fn write(ask: &CallInput<'_>, document: &mut Document, role: &Role) {
-    let details = ask.details(Entity::Role, &role.name);
+fn write(input: &CallInput<'_>, document: &mut Document, role: &Role) {
+    let details = input.details(Entity::Role, &role.name);
     show::role(document.open("Role"), role, details);
     show::tags(document, details);
     document.close();
 }
 
 /// Handles `ListRoles`.
-pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let roles: Vec<_> = ask.table.roles.iter().filter(|role| ask.is_at_prefix(Entity::Role, &role.name)).collect();
+pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let roles: Vec<_> = input.table.roles.iter().filter(|role| input.is_at_prefix(Entity::Role, &role.name)).collect();
     let show =
-        |document: &mut Document, role: &&Role| show::role(document, role, ask.details(Entity::Role, &role.name));
-    ask.page(document, "Roles", &roles, |role| &role.name, show)?;
+        |document: &mut Document, role: &&Role| show::role(document, role, input.details(Entity::Role, &role.name));
+    input.page(document, "Roles", &roles, |role| &role.name, show)?;
     Ok(None)
 }
 
 /// Handles `UpdateRoleDescription`.
-pub(super) fn describe(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let description = description(ask)?.ok_or_else(|| invalid("The parameter Description is required."))?;
-    write(ask, document, &Role { description, ..ask.role()?.clone() });
-    update(ask, document)
+pub(super) fn describe(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let description = description(input)?.ok_or_else(|| invalid("The parameter Description is required."))?;
+    write(input, document, &Role { description, ..input.role()?.clone() });
+    update(input, document)
 }
 
 /// Handles `UpdateRole`. Omitted settings are kept.
-pub(super) fn update(ask: &CallInput<'_>, _: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let change = RoleChange { description: description(ask)?, trust: None, max_session_seconds: max_session(ask)? };
-    Ok(Some(RootCommand::SetRole { name: ask.role()?.name.clone(), change }))
+pub(super) fn update(input: &CallInput<'_>, _: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let change = RoleChange { description: description(input)?, trust: None, max_session_seconds: max_session(input)? };
+    Ok(Some(RootCommand::SetRole { name: input.role()?.name.clone(), change }))
 }
 
 /// Handles `UpdateAssumeRolePolicy`.
-pub(super) fn update_trust(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let change = RoleChange { trust: Some(trust(ask, "PolicyDocument")?), ..RoleChange::default() };
-    Ok(RootCommand::SetRole { name: ask.role()?.name.clone(), change })
+pub(super) fn update_trust(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let change = RoleChange { trust: Some(trust(input, "PolicyDocument")?), ..RoleChange::default() };
+    Ok(RootCommand::SetRole { name: input.role()?.name.clone(), change })
 }
 
 /// Handles `DeleteRole`. The role must have no policies.
-pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let role = ask.role()?;
+pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let role = input.role()?;
     match role.policies.is_empty() && role.inline.is_empty() {
         true => Ok(RootCommand::RemoveRole { name: role.name.clone() }),
         false => {
@@ -93,20 +94,20 @@ pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
 
 /// Writes the empty XML list `list`, for resources that roles never have in Cairn, such as instance profiles.
 pub(super) fn none(
-    ask: &CallInput<'_>,
+    input: &CallInput<'_>,
     document: &mut Document,
     list: &'static str,
 ) -> Result<Option<RootCommand>, S3Error> {
-    ask.role()?;
+    input.role()?;
     document.open(list).close().text("IsTruncated", "false");
     Ok(None)
 }
 
 /// Validates the trust policy in `parameter` and returns its text.
-fn trust(ask: &CallInput<'_>, parameter: &str) -> Result<String, S3Error> {
+fn trust(input: &CallInput<'_>, parameter: &str) -> Result<String, S3Error> {
     // Anyone can get tokens from this issuer, for any audience.
     const GITHUB: &str = "token.actions.githubusercontent.com";
-    let text = validate_policy(ask.text(parameter)?.as_bytes(), Kind::Trust)?;
+    let text = validate_policy(input.text(parameter)?.as_bytes(), Kind::Trust)?;
     let is_narrow = |policy: Policy| policy.names_owners(GITHUB);
     if !Policy::parse(text.as_bytes(), Kind::Trust).is_ok_and(is_narrow) {
         let problem = format!(
@@ -118,8 +119,8 @@ fn trust(ask: &CallInput<'_>, parameter: &str) -> Result<String, S3Error> {
     Ok(text)
 }
 
-fn max_session(ask: &CallInput<'_>) -> Result<Option<u32>, S3Error> {
-    match ask.optional("MaxSessionDuration").map(str::parse) {
+fn max_session(input: &CallInput<'_>) -> Result<Option<u32>, S3Error> {
+    match input.optional("MaxSessionDuration").map(str::parse) {
         None => Ok(None),
         Some(Ok(seconds)) if MAX_SESSION.contains(&seconds) => Ok(Some(seconds)),
         Some(_) => Err(invalid("MaxSessionDuration must be a number from 3600 to 43200.")),

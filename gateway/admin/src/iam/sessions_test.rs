@@ -213,16 +213,8 @@ async fn a_session_ends_with_its_key_even_if_the_key_id_is_reused() {
     assert_eq!(world.s3(&session, "GET", "/bucket").await.0, 200);
     world.ok("DeleteAccessKey", &named).await;
     assert_eq!(world.s3(&session, "GET", "/bucket").await, code(403, "InvalidAccessKeyId"));
-    let again = cairn_storage_api::meta::record::AccessKey {
-        access_key: key.0.clone(),
-        secret_key: "another secret".to_owned(),
-        user: world.cluster.caller.id,
-        description: String::new(),
-        created_ms: 0,
-        disabled: false,
-        expires_ms: None,
-        policy: None,
-    };
+    let again =
+        cairn_storage_api::meta::record::AccessKey::new(world.cluster.caller.id, key.0.clone(), "another secret", 0);
     crate::identities::change(&world.cluster.gateway, test_pass(), RootCommand::AddKey { key: again }).await.unwrap();
     assert_eq!(world.s3(&session, "GET", "/bucket").await, code(403, "InvalidAccessKeyId"));
 }

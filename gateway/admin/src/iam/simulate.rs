@@ -25,13 +25,13 @@ const MAX_LEN: usize = 1_024;
 /// The maximum number of policy bytes to evaluate, summed over all evaluations.
 const MAX_WORK: usize = 1 << 20;
 
-pub(super) fn simulate(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let (name, arn) = ask.source()?;
-    let caller = identity(ask.table, ask.user_of_name(name)?);
+pub(super) fn simulate(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let (name, arn) = input.source()?;
+    let caller = identity(input.table, input.user_of_name(name)?);
     if caller.arn() != arn {
         return Err(no_such("user", arn));
     }
-    let (actions, mut resources) = (ask.members("ActionNames.member."), ask.members("ResourceArns.member."));
+    let (actions, mut resources) = (input.members("ActionNames.member."), input.members("ResourceArns.member."));
     if actions.is_empty() {
         return Err(invalid("The parameter ActionNames is required."));
     }
@@ -44,7 +44,7 @@ pub(super) fn simulate(ask: &CallInput<'_>, document: &mut Document) -> Result<O
             "There are more than {MAX_RESULTS} action-resource pairs, or an action or resource exceeds {MAX_LEN} bytes."
         )));
     }
-    let (context, values) = context(ask)?;
+    let (context, values) = context(input)?;
     // Every pattern of every policy is matched against every value.
     let policies = caller.rights().user.iter().chain(&caller.rights().groups);
     let len: usize = policies.map(|policy| policy.text().len()).sum();
@@ -69,17 +69,17 @@ pub(super) fn simulate(ask: &CallInput<'_>, document: &mut Document) -> Result<O
 
 /// Parses `ContextEntries`, adding the current time unless given. Also returns the largest number of values of any one
 /// condition key.
-fn context<'a>(ask: &CallInput<'a>) -> Result<(Context<'a>, usize), S3Error> {
-    let mut left = ask.members("ContextEntries.member.").len();
+fn context<'a>(input: &CallInput<'a>) -> Result<(Context<'a>, usize), S3Error> {
+    let mut left = input.members("ContextEntries.member.").len();
     if left > MAX_CONTEXT {
         return Err(invalid(format!("There are too many ContextEntries. The limit is {MAX_CONTEXT}.")));
     }
     let (mut context, mut keys, mut most) = (Context::new(), Vec::new(), 1);
     while left > 0 {
         let entry = format!("ContextEntries.member.{}.ContextKey", keys.len() + 1);
-        let key = ask.text(&format!("{entry}Name"))?.to_ascii_lowercase();
-        let kind = ask.text(&format!("{entry}Type"))?;
-        let texts = ask.members(&format!("{entry}Values.member."));
+        let key = input.text(&format!("{entry}Name"))?.to_ascii_lowercase();
+        let kind = input.text(&format!("{entry}Type"))?;
+        let texts = input.members(&format!("{entry}Values.member."));
         let of_list = kind.strip_suffix("List");
         if key.len() > MAX_LEN || keys.contains(&key) || texts.is_empty() || of_list.is_none() && texts.len() > 1 {
             return Err(invalid(format!("{entry}Name must be unique and have one value, or more for a List type.")));

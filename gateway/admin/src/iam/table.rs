@@ -5,37 +5,11 @@ use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::Entity;
 
-use super::input::CallInput;
-use super::{
-    Api, Change, IAM, STS, account, details, entity_policies, groups, keys, policies, providers, roles, simulate,
-    users, versions,
-};
+use super::api::{Api, IAM, STS};
+use super::change::Change;
+use super::input::{ActionTarget, CallInput};
+use super::{account, details, entity_policies, groups, keys, policies, providers, roles, simulate, users, versions};
 use crate::sts::Grant;
-
-/// The target of an action, which determines the ARN that it is authorized against.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ActionTarget {
-    /// The action concerns only the caller, so the IAM dispatcher checks no policy for it.
-    Caller,
-    /// The action targets the user named by the request's `UserName` parameter, or the caller if that is absent.
-    User,
-    /// The action targets the user named by the request's `PolicySourceArn` parameter.
-    Source,
-    /// The action targets the IAM group named by the request's `GroupName` parameter.
-    Group,
-    /// The action targets the role named by the request's `RoleName` parameter.
-    Role,
-    /// The action targets the policy named by the request's `PolicyArn` parameter.
-    Policy,
-    /// The action targets the identity provider named by the request's `OpenIDConnectProviderArn` parameter.
-    Provider,
-    /// The action creates an entity of this kind under the request's `Path` parameter.
-    New(Entity),
-    /// The action targets all entities of this kind under the request's `PathPrefix` parameter.
-    All(Entity),
-    /// The action targets no specific resource, so it is authorized against `*`.
-    Account,
-}
 
 /// An action's handler.
 #[derive(Clone, Copy)]
@@ -50,35 +24,35 @@ pub(super) enum Handle {
     Grants(Grant),
 }
 
-pub(super) struct Row {
+pub(super) struct Action {
     pub api: &'static Api,
     pub name: &'static str,
     /// The name of the response's root element.
     pub response: &'static str,
     /// The name of the response's result element.
     pub result: &'static str,
-    pub about: ActionTarget,
+    pub target: ActionTarget,
     /// The supported parameters. For a list, this is the part before the first dot.
-    pub takes: &'static [&'static str],
+    pub parameters: &'static [&'static str],
     pub handle: Handle,
 }
 
-impl std::fmt::Debug for Row {
+impl std::fmt::Debug for Action {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name)
     }
 }
 
 macro_rules! rows {
-    ($($api:ident $name:ident $about:ident $([$entity:ident])? ($($takes:literal)*) $handle:expr;)*) => {
+    ($($api:ident $name:ident $target:ident $([$entity:ident])? ($($parameters:literal)*) $handle:expr;)*) => {
         /// All supported actions.
-        pub(super) static ROWS: &[Row] = &[$(Row {
+        pub(super) static ACTIONS: &[Action] = &[$(Action {
             api: &$api,
             name: stringify!($name),
             response: concat!(stringify!($name), "Response"),
             result: concat!(stringify!($name), "Result"),
-            about: ActionTarget::$about $((Entity::$entity))?,
-            takes: &[$($takes),*],
+            target: ActionTarget::$target $((Entity::$entity))?,
+            parameters: &[$($parameters),*],
             handle: $handle,
         },)*];
     };
@@ -195,16 +169,16 @@ rows! {
 
     // Always empty. Clients call this before they delete a role.
     IAM ListInstanceProfilesForRole Role ("RoleName" "Marker" "MaxItems")
-        Shows(|ask, out| roles::none(ask, out, "InstanceProfiles"));
+        Shows(|input, out| roles::none(input, out, "InstanceProfiles"));
 
     // Always empty. Clients call these before they delete a user.
-    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") Shows(|ask, out| users::none(ask, out, "MFADevices"));
+    IAM ListMFADevices User ("UserName" "Marker" "MaxItems") Shows(|input, out| users::none(input, out, "MFADevices"));
     IAM ListSSHPublicKeys User ("UserName" "Marker" "MaxItems")
-        Shows(|ask, out| users::none(ask, out, "SSHPublicKeys"));
+        Shows(|input, out| users::none(input, out, "SSHPublicKeys"));
     IAM ListSigningCertificates User ("UserName" "Marker" "MaxItems")
-        Shows(|ask, out| users::none(ask, out, "Certificates"));
+        Shows(|input, out| users::none(input, out, "Certificates"));
     IAM ListServiceSpecificCredentials User ("UserName" "ServiceName" "Marker" "MaxItems")
-        Shows(|ask, out| users::none(ask, out, "ServiceSpecificCredentials"));
+        Shows(|input, out| users::none(input, out, "ServiceSpecificCredentials"));
     IAM ListVirtualMFADevices Account ("AssignmentStatus" "Marker" "MaxItems") Shows(account::no_devices);
     IAM GetLoginProfile User ("UserName") Does(users::no_password);
     IAM DeleteLoginProfile User ("UserName") Does(users::no_password);

@@ -4,8 +4,9 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::RootCommand;
 
+use super::change::Change;
 use super::input::{CallInput, no_such};
-use super::{Change, policies, show};
+use super::{lookup, policies, show};
 
 struct Version<'a> {
     number: u32,
@@ -15,17 +16,17 @@ struct Version<'a> {
 }
 
 /// Handles `CreatePolicyVersion`.
-pub(super) fn create(ask: &CallInput<'_>) -> Result<Change, S3Error> {
-    let (name, is_default) = (policies::own(ask)?.to_owned(), ask.flag("SetAsDefault")?);
-    let command = RootCommand::AddPolicyVersion { name, text: policies::text(ask)?, as_default: is_default };
+pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
+    let (name, is_default) = (lookup::own_policy(input)?.to_owned(), input.flag("SetAsDefault")?);
+    let command = RootCommand::AddPolicyVersion { name, text: policies::text(input)?, as_default: is_default };
     Ok(Change::creating(command, "PolicyVersion", move |document, created_ms, number| {
         write(document, &Version { number, text: "", created_ms, is_default });
     }))
 }
 
 /// Handles `GetPolicyVersion`.
-pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let version = named(ask)?;
+pub(super) fn get(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let version = named(input)?;
     write(document.open("PolicyVersion"), &version);
     show::text(document, "Document", version.text);
     document.close();
@@ -33,28 +34,32 @@ pub(super) fn get(ask: &CallInput<'_>, document: &mut Document) -> Result<Option
 }
 
 /// Handles `ListPolicyVersions`, listing the newest version first.
-pub(super) fn list(ask: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
-    let versions: Vec<_> = all(ask)?.into_iter().map(|version| (format!("{:08x}", !version.number), version)).collect();
-    ask.page(document, "Versions", &versions, |(key, _)| key, |document, (_, version)| write(document, version))?;
+pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
+    let versions: Vec<_> =
+        all(input)?.into_iter().map(|version| (format!("{:08x}", !version.number), version)).collect();
+    input.page(document, "Versions", &versions, |(key, _)| key, |document, (_, version)| write(document, version))?;
     Ok(None)
 }
 
 /// Handles `SetDefaultPolicyVersion`.
-pub(super) fn set_default(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    Ok(RootCommand::SetDefaultPolicyVersion { name: policies::own(ask)?.to_owned(), version: named(ask)?.number })
+pub(super) fn set_default(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    Ok(RootCommand::SetDefaultPolicyVersion {
+        name: lookup::own_policy(input)?.to_owned(),
+        version: named(input)?.number,
+    })
 }
 
 /// Handles `DeletePolicyVersion`.
-pub(super) fn delete(ask: &CallInput<'_>) -> Result<RootCommand, S3Error> {
-    let (name, version) = (policies::own(ask)?.to_owned(), named(ask)?);
+pub(super) fn delete(input: &CallInput<'_>) -> Result<RootCommand, S3Error> {
+    let (name, version) = (lookup::own_policy(input)?.to_owned(), named(input)?);
     match version.is_default {
         true => Err(S3Error::with(Code::DeleteConflict, "Cannot delete the default version of a policy.")),
         false => Ok(RootCommand::RemovePolicyVersion { name, version: version.number }),
     }
 }
 
-fn all<'a>(ask: &CallInput<'a>) -> Result<Vec<Version<'a>>, S3Error> {
-    let show::Managed { text, updated_ms, details, .. } = policies::named(ask)?;
+fn all<'a>(input: &CallInput<'a>) -> Result<Vec<Version<'a>>, S3Error> {
+    let show::Managed { text, updated_ms, details, .. } = lookup::named_policy(input)?;
     let default = Version { number: details.default_version, text, created_ms: updated_ms, is_default: true };
     let others = details.other_versions.iter().map(|other| Version {
         number: other.number,
@@ -66,9 +71,9 @@ fn all<'a>(ask: &CallInput<'a>) -> Result<Vec<Version<'a>>, S3Error> {
 }
 
 /// Returns the version that `VersionId` names.
-fn named<'a>(ask: &CallInput<'a>) -> Result<Version<'a>, S3Error> {
-    let id = ask.name("VersionId")?;
-    all(ask)?
+fn named<'a>(input: &CallInput<'a>) -> Result<Version<'a>, S3Error> {
+    let id = input.name("VersionId")?;
+    all(input)?
         .into_iter()
         .find(|version| format!("v{}", version.number) == id)
         .ok_or_else(|| no_such("policy version", id))

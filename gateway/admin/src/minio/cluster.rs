@@ -141,7 +141,9 @@ mod tests {
     use super::*;
 
     fn parse(status: Value) -> Status {
-        serde_json::from_value(status).unwrap()
+        let mut whole = json!(Status::default());
+        whole.as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
+        serde_json::from_value(whole).unwrap()
     }
 
     #[test]
@@ -151,7 +153,7 @@ mod tests {
             "copies": 3,
             "nodes": [{ "id": 7, "up": true }],
             "disks": [disk("a", true), disk("b", true), disk("c", true), disk("d", false)],
-            "groups": [{ "buckets": 1, "objects": 2 }, { "buckets": null }, { "buckets": 4, "objects": 5 }],
+            "groups": [{ "group": 1, "buckets": 1, "objects": 2 }, { "group": 2 }, { "group": 3, "buckets": 4, "objects": 5 }],
         });
         let file_systems = [("a", 1), ("b", 1), ("c", 2)].map(|(id, device)| (id.to_owned(), (7, device))).into();
         let info = render(&parse(status), &Details { file_systems, ..Details::default() });

@@ -65,14 +65,11 @@ pub(super) fn add(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
         "expiration": iso_8601(expires_ms.unwrap_or(0)),
     }});
     let key = AccessKey {
-        access_key,
-        secret_key,
-        user: user.id,
         description: joined(&wanted.name, description)?,
-        created_ms: now_ms(),
         disabled: is_disabled(&wanted.status)?,
         expires_ms,
         policy: wanted.policy.as_ref().map(validate_key_policy).transpose()?,
+        ..AccessKey::new(user.id, access_key, secret_key, now_ms())
     };
     check_policy_budget(ask, &key)?;
     Ok(Plan { commands: vec![RootCommand::AddKey { key }], said: CallResponse::Sealed(said.to_string()) })
@@ -294,24 +291,12 @@ mod tests {
     #[test]
     fn a_key_update_changes_only_the_named_fields() {
         let id = UserId([1; 16]);
-        let user = |root| UserRecord {
-            id,
-            name: "bob".to_owned(),
-            display_name: String::new(),
-            access_key: "AK".to_owned(),
-            secret_key: "SK".to_owned(),
-            root,
-            created_ms: 0,
-        };
+        let user = |root| UserRecord { display_name: String::new(), root, ..UserRecord::new(id, "bob", "AK", "SK") };
         let key = AccessKey {
-            access_key: "K".to_owned(),
-            secret_key: "S".to_owned(),
-            user: id,
             description: "backup: nightly".to_owned(),
-            created_ms: 0,
-            disabled: false,
             expires_ms: Some(5),
             policy: Some("{}".to_owned()),
+            ..AccessKey::new(id, "K", "S", 0)
         };
         let table = UserTable { users: vec![user(false)], keys: vec![key], ..UserTable::default() };
         let caller = iam::identity(&table, &user(false));

@@ -1,21 +1,15 @@
-use std::sync::Arc;
-
 use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, sign_headers};
 use cairn_gateway_server::middleware::Service;
-use cairn_gateway_server::options::{Hooks, Limits};
-use cairn_gateway_testing::{Cluster, test_pass};
-use cairn_storage_api::meta::record::UserRecord;
-use cairn_storage_base::types::UserId;
+use cairn_gateway_server::options::Hooks;
+use cairn_gateway_testing::Cluster;
 use http::{HeaderMap, HeaderValue};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use cairn_gateway_protocol::sealed;
-
-use super::*;
 
 type Keys = (String, String);
 
@@ -32,21 +26,8 @@ fn keys(access_key: &str, secret_key: &str) -> Keys {
 }
 
 async fn world() -> World {
-    let cluster = Cluster::new().await;
-    let user = UserRecord {
-        id: UserId::random(),
-        name: "root".into(),
-        display_name: "Root".into(),
-        access_key: "RK".into(),
-        secret_key: "RS".into(),
-        root: true,
-        created_ms: 0,
-    };
-    cluster.gateway.root_command(test_pass(), RootCommand::SetRootUser { user }).await.unwrap().unwrap();
-    cluster.gateway.forget_users().await;
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
-    let service = Service::new(cluster.gateway.clone(), hooks);
+    let cluster = Cluster::new().await.with_root().await;
+    let service = Service::new(cluster.gateway.clone(), Hooks::default());
     World { service, ann: keys("AK", "SK"), root: keys("RK", "RS"), _cluster: cluster }
 }
 

@@ -38,7 +38,7 @@ use tokio::time::timeout;
 pub use self::error::error;
 use self::input::CallInput;
 pub use self::table::Payload;
-use self::table::{Handle, ROWS, Row};
+use self::table::{AdminRoute, Handle, ROUTES};
 use crate::iam::{self, AdminCall};
 
 /// How long a request waits for [`SELF_SERVICE_PERMIT`].
@@ -70,7 +70,7 @@ struct Plan {
 
 /// A supported call of MinIO's admin API, identified by its row in the table of calls.
 #[derive(Debug, Clone, Copy)]
-pub struct Call(&'static Row);
+pub struct Call(&'static AdminRoute);
 
 impl Call {
     /// Returns the name used in logs and metrics.
@@ -119,7 +119,7 @@ impl Call {
 /// `NotImplemented`, also for an unsupported parameter.
 pub fn find(method: &Method, path: &str, params: &Params) -> Result<Call, S3Error> {
     let name = path.strip_prefix("admin/v3/").or_else(|| path.strip_prefix("admin/v4/"));
-    let row = name.and_then(|name| ROWS.iter().find(|row| row.path == name && row.method == method.as_str()));
+    let row = name.and_then(|name| ROUTES.iter().find(|row| row.path == name && row.method == method.as_str()));
     let row = row.ok_or_else(|| unsupported::error(method, path))?;
     match params.0.iter().find(|(name, _)| !row.takes.contains(&name.as_str())) {
         Some((name, _)) => Err(not_implemented(&format!("the parameter {} of {}", input::start(name), row.path))),
@@ -200,7 +200,7 @@ async fn respond_unboxed(
                 break;
             }
         }
-        gateway.forget_users().await;
+        gateway.refresh_users().await;
         result?;
         tracing::info!(
             request_id = &*request.id,

@@ -37,7 +37,7 @@ pub(super) async fn respond(
     body: &[u8],
 ) -> Result<CallResponse, S3Error> {
     let bucket = request.query.get("bucket").unwrap_or_default();
-    let known = quota::usage(gateway, pass, bucket).await?.map(|usage| usage.quota).unwrap_or_default();
+    let known = quota::usage(gateway.client(pass), bucket).await?.map(|usage| usage.quota).unwrap_or_default();
     if request.method == Method::GET {
         let bytes = known.bytes.unwrap_or(0);
         let said = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": "hard" });
@@ -51,6 +51,6 @@ pub(super) async fn respond(
     }
     let bytes = Some(wanted.quota.max(wanted.size)).filter(|bytes| *bytes > 0);
     let quota = Quota { bytes, ..known };
-    quota::set(gateway, pass, bucket, (quota != Quota::default()).then_some(quota)).await?;
+    quota::set(gateway.client(pass), bucket, (quota != Quota::default()).then_some(quota)).await?;
     Ok(CallResponse::Done)
 }

@@ -23,7 +23,7 @@ pub(super) enum Handle {
     Quota,
 }
 
-pub(super) struct Row {
+pub(super) struct AdminRoute {
     pub method: &'static str,
     /// The call's URL path below `/minio/admin/v3/`.
     pub path: &'static str,
@@ -37,7 +37,7 @@ pub(super) struct Row {
     pub handle: Handle,
 }
 
-impl std::fmt::Debug for Row {
+impl std::fmt::Debug for AdminRoute {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
@@ -46,7 +46,7 @@ impl std::fmt::Debug for Row {
 macro_rules! rows {
     ($($method:ident $path:literal $payload:ident $whose:ident [$($action:ident)*] ($($takes:literal)*) $handle:expr;)*) => {
         /// All supported calls.
-        pub(super) static ROWS: &[Row] = &[$(Row {
+        pub(super) static ROUTES: &[AdminRoute] = &[$(AdminRoute {
             method: stringify!($method),
             path: $path,
             actions: &[$(stringify!($action)),*],

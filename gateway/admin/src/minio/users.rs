@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_core::identity::policy_only_id;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::iso_8601;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::input::{CallInput, checked_access_key, checked_secret, is_disabled, object, status};
 use super::{CallResponse, Plan, not_implemented};
-use crate::new_user::{NewUser, new_user};
+use crate::new_user::new_user;
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::{Setting, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{BucketId, GroupId};
 use futures::future::join_all;
 use tokio::sync::Semaphore;
@@ -40,11 +41,11 @@ pub(super) async fn scan(client: &Client) -> History {
 async fn scan_groups(client: &Client, history: &mut History) -> bool {
     let _permit = SCAN_PERMIT.acquire().await;
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
-    let queries = groups.iter().map(|group| client.query(*group, Query::BucketsWith { setting: Setting::Versioning }));
+    let queries = groups.iter().map(|group| client.read(*group, queries::BucketsWith { setting: Setting::Versioning }));
     let responses = join_all(queries).await;
     let mut is_complete = true;
     for (group, response) in groups.into_iter().zip(responses) {
-        let Ok(Answer::Buckets(buckets)) = response else {
+        let Ok(buckets) = response else {
             is_complete = false;
             continue;
         };
@@ -59,8 +60,8 @@ async fn scan_groups(client: &Client, history: &mut History) -> bool {
 async fn scan_bucket(client: &Client, group: GroupId, bucket: BucketId, history: &mut History) -> bool {
     let mut next = Some((ListFrom::Start, None));
     while let Some((from, after)) = next.take() {
-        let query = Query::Versions { bucket, prefix: String::new(), delimiter: None, from, after, limit: PAGE };
-        let Ok(Answer::Versions { entries, more, .. }) = client.query(group, query).await else { return false };
+        let query = queries::Versions { bucket, prefix: String::new(), delimiter: None, from, after, limit: PAGE };
+        let Ok(Page { entries, more }) = client.read(group, query).await else { return false };
         for entry in entries {
             let VersionEntry::Version { key, record, is_latest } = entry else { continue };
             history.delete_markers += u64::from(record.is_delete_marker());

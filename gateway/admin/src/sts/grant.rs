@@ -13,7 +13,7 @@ use cairn_gateway_protocol::xml::Document;
 use super::session::{Credentials, Session, SessionIdentity};
 use super::tags::SessionTags;
 use super::{ldap, signer, web};
-use crate::form::members;
+use crate::form::{invalid, members};
 use crate::identities::validate_policy;
 
 /// One hour, in seconds.
@@ -295,10 +295,6 @@ fn write(document: &mut Document, made: &Credentials) {
 
 pub(super) fn optional<'a>(params: &'a Params, name: &str) -> Option<&'a str> {
     params.get(name).filter(|value| !value.is_empty())
-}
-
-pub(super) fn invalid(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::ValidationError, problem)
 }
 
 fn denied(problem: impl Into<String>) -> S3Error {

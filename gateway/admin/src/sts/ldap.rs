@@ -16,10 +16,11 @@ use cairn_gateway_protocol::xml::Document;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::grant::{HOUR, SessionRequest, invalid, optional, write_user};
+use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
 use super::web::MAX_POLICIES;
+use crate::form::invalid;
 
 /// Limits concurrent logins, to protect the LDAP directory from overload.
 static LOGIN_PERMITS: Semaphore = Semaphore::const_new(16);

@@ -194,7 +194,7 @@ mod tests {
         assert!(Login::open(keyring, "").is_none());
 
         fake.0.lock().users[0].secret_key = "another".to_owned();
-        gateway.forget_users().await;
+        gateway.refresh_users().await;
         assert!(opened.find(&gateway).await.unwrap().is_none(), "the secret has changed");
     }
 

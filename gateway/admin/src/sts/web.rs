@@ -11,10 +11,11 @@ use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::record::Entity;
 
-use super::grant::{HOUR, SessionRequest, invalid, optional, write_user};
+use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
 use super::tags::SessionTags;
+use crate::form::invalid;
 
 /// The maximum length of an identity provider's token, in bytes.
 const MAX_TOKEN_LEN: usize = 20_000;

@@ -5,7 +5,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::{AUDIT_LOG, admit, number, text};
+use super::{AUDIT_LOG, admit};
 use crate::language::{msg, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};
 
@@ -123,4 +123,12 @@ fn row(line: &Value) -> Markup {
             pre { (format!("{line:#}")) }
         } }
     }
+}
+
+fn number(one: &Value, name: &str) -> u64 {
+    one[name].as_u64().unwrap_or(0)
+}
+
+fn text<'a>(one: &'a Value, name: &str) -> &'a str {
+    one[name].as_str().unwrap_or_default()
 }

@@ -3,12 +3,11 @@
 use std::collections::HashSet;
 
 use cairn_gateway_admin::api;
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::{self, Disk, Status};
-use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState};
-use http::Method;
 use maud::{Markup, html};
 
 use super::cluster::Unit;
@@ -111,17 +110,22 @@ fn consequences(status: &Status, after: &ClusterMap) -> Markup {
 pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     let status = api::status(visit.gateway, admit_to_change(visit)?).await?;
     let unit = named(visit, &status)?;
-    let mut call = Call::new(Method::POST, "", &format!("{}/{}/{}", unit.kind, unit.id, visit.param("action")));
+    let mut call = match visit.param("action") {
+        "drain" => routes::drain(unit.kind, &unit.id),
+        "undrain" => routes::undrain(unit.kind, &unit.id),
+        "remove" => routes::remove(unit.kind, &unit.id),
+        _ => return Err(Code::MethodNotAllowed.into()),
+    };
     if let Some(typed) = visit.form.get("force") {
         if typed.trim() != unit.name {
             return Err(S3Error::with(Code::InvalidArgument, t("The name does not match. Nothing was changed.")));
         }
         // Do not force out a node or disk that has come back since the page was shown.
-        if !unit.is_up {
+        if !unit.is_up && visit.param("action") != "undrain" {
             call = call.with("force", "");
         }
     }
-    visit.admin(call).await?;
+    visit.api(call).await?;
     Ok(Done::Next(link("cluster", &[("done", "saved")])))
 }
 

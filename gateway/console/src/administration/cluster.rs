@@ -254,7 +254,7 @@ pub(super) fn address(status: &Status, node: u64) -> &str {
 pub(super) fn fill(disk: &Disk) -> Markup {
     let (used, capacity) = (disk.used.unwrap_or(0), disk.capacity.unwrap_or(0));
     html! { @if capacity > 0 {
-        progress.full[disk.nearly_full] max=(capacity) value=(used) aria-label=(Unit::disk(disk).title()) {}
+        progress.full[disk.nearly_full == Some(true)] max=(capacity) value=(used) aria-label=(Unit::disk(disk).title()) {}
         span.hint { (tf("{used} of {capacity} used", &[("used", &size(used)), ("capacity", &size(capacity))])) }
     } }
 }
@@ -297,7 +297,9 @@ mod tests {
     const ROOT: Allowed = Allowed { drain: true, remove: true };
 
     fn parse(json: serde_json::Value) -> Status {
-        serde_json::from_value(json).unwrap()
+        let mut whole = json!(Status::default());
+        whole.as_object_mut().unwrap().extend(json.as_object().unwrap().clone());
+        serde_json::from_value(whole).unwrap()
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! Grants page: lists, creates and revokes grants through the API that `cairn grant` uses.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_admin_types::identities::{Grant, NewGrant, Right};
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use http::Method;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
-use super::{heading, input, items, next_page, text};
+use super::{heading, input, next_page};
 use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, form, frame, link};
@@ -18,7 +17,8 @@ const ROWS: usize = 200;
 
 pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let [bucket, user, after] = ["bucket", "user", "after"].map(|name| (name, visit.param(name).trim()));
-    let found = visit.grants(Call::get(bucket.1, "").with("user", user.1).with("after", after.1)).await;
+    let call = if bucket.1.is_empty() { routes::all_grants().with("after", after.1) } else { routes::grants(bucket.1) };
+    let found = visit.api(call.with("user", user.1)).await;
     let skip: usize = visit.param("skip").parse().unwrap_or(0);
     let content = html! {
         (heading(visit, ("grants", t("Grants")), Some(t("New grant")), html! {
@@ -38,30 +38,30 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         @match &found {
             Err(error) => (frame::error_notice(error)),
             Ok(found) => {
-                @let grants = items(&found["grants"]).get(skip..).unwrap_or_default();
+                @let grants = found.grants.get(skip..).unwrap_or_default();
                 @if grants.is_empty() { div.empty { p { (t("No grants found.")) } } }
                 @else { ul.card.entries { @for grant in grants.iter().take(ROWS) { (row(grant)) } } }
                 @if grants.len() > ROWS {
                     p.pages { a.button href=(link("grants", &[bucket, user, after, ("skip", &(skip + ROWS).to_string())])) { (t("Next page")) } }
-                } @else { (next_page("grants", &[bucket, user], text(found, "next"))) }
+                } @else { (next_page("grants", &[bucket, user], found.next.as_deref().unwrap_or_default())) }
             }
         }
     };
     Ok(Page { title: t("Grants").to_owned(), content })
 }
 
-fn row(grant: &Value) -> Markup {
-    let (bucket, key) = (text(grant, "bucket"), text(grant, "key"));
+fn row(grant: &Grant) -> Markup {
+    let (bucket, key) = (&grant.bucket, &grant.key);
     html! {
         li {
             span {
-                strong { (grant["user"].as_str().unwrap_or(text(grant, "user_id"))) } " "
-                @if grant["right"] == "write" { span.badge.fair { (t("read and write")) } } @else { span.badge { (t("read")) } }
+                strong { (grant.user.as_ref().unwrap_or(&grant.user_id)) } " "
+                @if grant.right == Right::Write { span.badge.fair { (t("read and write")) } } @else { span.badge { (t("read")) } }
                 " " code { (bucket) "/" (key) }
             }
-            @if let Some(until) = grant["until"].as_str() { span.hint { (t("until")) " " (time(until)) } }
+            @if let Some(until) = &grant.until { span.hint { (t("until")) " " (time(until)) } }
             (form::post(&link("grants", &[]), "inline", html! {
-                (form::hidden("bucket", bucket)) (form::hidden("user_id", text(grant, "user_id")))
+                (form::hidden("bucket", bucket)) (form::hidden("user_id", &grant.user_id))
                 // Percent-encoded, because a browser would normalize line breaks in the key.
                 (form::hidden("what", &uri_encode(key)))
                 button name="do" value="revoke" { (t("Revoke")) }
@@ -72,22 +72,25 @@ fn row(grant: &Value) -> Markup {
 
 pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     let bucket = visit.field("bucket").trim();
-    let (call, done) = match visit.field("do") {
+    let done = match visit.field("do") {
         "make" => {
-            let grant = json!({
-                "user": visit.field("user").trim(),
-                "key": visit.field("key"),
-                "right": if visit.form.has("write") { "write" } else { "read" },
-                "until": visit.form.get("until").filter(|day| !day.is_empty()).map(|day| format!("{day}T23:59:59Z")),
-            });
-            (Call::new(Method::PUT, bucket, "").send(grant.to_string()), "saved")
+            let grant = NewGrant {
+                user: visit.field("user").trim().to_owned(),
+                key: visit.field("key").to_owned(),
+                right: if visit.form.has("write") { Right::Write } else { Right::Read },
+                until: visit.form.get("until").filter(|day| !day.is_empty()).map(|day| format!("{day}T23:59:59Z")),
+            };
+            visit.api(routes::grant(bucket, &grant)).await.map(|_| "saved")?
         }
         "revoke" => {
             let key = percent_encoding::percent_decode_str(visit.field("what")).decode_utf8_lossy();
-            (Call::new(Method::DELETE, bucket, "").with("user", visit.field("user_id")).with("key", key), "removed")
+            visit
+                .api(routes::revoke(bucket).with("user", visit.field("user_id")).with("key", key))
+                .await
+                .map(|()| "removed")?
         }
         _ => return Err(Code::InvalidArgument.into()),
     };
-    visit.grants(call).await?;
+
     Ok(Done::Next(link("grants", &[("bucket", bucket), ("done", done)])))
 }

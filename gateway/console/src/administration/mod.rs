@@ -24,7 +24,6 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Element;
 use http::Method;
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::language::t;
 use super::{ConsoleRequest, Done, Page, form, frame, link};
@@ -180,16 +179,4 @@ fn delete_button(page: &str, (action, what): (&str, &str), label: &str, warning:
 /// Returns the members of a list in an IAM response.
 fn members<'a>(found: &'a Element, list: &str) -> Vec<&'a Element> {
     found.find(list).into_iter().flat_map(|list| list.all("member")).collect()
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn number(one: &Value, name: &str) -> u64 {
-    one[name].as_u64().unwrap_or(0)
-}
-
-fn text<'a>(one: &'a Value, name: &str) -> &'a str {
-    one[name].as_str().unwrap_or_default()
 }

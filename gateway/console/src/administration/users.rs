@@ -1,10 +1,9 @@
 //! User pages for root and other authorized users, implemented with IAM actions. IAM cannot disable a user, so that
 //! goes through the admin API.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::Element;
-use http::Method;
 use maud::html;
 
 use super::policy_cards::Holder;
@@ -94,8 +93,7 @@ pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
             return Ok(Done::Next(link("users", &[("done", "removed")])));
         }
         action @ ("disable" | "enable") => {
-            let path = format!("users/{}/{action}", cairn_gateway_admin::new_user::checked_user_name(name)?);
-            visit.admin(Call::new(Method::POST, "", &path)).await?;
+            visit.api(routes::switch_user(&cairn_gateway_admin::new_user::checked_user_name(name)?, action)).await?;
         }
         action if action.starts_with("key") => {
             if let Some(made) = keys::act(visit, vec![("UserName", name)]).await? {

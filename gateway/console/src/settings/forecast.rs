@@ -2,12 +2,13 @@
 //! applies the rules.
 
 use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::version_name;
 use cairn_storage_api::meta::lifecycle::{Calendar, Rule, Tag, Walk, common_prefix};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::now_ms;
 
 use crate::ConsoleRequest;
@@ -62,7 +63,7 @@ pub(super) async fn count(visit: &ConsoleRequest<'_>, bucket: &str, rules: &[Rul
     for _ in 0..MAX_VERSIONS / u64::from(PAGE) {
         let from = held.as_ref().map_or(ListFrom::Start, |(key, ..)| ListFrom::AfterKey(key.clone()));
         let after = held.as_ref().map(|(_, record, _)| VersionSelector::Id(record.version));
-        let query = |bucket| Query::Versions {
+        let query = |bucket| queries::Versions {
             bucket,
             prefix: prefix.to_owned(),
             delimiter: None,
@@ -70,9 +71,7 @@ pub(super) async fn count(visit: &ConsoleRequest<'_>, bucket: &str, rules: &[Rul
             after,
             limit: PAGE,
         };
-        let Answer::Versions { entries, more, .. } = access.query(query).await?.1 else {
-            return Err(unexpected("Versions"));
-        };
+        let Page { entries, more } = access.read(query).await?.1;
         for entry in entries {
             let VersionEntry::Version { key, record, is_latest } = entry else { continue };
             if let Some(before) = held.replace((key, record, is_latest)) {
@@ -100,7 +99,7 @@ impl Forecast {
         calendars: [Calendar; 2],
     ) -> Result<bool, S3Error> {
         let access = visit.access(Call::get(bucket, "").with("uploads", "")).await?;
-        let query = |bucket| Query::Uploads {
+        let query = |bucket| queries::Uploads {
             bucket,
             prefix: String::new(),
             delimiter: None,
@@ -108,9 +107,7 @@ impl Forecast {
             after_upload: None,
             limit: PAGE,
         };
-        let Answer::Uploads { entries, more, .. } = access.query(query).await?.1 else {
-            return Err(unexpected("Uploads"));
-        };
+        let Page { entries, more } = access.read(query).await?.1;
         for entry in entries {
             let UploadEntry::Upload(upload) = entry else { continue };
             for (counts, calendar) in self.counts.iter_mut().zip(calendars) {

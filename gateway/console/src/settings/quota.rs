@@ -25,12 +25,12 @@ pub fn may_set(visit: &ConsoleRequest<'_>) -> bool {
 /// Returns the bucket's quota and usage, or `None` if it has no quota.
 pub async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Option<Usage>, S3Error> {
     let pass = admit(visit, &visit.unrecorded(), "GetBucketQuota")?;
-    Box::pin(quota::usage(visit.gateway, pass, bucket)).await
+    Box::pin(quota::usage(visit.gateway.client(pass), bucket)).await
 }
 
 pub async fn set(visit: &ConsoleRequest<'_>, bucket: &str, wanted: Option<Quota>) -> Result<(), S3Error> {
     let work = |request: Request| async move {
-        Box::pin(quota::set(visit.gateway, admit(visit, &request, "SetBucketQuota")?, bucket, wanted)).await?;
+        Box::pin(quota::set(visit.gateway.client(admit(visit, &request, "SetBucketQuota")?), bucket, wanted)).await?;
         Ok(http::Response::default())
     };
     visit.recorded("SetBucketQuota", Call::new(Method::PUT, bucket, ""), work).await.map(drop)

@@ -4,14 +4,15 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use cairn_gateway_admin::api::storage_rules::{self, Overview};
+use cairn_gateway_admin::api::storage_rules;
+use cairn_gateway_admin_types::call::encode;
+use cairn_gateway_admin_types::settings::StorageRules;
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, InvalidRule};
 use http::Method;
 use maud::{Markup, html};
-use serde_json::json;
 
 use super::{admit, buttons, here};
 use crate::language::{msg, t, tf};
@@ -22,14 +23,14 @@ pub(super) const HELP: &str = msg(
     "Stores new objects in less space. Encrypted objects are neither deduplicated nor compressed, because both would reveal something about their content.",
 );
 
-pub(super) async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Overview, S3Error> {
+pub(super) async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<StorageRules, S3Error> {
     let pass = admit(visit, &visit.unrecorded(), "GetStorageRules")?;
     Box::pin(storage_rules::get(visit.gateway, pass, bucket)).await
 }
 
 pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(), S3Error> {
     let stored = get(visit, bucket).await?.rules;
-    editor::check_unchanged(visit, &json!(stored).to_string())?;
+    editor::check_unchanged(visit, &encode(&stored))?;
     let rules = &posted(visit, &stored).map_err(|error| S3Error::with(Code::InvalidArgument, error.to_string()))?;
     let work = |request: Request| async move {
         Box::pin(storage_rules::set(visit.gateway, admit(visit, &request, "SetStorageRules")?, bucket, rules)).await?;
@@ -62,10 +63,10 @@ fn posted(visit: &ConsoleRequest<'_>, stored: &BucketRules) -> Result<BucketRule
 }
 
 pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
-    let Overview { rules, default, encrypted, .. } = get(visit, bucket).await?;
+    let StorageRules { rules, default, encrypted, .. } = get(visit, bucket).await?;
     let new = BucketRule::default();
     let fields = html! {
-        (editor::seen(&visit.form, &json!(rules).to_string()))
+        (editor::seen(&visit.form, &encode(&rules)))
         @for (number, rule) in rules.rules().iter().chain([&new]).enumerate() {
             fieldset.group {
                 legend { @if rule.is_empty() { (t("New rule")) } @else { (tf("Rule {number}", &[("number", &(number + 1))])) } }

@@ -1,12 +1,11 @@
 //! Lists what has changed in a bucket since a snapshot or a time, and offers to restore or fork that point.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_admin_types::history::{ChangeKind, Difference, Object};
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::bucket_name::of_view;
 use cairn_gateway_protocol::error::S3Error;
 use maud::{Markup, html};
-use serde_json::Value;
 
-use super::{items, number, text};
 use crate::form::{self, hidden};
 use crate::formatting::size;
 use crate::language::{t, tf};
@@ -18,10 +17,9 @@ const ROWS: &str = "200";
 
 pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) -> Result<Page, S3Error> {
     let (prefix, after) = (visit.param("prefix"), visit.param("after"));
-    let call =
-        Call::get(bucket, "diff").with("from", point).with("to", "now").with("prefix", prefix).with("limit", ROWS);
-    let diff = visit.history(if after.is_empty() { call } else { call.with("after", after) }).await?;
-    let (changes, next) = (items(&diff["changes"]), diff["next"].as_str());
+    let call = routes::diff(bucket).with("from", point).with("to", "now").with("prefix", prefix).with("limit", ROWS);
+    let diff = visit.api(if after.is_empty() { call } else { call.with("after", after) }).await?;
+    let (changes, next) = (&diff.changes, diff.next.as_deref());
     let view = of_view(bucket, point);
     let here = [("bucket", bucket), ("from", point), ("prefix", prefix)];
     let is_unchanged = changes.is_empty() && next.is_none() && after.is_empty();
@@ -70,22 +68,22 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) 
     Ok(Page { title, content })
 }
 
-fn row(bucket: &str, view: &str, change: &Value) -> Markup {
-    let key = text(&change["key"]);
-    let state = |bucket: &str, object: &Value| {
-        html! { td.number { @if object.is_object() { a href=(link("object", &[("bucket", bucket), ("key", key)])) { (size(number(&object["size"]))) } } } }
+fn row(bucket: &str, view: &str, change: &Difference) -> Markup {
+    let key = change.key.as_str();
+    let state = |bucket: &str, object: &Option<Object>| {
+        html! { td.number { @if let Some(object) = object { a href=(link("object", &[("bucket", bucket), ("key", key)])) { (size(object.size)) } } } }
     };
     html! {
         tr {
             td.name { (key) }
             td {
-                @match text(&change["change"]) {
-                    "added" => span.badge.good { (t("added")) },
-                    "removed" => span.badge.bad { (t("deleted")) },
-                    _ => span.badge.fair { (t("changed")) },
+                @match change.change {
+                    ChangeKind::Added => span.badge.good { (t("added")) },
+                    ChangeKind::Removed => span.badge.bad { (t("deleted")) },
+                    ChangeKind::Modified => span.badge.fair { (t("changed")) },
                 }
             }
-            (state(view, &change["from"])) (state(bucket, &change["to"]))
+            (state(view, &change.from)) (state(bucket, &change.to))
         }
     }
 }

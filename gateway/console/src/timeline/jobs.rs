@@ -1,12 +1,10 @@
 //! Runs a restore or a fork one step per request, with a progress page in between.
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_admin_types::history::{Failure, NamedPoint, Restore};
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use http::Method;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
-use super::{items, number, text};
 use crate::form::{self, hidden};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Done, Page, link};
@@ -15,20 +13,19 @@ use crate::{ConsoleRequest, Done, Page, link};
 const MAX_SHOWN: usize = 50;
 
 pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
-    let mut request = json!({ "to": visit.param("from"), "prefix": visit.param("prefix") });
-    if let Some(cursor) = visit.form.get("cursor") {
-        request["cursor"] = cursor.into();
-    }
-    let step = visit.history(Call::new(Method::POST, bucket, "restore").send(request.to_string())).await?;
-    let failures = items(&step["failures"]);
+    let [to, prefix] = ["from", "prefix"].map(|name| visit.param(name).to_owned());
+    let request =
+        Restore { to, prefix, dry_run: false, no_undo: false, cursor: visit.form.get("cursor").map(str::to_owned) };
+    let step = visit.api(routes::restore(bucket, &request)).await?;
+    let failures = &step.failures;
     let failed = total(visit, "failed", failures.len() as u64);
-    if let Some(cursor) = step["cursor"].as_str() {
+    if let Some(cursor) = &step.cursor {
         let fields = html! { (hidden("cursor", cursor)) (hidden("failed", &failed.to_string())) };
-        return Ok(progress(visit, items(&step["changes"]).len() as u64, failures, &fields));
+        return Ok(progress(visit, step.changes.len() as u64, failures, &fields));
     }
     if failed == 0 {
         // Without an undo snapshot, the bucket already matched.
-        let done = if step["undo"].is_string() { "rewound" } else { "" };
+        let done = if step.undo.is_some() { "rewound" } else { "" };
         return Ok(Done::Next(link("history", &[("bucket", bucket), ("done", done)])));
     }
     Ok(incomplete(visit, bucket, failed, failures))
@@ -36,11 +33,11 @@ pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<
 
 pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
     let name = visit.field("name").trim();
-    let request = json!({ "name": name, "at": visit.param("from") });
-    let step = visit.history(Call::new(Method::POST, bucket, "fork").send(request.to_string())).await?;
-    Ok(match items(&step["failures"]) {
-        [] if step["done"] == true => Done::Next(link("objects", &[("bucket", name), ("done", "made")])),
-        [] => progress(visit, number(&step["copied"]), &[], &hidden("name", name)),
+    let request = NamedPoint { name: name.to_owned(), at: Some(visit.param("from").to_owned()) };
+    let step = visit.api(routes::fork(bucket, &request)).await?;
+    Ok(match &step.failures[..] {
+        [] if step.done => Done::Next(link("objects", &[("bucket", name), ("done", "made")])),
+        [] => progress(visit, step.copied, &[], &hidden("name", name)),
         failures => incomplete(visit, bucket, failures.len() as u64, failures),
     })
 }
@@ -51,7 +48,7 @@ fn total(visit: &ConsoleRequest<'_>, field: &str, more: u64) -> u64 {
 }
 
 /// Renders the page that posts the next step. A script submits it, unless there are failures to read first.
-fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Value], fields: &Markup) -> Done {
+fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failure], fields: &Markup) -> Done {
     let (done, title) = (total(visit, "count", done), t("Working…"));
     let here = link("history", &["bucket", "from", "prefix"].map(|name| (name, visit.param(name))));
     let content = html! {
@@ -68,7 +65,7 @@ fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Value], fields: &
     Done::Show(Page { title: title.to_owned(), content })
 }
 
-fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Value]) -> Done {
+fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Failure]) -> Done {
     visit.trail().failed(Code::OperationAborted);
     let title = t("The operation is incomplete");
     let content = html! {
@@ -82,11 +79,11 @@ fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &
     Done::Show(Page { title: title.to_owned(), content })
 }
 
-fn failure_list(failures: &[Value]) -> Markup {
+fn failure_list(failures: &[Failure]) -> Markup {
     html! {
         @if !failures.is_empty() {
             ul.plain {
-                @for failure in failures.iter().take(MAX_SHOWN) { li { code { (text(&failure["key"])) } ": " span lang="en" { (text(&failure["message"])) } } }
+                @for failure in failures.iter().take(MAX_SHOWN) { li { code { (failure.key) } ": " span lang="en" { (failure.message) } } }
                 @if failures.len() > MAX_SHOWN { li { (tf("and {count} more", &[("count", &(failures.len() - MAX_SHOWN))])) } }
             }
         }

@@ -4,11 +4,10 @@
 mod compare;
 mod jobs;
 
-use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_admin_types::history::{NamedPoint, NewSchedule, NewWindow, Overview, Snapshot, SnapshotKind};
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use http::Method;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
 use crate::form::{self, hidden};
 use crate::formatting::{duration, size, time};
@@ -29,8 +28,8 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     if !point.is_empty() {
         return Box::pin(compare::show(visit, bucket, &point)).await;
     }
-    let history = visit.history(Call::get(bucket, "")).await?;
-    let (objects, bytes) = (number(&history["usage"]["objects"]), number(&history["usage"]["bytes"]));
+    let history = visit.api(routes::overview(bucket)).await?;
+    let (objects, bytes) = (history.usage.objects, history.usage.bytes);
     let content = html! {
         (tabs(bucket, "", "history"))
         div.head {
@@ -44,11 +43,11 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
             }
         }
         p.lead { (tf("History keeps {objects} from the past, with {size}.", &[("objects", &tn("{count} object", "{count} objects", objects)), ("size", &size(bytes))])) }
-        @if items(&history["snapshots"]).is_empty() {
+        @if history.snapshots.is_empty() {
             div.empty { p { (t("This bucket has no snapshots.")) } p.hint { (t("A snapshot keeps all objects as they are now, without copying them.")) } }
         } @else {
             ol.card.entries aria-label=(t("Snapshots, newest first")) {
-                @for snapshot in items(&history["snapshots"]).iter().rev() { (snapshot_row(bucket, snapshot)) }
+                @for snapshot in history.snapshots.iter().rev() { (snapshot_row(bucket, snapshot)) }
             }
         }
         (window(bucket, &history))
@@ -57,22 +56,22 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: format!("{} · {bucket}", t("History")), content })
 }
 
-fn snapshot_row(bucket: &str, snapshot: &Value) -> Markup {
-    let name = text(&snapshot["name"]);
+fn snapshot_row(bucket: &str, snapshot: &Snapshot) -> Markup {
+    let name = &snapshot.name;
     html! {
         li {
             span {
-                (time(text(&snapshot["time"]))) " " strong { (name) } " "
-                @match text(&snapshot["kind"]) {
-                    "scheduled" => span.badge { (t("scheduled")) },
-                    "undo" => span.badge.fair { (t("taken before a restore")) },
-                    "job" => span.badge { (t("used by a restore or fork")) },
-                    _ => {}
+                (time(&snapshot.time)) " " strong { (name) } " "
+                @match snapshot.kind {
+                    SnapshotKind::Scheduled => span.badge { (t("scheduled")) },
+                    SnapshotKind::Undo => span.badge.fair { (t("taken before a restore")) },
+                    SnapshotKind::Job => span.badge { (t("used by a restore or fork")) },
+                    SnapshotKind::Manual => {}
                 }
-                @if let Some(expires) = snapshot["expires"].as_str() { " " span.hint { (t("until")) " " (time(expires)) } }
+                @if let Some(expires) = &snapshot.expires { " " span.hint { (t("until")) " " (time(expires)) } }
             }
             div.row {
-                a.button href=(link("objects", &[("bucket", text(&snapshot["bucket"]))])) { (t("Browse")) }
+                a.button href=(link("objects", &[("bucket", &snapshot.bucket)])) { (t("Browse")) }
                 a.button href=(link("history", &[("bucket", bucket), ("from", name)])) { (t("Compare or restore…")) }
                 details.confirm {
                     summary.button.quiet { (t("Delete…")) }
@@ -84,11 +83,11 @@ fn snapshot_row(bucket: &str, snapshot: &Value) -> Markup {
     }
 }
 
-fn window(bucket: &str, history: &Value) -> Markup {
+fn window(bucket: &str, history: &Overview) -> Markup {
     html! {
         section.card {
             h2 { (t("History window")) }
-            @if let Some(oldest) = history["oldest"].as_str() {
+            @if let Some(oldest) = &history.oldest {
                 p { (t("You can return to any second since:")) " " (time(oldest)) }
                 form.controls method="get" action=(link("history", &[])) {
                     (hidden("bucket", bucket))
@@ -99,28 +98,28 @@ fn window(bucket: &str, history: &Value) -> Markup {
                 p { (t("With a history window, you can return the bucket to any second within it.")) }
             }
             (form::post(&here(bucket), "controls", html! {
-                (duration_fields(t("Window length"), history["window_ms"].as_u64(), false))
+                (duration_fields(t("Window length"), history.window_ms, false))
                 button name="do" value="window" { (t("Save")) }
             }))
-            p.hint { (tf("0 turns the window off. Leave the field empty for the cluster's default: {length}.", &[("length", &duration(number(&history["default_window_ms"]) / 1000))])) }
+            p.hint { (tf("0 turns the window off. Leave the field empty for the cluster's default: {length}.", &[("length", &duration(history.default_window_ms / 1000))])) }
             p.hint { (t("Shortening the window discards the history outside it. Snapshots stay.")) }
         }
     }
 }
 
-fn schedules(visit: &ConsoleRequest<'_>, bucket: &str, history: &Value) -> Markup {
+fn schedules(visit: &ConsoleRequest<'_>, bucket: &str, history: &Overview) -> Markup {
     html! {
         section.card {
             h2 { (t("Snapshot schedules")) }
-            @if !items(&history["schedules"]).is_empty() {
+            @if !history.schedules.is_empty() {
                 ul.entries {
-                    @for schedule in items(&history["schedules"]) {
+                    @for schedule in &history.schedules {
                         li {
                             span {
-                                strong { (text(&schedule["name"])) } " "
-                                (tf("every {period}, keeping {count}", &[("period", &duration(number(&schedule["every_ms"]) / 1000)), ("count", &number(&schedule["keep"]))]))
+                                strong { (&schedule.name) } " "
+                                (tf("every {period}, keeping {count}", &[("period", &duration(schedule.every_ms / 1000)), ("count", &schedule.keep)]))
                             }
-                            (form::post(&here(bucket), "inline", html! { (hidden("name", text(&schedule["name"]))) button name="do" value="unschedule" { (t("Remove")) } }))
+                            (form::post(&here(bucket), "inline", html! { (hidden("name", &schedule.name)) button name="do" value="unschedule" { (t("Remove")) } }))
                         }
                     }
                 }
@@ -183,38 +182,31 @@ fn point_of_time(time: &str) -> Result<String, S3Error> {
 
 pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     let (bucket, name) = (visit.bucket()?, visit.field("name").trim());
-    let send = |method, path: &str, body: Value| Call::new(method, bucket, path).send(body.to_string());
-    let (call, done) = match visit.field("do") {
+    let done = match visit.field("do") {
         "restore" => return Box::pin(jobs::restore(visit, bucket)).await,
         "fork" => return Box::pin(jobs::fork(visit, bucket)).await,
-        "snapshot" => (send(Method::POST, "snapshots", json!({ "name": name })), "saved"),
-        "delete" => (Call::new(Method::DELETE, bucket, &format!("snapshots/{name}")), "removed"),
-        "window" => (send(Method::PUT, "window", json!({ "window_ms": posted_duration(visit)? })), "saved"),
+        "snapshot" => visit
+            .api(routes::add_snapshot(bucket, &NamedPoint { name: name.to_owned(), at: None }))
+            .await
+            .map(|_| "saved"),
+        "delete" => visit.api(routes::remove_snapshot(bucket, name)).await.map(|_| "removed"),
+        "window" => visit
+            .api(routes::set_window(bucket, &NewWindow { window_ms: posted_duration(visit)? }))
+            .await
+            .map(|_| "saved"),
         "schedule" => {
-            let schedule = json!({ "every_ms": posted_duration(visit)?, "keep": posted_number(visit, "keep")? });
-            (send(Method::PUT, &format!("schedules/{name}"), schedule), "saved")
+            let every_ms = posted_duration(visit)?.ok_or_else(not_a_number)?;
+            let keep = posted_number(visit, "keep")?.try_into().unwrap_or(u32::MAX);
+            visit.api(routes::put_schedule(bucket, name, &NewSchedule { every_ms, keep })).await.map(|_| "saved")
         }
-        "unschedule" => (Call::new(Method::DELETE, bucket, &format!("schedules/{name}")), "removed"),
+        "unschedule" => visit.api(routes::remove_schedule(bucket, name)).await.map(|_| "removed"),
         _ => return Err(Code::InvalidArgument.into()),
-    };
-    visit.history(call).await?;
+    }?;
     Ok(Done::Next(link("history", &[("bucket", bucket), ("done", done)])))
 }
 
 fn here(bucket: &str) -> String {
     link("history", &[("bucket", bucket)])
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -101,6 +101,15 @@ mod tests {
     }
 
     #[test]
+    fn each_route_needs_the_action_that_the_table_of_routes_documents() {
+        for route in cairn_gateway_admin_types::routes::ALL {
+            let path =
+                route.path.replace("{kind}", "disks").replace("{holders}", "users").replace("{switch}", "enable");
+            assert_eq!(of_route(&route.method.parse().unwrap(), &path).unwrap_or_default(), route.action, "{route:?}");
+        }
+    }
+
+    #[test]
     fn a_route_is_split_as_its_handler_splits_it() {
         assert_eq!([of("GET users"), of("GET users/")], [Some("admin:ListUsers"); 2]);
         assert_eq!(of("GET users/keys"), Some("admin:GetUser"));

@@ -1,9 +1,9 @@
 //! Sends commands to a bucket's metadata group. Attaches the caller's identity, for use in events, if the bucket has
 //! event notifications or listeners.
 
-use cairn_storage_api::client::ServiceError;
+use cairn_storage_api::client::CommandResult;
 use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::meta::{Command, Envelope, Outcome, Rejection};
+use cairn_storage_api::meta::{Command, Envelope};
 use cairn_storage_base::types::{BucketId, OperationId};
 
 use super::access::Access;
@@ -18,7 +18,7 @@ impl Access {
         judged: Vec<(BucketId, u64)>,
         operation: OperationId,
         command: Command,
-    ) -> Result<Result<Outcome, Rejection>, ServiceError> {
+    ) -> CommandResult {
         let settings = self.gateway().settings();
         let enables_events =
             matches!(&command, Command::SetBucketSetting { setting: Setting::Notification, value: Some(_), .. });

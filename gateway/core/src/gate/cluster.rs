@@ -2,11 +2,11 @@
 
 use std::io;
 
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::record::DirectoryEntry;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, TypedQuery, queries};
 use cairn_storage_base::types::ROOT_GROUP;
 
 use super::Pass;
@@ -23,21 +23,26 @@ impl Gateway {
 
     /// Reads a bucket's entry in the root group's bucket directory, regardless of the bucket's owner and state.
     pub async fn directory_entry(&self, pass: Pass, name: &str) -> Result<Option<DirectoryEntry>, S3Error> {
-        match self.client(pass).query(ROOT_GROUP, Query::Directory { name: name.to_owned() }).await? {
-            Answer::Directory(entry) => Ok(entry),
-            _ => Err(unexpected("Directory")),
-        }
+        self.read_root(pass, queries::Directory { name: name.to_owned() }).await
     }
 
     /// Sends a query to the root group.
-    pub async fn root_query(&self, pass: Pass, query: Query) -> Result<Answer, S3Error> {
-        Ok(self.client(pass).query(ROOT_GROUP, query).await?)
+    pub async fn read_root<Q: TypedQuery>(&self, pass: Pass, query: Q) -> Result<Q::Response, S3Error> {
+        Ok(self.client(pass).read(ROOT_GROUP, query).await?)
     }
 
     /// Sends a command to the root group, first encrypting any secret access key in it so that the secret is not stored
     /// in plaintext.
-    pub async fn root_command(&self, pass: Pass, command: RootCommand) -> Result<Result<Outcome, Rejection>, S3Error> {
-        Ok(self.client(pass).command(ROOT_GROUP, Command::Root(self.sealed(command)?)).await?)
+    pub async fn submit_to_root<C: TypedCommand>(
+        &self,
+        pass: Pass,
+        command: C,
+    ) -> Result<Result<C::Response, Rejection>, S3Error> {
+        let command = match command.encode() {
+            Command::Root(command) => Command::Root(self.sealed(command)?),
+            command => command,
+        };
+        Ok(C::decode_applied(self.client(pass).submit(ROOT_GROUP, command).await?)?)
     }
 
     /// Returns the command with its secret access key, if any, sealed with the master key. Fails if the command stores

@@ -277,13 +277,10 @@ fn evaluate_on_bucket<'c, T>(
     let other = others.map(|owner| owner.to_string());
     // The empty id matches no caller.
     let owner = if caller.has_owner_rights() { other.as_deref().unwrap_or(&found.owner) } else { "" };
-    let grounds = PolicySet {
-        user: &rights.user,
-        groups: &rights.groups,
-        narrowing: &rights.narrowing,
-        bucket: if others.is_none() { found.policy.as_ref() } else { None },
-        owner: Some(Owner { account: ACCOUNT, canonical_id: owner }),
-    };
+    let grounds = rights.with_bucket(
+        if others.is_none() { found.policy.as_ref() } else { None },
+        Some(Owner { account: ACCOUNT, canonical_id: owner }),
+    );
     let who = found.who(caller);
     // An ACL names its owner by default, which must not restore the rights of an owner that has none.
     let acl_grants = |list: &Acl, owner: UserId, wanted: Permission| {
@@ -432,13 +429,8 @@ fn evaluate_on_service<'c, T>(
 ) -> T {
     let rights = caller.rights();
     let id = caller.id.to_string();
-    let grounds = PolicySet {
-        user: &rights.user,
-        groups: &rights.groups,
-        narrowing: &rights.narrowing,
-        bucket: None,
-        owner: (!caller.needs_policy()).then_some(Owner { account: ACCOUNT, canonical_id: &id }),
-    };
+    let grounds =
+        rights.with_bucket(None, (!caller.needs_policy()).then_some(Owner { account: ACCOUNT, canonical_id: &id }));
     let nothing = Context::new();
     let resource = if bucket.is_empty() { "arn:aws:s3:::*".to_owned() } else { format!("arn:aws:s3:::{bucket}") };
     let context = if rights.is_empty() { &nothing } else { context() };

@@ -9,15 +9,7 @@ use crate::bucket::grants::{Grant, Grants, Right};
 use crate::identity::rights::Rights;
 
 fn user(id: u8, name: &str, root: bool) -> Identity {
-    Identity::from(&UserRecord {
-        id: UserId([id; 16]),
-        name: name.to_owned(),
-        display_name: String::new(),
-        access_key: String::new(),
-        secret_key: String::new(),
-        root,
-        created_ms: 0,
-    })
+    Identity::from(&UserRecord { display_name: String::new(), root, ..UserRecord::new(UserId([id; 16]), name, "", "") })
 }
 
 /// Builds bucket `b`, owned by user 1.

@@ -6,9 +6,7 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_policy::{
-    Asked, Because, Context, Decision, Grantee, Owner, Policy, PolicySet, Principal, Verdict, decide,
-};
+use cairn_gateway_policy::{Asked, Because, Context, Decision, Grantee, Owner, Policy, Principal, Verdict, decide};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 
@@ -121,14 +119,8 @@ pub fn admit_to_role(
     let context = context(gateway, request, &facts)?;
     let (arn, rights) = (role.arn(), request.caller.rights());
     let asked = Asked { principal, action, resource: &arn, context: &context };
-    let grounds = PolicySet {
-        user: &rights.user,
-        groups: &rights.groups,
-        narrowing: &rights.narrowing,
-        bucket: Some(&role.trust),
-        // A role belongs to the account, not to a user.
-        owner: Some(Owner { account: ACCOUNT, canonical_id: "" }),
-    };
+    // A role belongs to the account, not to a user.
+    let grounds = rights.with_bucket(Some(&role.trust), Some(Owner { account: ACCOUNT, canonical_id: "" }));
     let is_trusted = match role.trust.evaluate(&asked) {
         // A wildcard principal does not include the users of an identity provider.
         Verdict::Allow(statement) => {
@@ -266,13 +258,7 @@ pub(super) fn evaluate_policies<T>(
     then: impl FnOnce(&Decision<'_>) -> T,
 ) -> T {
     let rights = caller.rights();
-    let grounds = PolicySet {
-        user: &rights.user,
-        groups: &rights.groups,
-        narrowing: &rights.narrowing,
-        bucket: None,
-        owner: None,
-    };
+    let grounds = rights.with_bucket(None, None);
     let asked = Asked { principal: &caller.principal(), action, resource, context };
     then(&decide(&asked, &grounds, || false))
 }

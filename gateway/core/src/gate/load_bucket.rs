@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use cairn_gateway_protocol::error::{S3Error, no_such_bucket, unexpected};
+use cairn_gateway_protocol::error::{S3Error, no_such_bucket};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Settings;
 use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Setting};
-use cairn_storage_api::meta::{Answer, Query};
 
 use super::{Access, Pass};
 use crate::bucket::Bucket;
@@ -33,17 +34,14 @@ impl Bucket {
         let asked = Instant::now();
         // For large settings, compare the epoch first, so that unchanged settings are not transferred again.
         if let Some(known) = gateway.known_bucket(&entry.name).filter(|known| known.entry == entry && known.is_large())
-            && let Answer::Bucket(Some((_, epoch))) =
-                client.query(entry.group, Query::Bucket { bucket: entry.id }).await?
+            && let Some((_, epoch)) = client.read(entry.group, queries::Bucket { bucket: entry.id }).await?
             && known.epoch == Some(epoch)
         {
             *known.asked.lock() = asked;
             return Ok(known);
         }
-        let query = Query::BucketSettings { bucket: entry.id };
-        let Answer::BucketSettings { settings: epoch, values } = client.query(entry.group, query).await? else {
-            return Err(unexpected("BucketSettings"));
-        };
+        let query = queries::BucketSettings { bucket: entry.id };
+        let Settings { epoch, values } = client.read(entry.group, query).await?;
         let bucket = Arc::new(Self::read(entry, epoch, &values, (asked, generation)));
         gateway.remember_bucket(bucket.clone());
         Ok(bucket)
@@ -51,8 +49,7 @@ impl Bucket {
 
     /// Returns the bucket as it would be with another policy. The result is not cached.
     pub(super) async fn with_policy(access: &Access, policy: Option<Bytes>) -> Result<Self, S3Error> {
-        let (entry, answer) = access.query(|bucket| Query::BucketSettings { bucket }).await?;
-        let Answer::BucketSettings { mut values, .. } = answer else { return Err(unexpected("BucketSettings")) };
+        let (entry, Settings { mut values, .. }) = access.read(|bucket| queries::BucketSettings { bucket }).await?;
         values.retain(|(setting, _)| *setting != Setting::Policy);
         values.extend(policy.map(|policy| (Setting::Policy, policy)));
         Ok(Self::read(entry, None, &values, (Instant::now(), access.found().generation)))

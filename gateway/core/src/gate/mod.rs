@@ -22,6 +22,7 @@ mod quota;
 mod rehearsal;
 mod request_context;
 mod responses;
+mod untyped;
 pub mod upload;
 mod view;
 
@@ -36,9 +37,9 @@ use cairn_gateway_protocol::operation::{Level, Operation, Version};
 use cairn_gateway_protocol::router::is_not_built;
 use cairn_gateway_protocol::table::{Mark, ROWS, Row};
 use cairn_gateway_protocol::tags::Tags;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{UploadState, Wanted};
 use cairn_storage_api::meta::record::{Label, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UploadId, UserId};
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -354,9 +355,8 @@ pub async fn explain(
     let found = Bucket::find(gateway, bucket).await?;
     if evaluation::is_of_object(caller, &found, action, key) {
         let (bucket, which) = (found.entry.id, VersionSelector::Current);
-        let query = Query::Object { bucket, key: key.to_owned(), which, wanted: Wanted::Nothing, limit: 1 };
-        let answer = gateway.client(Pass(())).query(found.entry.group, query).await?;
-        if let Answer::Object { object: Some(object), .. } = answer {
+        let query = queries::Object { bucket, key: key.to_owned(), which, wanted: Wanted::Nothing, limit: 1 };
+        if let Some(object) = gateway.client(Pass(())).read(found.entry.group, query).await?.object {
             let (owner, attributes) = (object.record.owner, object.record.attributes);
             let list = Acl::decode(attributes.label(Label::Acl), owner);
             let tags = Tags::decode(attributes.label(Label::Tags))?;

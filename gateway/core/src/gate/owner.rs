@@ -1,10 +1,10 @@
 //! Requests that Cairn makes itself because of a bucket's configuration. They run, and are authorized, as the bucket's
 //! owner.
 
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::{BucketRecord, Setting};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{GroupId, UserId};
 use http::HeaderValue;
 
@@ -27,12 +27,10 @@ pub async fn buckets_with(gateway: &Gateway, setting: Setting) -> Vec<BucketReco
 
 async fn of_group(gateway: &Gateway, group: GroupId, setting: Setting) -> Result<Vec<BucketRecord>, S3Error> {
     let client = gateway.client(Pass(()));
-    let Answer::Buckets(ids) = client.query(group, Query::BucketsWith { setting }).await? else {
-        return Err(unexpected("BucketsWith"));
-    };
+    let ids = client.read(group, queries::BucketsWith { setting }).await?;
     let mut buckets = Vec::new();
     for bucket in ids {
-        if let Answer::Bucket(Some((record, _))) = client.query(group, Query::Bucket { bucket }).await? {
+        if let Some((record, _)) = client.read(group, queries::Bucket { bucket }).await? {
             buckets.push(record);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::limits::check_new_labels;
+use cairn_storage_api::meta::record::Amount;
 use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use cairn_storage_base::types::{BucketId, OperationId};
 
@@ -36,7 +37,7 @@ impl Access {
             // Create the id before the command reads its chunks' age, so that a process pause ages one or the other.
             let operation = OperationId::new();
             let growth = match self.send(found, judged, operation, command().and_then(check_new_labels)?).await? {
-                Err(Rejection::ShareExceeded(objects, bytes)) => (objects, bytes),
+                Err(Rejection::ShareExceeded(objects, bytes)) => Amount { objects, bytes },
                 result => return Ok(result),
             };
             if !Box::pin(self.widen_share(found, growth, attempt == 0)).await? {
@@ -48,12 +49,7 @@ impl Access {
 
     /// Tries to enlarge the share of the owner's quota that the bucket's metadata group has, by this many objects and
     /// bytes. Returns false if the quota is exhausted.
-    pub(super) async fn widen_share(
-        &self,
-        found: &Bucket,
-        growth: (u64, u64),
-        is_first: bool,
-    ) -> Result<bool, S3Error> {
+    pub(super) async fn widen_share(&self, found: &Bucket, growth: Amount, is_first: bool) -> Result<bool, S3Error> {
         let (gateway, entry) = (self.gateway(), &found.entry);
         let widen = async {
             let _turn = gateway.0.share_turns.take(entry.owner).await;

@@ -2,21 +2,17 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_protocol::error::{S3Error, unexpected_response};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{DirectoryEntry, Label, UploadRecord};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UploadId, UserId};
 
 use crate::gate::Access;
 
 /// Fetches the state of an upload.
 pub async fn upload(access: &Access, upload: UploadId) -> Result<(Arc<DirectoryEntry>, UploadState), S3Error> {
-    let query = |bucket| Query::Upload { bucket, key: access.key().to_owned(), upload };
-    match access.query(query).await? {
-        (entry, Answer::Upload { upload, .. }) => Ok((entry, upload)),
-        (_, answer) => Err(unexpected_response(&answer)),
-    }
+    access.read(|bucket| queries::Upload { bucket, key: access.key().to_owned(), upload }).await
 }
 
 /// Returns the user who initiated an upload.

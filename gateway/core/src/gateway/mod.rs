@@ -269,8 +269,13 @@ impl Gateway {
 
     /// Refreshes the user table after this gateway changed it, so that the next request sees the change. If the root
     /// group has become unavailable, the change is seen once that group is available again.
-    pub async fn forget_users(&self) {
+    pub async fn refresh_users(&self) {
         self.0.users.refresh().await;
+    }
+
+    #[deprecated(note = "renamed to `refresh_users`")]
+    pub async fn forget_users(&self) {
+        self.refresh_users().await;
     }
 
     /// Whether callers without an access key can get a session, through OIDC or LDAP.

@@ -24,15 +24,8 @@ impl Gateway {
             Err(SealError::NoIntendedKey) => String::clone(&root.secret_key),
             sealed => sealed?,
         };
-        let user = UserRecord {
-            id: UserId::random(),
-            name: "root".to_owned(),
-            display_name: "root".to_owned(),
-            access_key: root.access_key.clone(),
-            secret_key,
-            root: true,
-            created_ms: 0,
-        };
+        let user =
+            UserRecord { root: true, ..UserRecord::new(UserId::random(), "root", root.access_key.clone(), secret_key) };
         let caller = Arc::new(Identity::of_user(&user, Details::among(&[], Entity::User, &user.name)));
         let known = Arc::new(KnownKey::of_session(caller, user.secret_key, u64::MAX));
         self.0.status_key.get_or_init(|| (user.access_key, known));

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use cairn_gateway_policy::{Kind, Policy, builtin};
+use cairn_gateway_policy::{Kind, Owner, Policy, PolicySet, builtin};
 use cairn_storage_api::meta::record::{self, AccessKey, Details, Group, NamedPolicy, UserRights};
 use cairn_storage_base::types::UserId;
 
@@ -23,6 +23,11 @@ pub struct Rights {
 impl Rights {
     pub fn is_empty(&self) -> bool {
         self.user.is_empty() && self.groups.is_empty() && self.narrowing.is_empty()
+    }
+
+    /// Returns all that decides a request: these rights, and the policy and owner of its bucket.
+    pub(crate) fn with_bucket<'a>(&'a self, bucket: Option<&'a Policy>, owner: Option<Owner<'a>>) -> PolicySet<'a> {
+        PolicySet { user: &self.user, groups: &self.groups, narrowing: &self.narrowing, bucket, owner }
     }
 
     /// Returns these rights restricted by the access key's policy, if it has one.

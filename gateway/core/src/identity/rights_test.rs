@@ -1,4 +1,4 @@
-use cairn_gateway_policy::{Asked, Context, Owner, PolicySet, Principal, decide};
+use cairn_gateway_policy::{Asked, Context, Owner, Principal, decide};
 use proptest::prelude::*;
 
 use super::*;
@@ -31,13 +31,7 @@ fn may(rights: &Rights, action: &str) -> bool {
     let of =
         |canonical_id| cairn_gateway_policy::Identity { account: "000000000000", canonical_id, ..Default::default() };
     let (principal, context) = (Principal::User(of("1")), Context::new());
-    let grounds = PolicySet {
-        user: &rights.user,
-        groups: &rights.groups,
-        narrowing: &rights.narrowing,
-        bucket: None,
-        owner: Some(Owner { account: "000000000000", canonical_id: "2" }),
-    };
+    let grounds = rights.with_bucket(None, Some(Owner { account: "000000000000", canonical_id: "2" }));
     let asked = Asked { principal: &principal, action, resource: "arn:aws:s3:::b/k", context: &context };
     decide(&asked, &grounds, || false).allowed
 }
@@ -72,16 +66,7 @@ fn a_policy_that_cannot_be_read_denies_whoever_has_it() {
 fn a_key_narrows_and_never_widens() {
     let library = Library::new(&[], &[]);
     let of_user = library.rights(USER, Some(&rights(&["readwrite"], &[])));
-    let key = |policy: Option<String>| AccessKey {
-        access_key: "KEY".to_owned(),
-        secret_key: String::new(),
-        user: USER,
-        description: String::new(),
-        created_ms: 0,
-        disabled: false,
-        expires_ms: None,
-        policy,
-    };
+    let key = |policy: Option<String>| AccessKey { policy, ..AccessKey::new(USER, "KEY", "", 0) };
     let narrowed = of_user.narrowed_by(&key(Some(allow("s3:GetObject"))));
     assert!(may(&narrowed, "s3:GetObject") && !may(&narrowed, "s3:PutObject"));
     assert!(may(&of_user.narrowed_by(&key(None)), "s3:PutObject"));

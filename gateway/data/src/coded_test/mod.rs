@@ -54,9 +54,7 @@ fn shard_row(map: &mut ClusterMap) -> &mut Row {
 }
 
 fn bytes(len: usize) -> Vec<u8> {
-    let mut bytes = vec![0; len];
-    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
-    bytes
+    cairn_storage_testing::fixtures::noise(len, 0)
 }
 
 struct Rig {

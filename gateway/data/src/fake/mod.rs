@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError};
+use cairn_storage_api::client::{
+    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
+};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkSpan;
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{
@@ -217,11 +219,7 @@ impl Disks for Fake {
 }
 
 impl MetaService for Fake {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.commands.lock().push((group, envelope.command));
         async { Ok(Ok(Outcome::Done)) }.boxed()
     }

@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::ChunkSpan;
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{ChunkId, GroupId, ManifestId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
@@ -211,17 +211,17 @@ impl ChunkStream {
                 }
                 Some(_) => return Err(ReadError::Manifest),
                 None => {
-                    let query = Query::Chunks { manifest: self.manifest, offset: self.next, limit: PAGE };
-                    let answer = timeout(limit, self.reader.client.query(self.group, query)).await;
+                    let query = queries::Chunks { manifest: self.manifest, offset: self.next, limit: PAGE };
+                    let answer = timeout(limit, self.reader.client.read(self.group, query)).await;
                     match answer {
-                        Ok(Ok(Answer::Chunks(spans))) => {
+                        Ok(Ok(spans)) => {
                             let reaches = |span: &ChunkSpan| span.offset + u64::from(span.len) > self.next;
                             if !spans.last().is_some_and(reaches) {
                                 return Err(ReadError::Manifest);
                             }
                             self.spans = spans.into();
                         }
-                        Ok(Ok(_)) => return Err(ReadError::Manifest),
+
                         Ok(Err(_)) | Err(_) => return Err(ReadError::Unavailable),
                     }
                 }

@@ -8,14 +8,13 @@ use cairn_gateway_core::gate::{Pass, admit_to_new_bucket, history, policy_allows
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::settings::Settings;
-use cairn_gateway_protocol::acl::EXACT_OWNER;
-use cairn_gateway_protocol::acl::{self, Ownership};
+use cairn_gateway_protocol::acl::{self, EXACT_OWNER, Ownership};
 pub use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_gateway_protocol::tags::{Of, Tags};
 use cairn_gateway_protocol::xml::CreateBucketConfiguration;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
 use cairn_storage_base::types::{GroupId, UserId};
 use http::{HeaderMap, HeaderValue, Response, header};
 
@@ -58,20 +57,20 @@ async fn create(
     region: &str,
     requested: &NewBucket,
 ) -> Result<bool, S3Error> {
-    let reserve = RootCommand::ReserveBucket {
+    let reserve = commands::ReserveBucket {
         name: request.bucket.clone(),
         owner: request.caller.owner,
         region: region.to_owned(),
         group: choose_group(gateway, pass, &request.bucket)?,
     };
-    let entry = match gateway.root_command(pass, reserve).await? {
-        Ok(Outcome::Directory(entry)) => entry,
+    let entry = match gateway.submit_to_root(pass, reserve).await? {
+        Ok(entry) => entry,
         Err(Rejection::BucketTaken(entry)) => return taken(gateway, pass, request, *entry, requested).await,
         Err(Rejection::NoSuchUser) => {
-            gateway.forget_users().await;
+            gateway.refresh_users().await;
             return Err(Code::AccessDenied.into());
         }
-        _ => return Err(unexpected("ReserveBucket")),
+        Err(rejection) => return Err(unexpected_rejection(rejection)),
     };
     finish(gateway, pass, entry, requested).await
 }
@@ -120,19 +119,12 @@ async fn taken(
 /// are never modified. Instead, if the bucket is not yet active, its name is released and a new bucket is created. Each
 /// request releases the name at most once, so that two requests cannot livelock.
 async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested: &NewBucket) -> Result<bool, S3Error> {
-    let bucket = BucketRecord {
-        id: entry.id,
-        name: entry.name.clone(),
-        owner: entry.owner,
-        region: entry.region.clone(),
-        created_ms: entry.created_ms,
-        sealed: false,
-    };
+    let bucket = BucketRecord::from(entry.clone());
     let command = match requested.settings(entry.owner) {
         settings if settings.is_empty() => Command::CreateBucket { bucket },
         settings => Command::CreateBucketWith { bucket, settings },
     };
-    match gateway.client(pass).command(entry.group, command).await? {
+    match gateway.client(pass).submit(entry.group, command).await? {
         Ok(_) => {}
         // Created, sealed by a delete, and not yet freed.
         Err(Rejection::UnknownBucket) => {
@@ -152,14 +144,14 @@ async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested:
         false if requested.is_first => RootCommand::GiveUpBucket { name, bucket },
         false => return Err(Code::OperationAborted.into()),
     };
-    match gateway.root_command(pass, command).await? {
+    match gateway.submit_to_root(pass, command).await? {
         Ok(_) if is_as_asked => {
             gateway.forget_bucket(&entry.name);
             Ok(true)
         }
         // This request or another abandoned the bucket, so it is unreachable. If sealing fails, little space leaks.
         Ok(_) | Err(Rejection::UnknownBucket) => {
-            drop(gateway.client(pass).command(entry.group, Command::SealBucket { bucket: entry.id }).await);
+            drop(gateway.client(pass).submit(entry.group, Command::SealBucket { bucket: entry.id }).await);
             Ok(false)
         }
         // The bucket is already active.
@@ -174,12 +166,10 @@ async fn settings(
     pass: Pass,
     entry: &DirectoryEntry,
 ) -> Result<Option<Vec<(Setting, Bytes)>>, S3Error> {
-    let query = Query::BucketSettings { bucket: entry.id };
-    let Answer::BucketSettings { settings, mut values } = gateway.client(pass).query(entry.group, query).await? else {
-        return Err(unexpected("BucketSettings"));
-    };
+    let query = queries::BucketSettings { bucket: entry.id };
+    let queries::Settings { epoch, mut values } = gateway.client(pass).read(entry.group, query).await?;
     values.retain(|(setting, _)| NewBucket::SETTINGS.contains(setting) || *setting == Setting::Fork);
-    Ok(settings.map(|_| values))
+    Ok(epoch.map(|_| values))
 }
 
 /// Chooses the Raft group that will store the bucket's metadata, by hashing the bucket's name.
@@ -293,8 +283,10 @@ fn created(name: &str) -> Reply {
 
 #[cfg(test)]
 mod tests {
-
     use cairn_gateway_testing::{Cluster, test_pass};
+    use cairn_storage_api::meta::Answer;
+    use cairn_storage_api::meta::Outcome;
+    use cairn_storage_api::meta::Query;
 
     use super::*;
 

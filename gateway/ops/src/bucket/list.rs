@@ -3,12 +3,12 @@
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::checksum::name as checksum_name;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::{Params, max_entries};
 use cairn_gateway_protocol::xml::{Document, Encoding, can_carry};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom};
 use cairn_storage_api::meta::record::{ChecksumKind, VersionRecord};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::UserId;
 
 use crate::write_user;
@@ -114,28 +114,24 @@ impl Page {
             super::bucket_record(access).await?;
             return Ok(Self { entries: Vec::new(), more: false });
         }
-        let query = |bucket| Query::List {
+        let query = |bucket| queries::List {
             bucket,
             prefix: params.prefix.clone(),
             delimiter: params.delimiter.clone(),
             from: from.clone(),
             limit: params.max_keys,
         };
-        match access.query(query).await? {
-            (_, Answer::List { mut entries, more, .. }) => {
-                let found = access.found();
-                if !found.ownership.has_acls() {
-                    // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
-                    for entry in &mut entries {
-                        if let ListEntry::Key(_, record) = entry {
-                            record.owner = found.entry.owner;
-                        }
-                    }
+        let queries::Page { mut entries, more } = access.read(query).await?.1;
+        let found = access.found();
+        if !found.ownership.has_acls() {
+            // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
+            for entry in &mut entries {
+                if let ListEntry::Key(_, record) = entry {
+                    record.owner = found.entry.owner;
                 }
-                Ok(Self { more: more && !entries.is_empty(), entries })
             }
-            _ => Err(unexpected("List")),
         }
+        Ok(Self { more: more && !entries.is_empty(), entries })
     }
 
     /// Where the next page starts, if there is one.

@@ -4,12 +4,13 @@ use cairn_gateway_core::gate::{Pass, VisibleBuckets};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Identity;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::ListFrom;
 use cairn_storage_api::meta::record::DirectoryEntry;
-use cairn_storage_api::meta::{Answer, Query};
 
 use super::list::non_empty;
 use crate::{token, write_user};
@@ -51,10 +52,8 @@ async fn page(
     let batch = if is_filtered { SCAN_BATCH } else { limit };
     let mut page = Vec::new();
     loop {
-        let query = Query::DirectoryList { owner: visible.owner(), prefix: prefix.to_owned(), after, limit: batch };
-        let Answer::DirectoryList { entries, more } = gateway.root_query(pass, query).await? else {
-            return Err(unexpected("DirectoryList"));
-        };
+        let query = queries::DirectoryList { owner: visible.owner(), prefix: prefix.to_owned(), after, limit: batch };
+        let Page { entries, more } = gateway.read_root(pass, query).await?;
         if !is_filtered {
             return Ok((entries, more));
         }
@@ -115,13 +114,8 @@ mod tests {
     #[test]
     fn a_page_has_the_owner_and_a_continuation_token() {
         let caller = Identity::from(&UserRecord {
-            id: UserId([1; 16]),
-            name: "n".to_owned(),
             display_name: "A & B".to_owned(),
-            access_key: String::new(),
-            secret_key: String::new(),
-            root: false,
-            created_ms: 0,
+            ..UserRecord::new(UserId([1; 16]), "n", "", "")
         });
         let entry = DirectoryEntry {
             name: "bucket".to_owned(),

@@ -3,13 +3,13 @@
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{Version, version_name};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::VersionSelector;
-use cairn_storage_api::meta::{Answer, Query};
 
 use super::list::{ListParams, Owners, non_empty, with_need, write_version};
 use super::list_metadata::{Entry, Metadata};
@@ -73,7 +73,7 @@ impl Page {
         from: &ListFrom,
         after: Option<VersionSelector>,
     ) -> Result<Self, S3Error> {
-        let query = |bucket| Query::Versions {
+        let query = |bucket| queries::Versions {
             bucket,
             prefix: params.prefix.clone(),
             delimiter: params.delimiter.clone(),
@@ -81,9 +81,7 @@ impl Page {
             after,
             limit: params.max_keys,
         };
-        let Answer::Versions { mut entries, more, .. } = access.query(query).await?.1 else {
-            return Err(unexpected("Versions"));
-        };
+        let queries::Page { mut entries, more } = access.read(query).await?.1;
         let found = access.found();
         if !found.ownership.has_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_gateway_protocol::limits::check_setting;
 use cairn_gateway_protocol::xml::{read_replication, write_replication};
 use cairn_storage_api::meta::record::{Setting, Versioning};
@@ -47,7 +47,7 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
         access.admit_to_replicate(&found, &configuration)?;
         let command =
             |bucket| Command::SetBucketSetting { bucket, setting: Setting::Replication, value: Some(value.clone()) };
-        match access.command_as(&found, command).await? {
+        match access.submit_under(&found, command).await? {
             Ok(_) => {
                 gateway.forget_bucket(access.bucket());
                 gateway.settings().replication.wake(found.entry.group);
@@ -58,7 +58,7 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
                 let problem = "The queues of removed destinations are still being emptied. Please try again later.";
                 return Err(S3Error::with(Code::OperationAborted, problem));
             }
-            Err(_) => return Err(unexpected("SetBucketSetting")),
+            Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
     Err(Code::OperationAborted.into())

@@ -12,7 +12,7 @@ mod schedule;
 use cairn_gateway_core::encryption;
 use cairn_gateway_core::gate::{self, Access};
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::{Element, invalid_element};
 use http::{HeaderMap, HeaderValue};
 
@@ -54,9 +54,10 @@ impl Inventory {
             .find("Destination")
             .and_then(|to| to.find("S3BucketDestination"))
             .ok_or_else(|| invalid_element("Destination"))?;
-        let target = to.get("Bucket").strip_prefix(BUCKET_ARN).ok_or_else(|| invalid("Invalid bucket ARN."))?;
+        let target =
+            to.get("Bucket").strip_prefix(BUCKET_ARN).ok_or_else(|| invalid_argument("Invalid bucket ARN."))?;
         if to.get("Prefix").len() > MAX_PREFIX_LEN {
-            return Err(invalid("The prefix of the destination is longer than 800 bytes."));
+            return Err(invalid_argument("The prefix of the destination is longer than 800 bytes."));
         }
         let all_versions = root.get("IncludedObjectVersions") == "All";
         let fields = root.all("OptionalFields").flat_map(|fields| &fields.children).map(|field| field.text.as_str());
@@ -86,7 +87,9 @@ impl Inventory {
         match gate::admit_to_target(access, (&self.target, &key), request, self.encryption.clone()).await {
             Ok(target) if target.owner() == access.owner() => Ok(()),
             Err(error) if error.code.status().is_server_error() => Err(error),
-            _ => Err(invalid("The destination must be a bucket with the same owner that you are allowed to write to.")),
+            _ => Err(invalid_argument(
+                "The destination must be a bucket with the same owner that you are allowed to write to.",
+            )),
         }
     }
 
@@ -114,10 +117,6 @@ fn encryption(kind: Option<&Element>) -> Result<HeaderMap, S3Error> {
         );
     }
     Ok(headers)
-}
-
-fn invalid(problem: &'static str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
 }
 
 fn not_built(what: &str) -> S3Error {

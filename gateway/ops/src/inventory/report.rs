@@ -2,11 +2,12 @@
 //! last and marks the report as complete.
 
 use cairn_gateway_core::gate::Access;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Attributes, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::now_ms;
 use futures::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
@@ -70,13 +71,7 @@ impl Report<'_> {
 
     /// Returns one page of rows, and whether more follow.
     async fn page(&self, from: ListFrom, after: Option<VersionSelector>) -> Result<(Vec<Row>, bool), S3Error> {
-        let query = |bucket| {
-            let (prefix, delimiter, from, limit) = (self.inventory.filter.clone(), None, from.clone(), PAGE);
-            match self.inventory.all_versions {
-                true => Query::Versions { bucket, prefix, delimiter, from, after, limit },
-                false => Query::List { bucket, prefix, delimiter, from, limit },
-            }
-        };
+        let (prefix, from, limit) = (|| self.inventory.filter.clone(), || from.clone(), PAGE);
         let row = |key, record: VersionRecord, is_latest| {
             Some(Row { bucket: self.access.bucket().to_owned(), key, record, is_latest })
         };
@@ -88,11 +83,15 @@ impl Report<'_> {
             VersionEntry::Version { key, record, is_latest } => row(key, *record, is_latest),
             VersionEntry::CommonPrefix(_) => None,
         };
-        match self.access.query(query).await?.1 {
-            Answer::List { entries, more, .. } => Ok((entries.into_iter().filter_map(of_object).collect(), more)),
-            Answer::Versions { entries, more, .. } => Ok((entries.into_iter().filter_map(of_version).collect(), more)),
-            _ => Err(unexpected("List")),
+        if self.inventory.all_versions {
+            let query =
+                |bucket| queries::Versions { bucket, prefix: prefix(), delimiter: None, from: from(), after, limit };
+            let Page { entries, more } = self.access.read(query).await?.1;
+            return Ok((entries.into_iter().filter_map(of_version).collect(), more));
         }
+        let query = |bucket| queries::List { bucket, prefix: prefix(), delimiter: None, from: from(), limit };
+        let Page { entries, more } = self.access.read(query).await?.1;
+        Ok((entries.into_iter().filter_map(of_object).collect(), more))
     }
 
     /// Adds the version's labels (its encryption and Object Lock state) to `row` if a column needs them. Returns `None`
@@ -103,8 +102,8 @@ impl Report<'_> {
         }
         // Look up a null version as such, so that a key that was overwritten meanwhile is still found.
         let which = if row.record.null { VersionSelector::Null } else { VersionSelector::Id(row.record.version) };
-        let query = |bucket| Query::Object { bucket, key: row.key.clone(), which, wanted: Wanted::Nothing, limit: 0 };
-        let Answer::Object { object, .. } = self.access.query(query).await?.1 else { return Err(unexpected("Object")) };
+        let query = |bucket| queries::Object { bucket, key: row.key.clone(), which, wanted: Wanted::Nothing, limit: 0 };
+        let object = self.access.read(query).await?.1.object;
         Ok(object.map(|object| {
             let mut record = object.record;
             record.attributes = Attributes { labels: record.attributes.labels, ..Attributes::default() };

@@ -8,13 +8,15 @@ use cairn_gateway_core::gate::{Access, upload};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::checksum::DEFAULT;
-use cairn_gateway_protocol::error::{self, Code, S3Error, no_such_upload};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
 use cairn_gateway_protocol::url_encoding::url_encode;
 use cairn_gateway_protocol::xml::{CompleteMultipartUpload, CompletedPart, Document};
 use cairn_gateway_sse as sse;
+use cairn_storage_api::meta::commands::{MaybeReplica, Written};
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{Checksum, ETag, Label, PartRecord, UploadRecord, Versioning};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::{ManifestId, UploadId, VersionId};
 use http::HeaderValue;
 use http::header::HOST;
@@ -97,31 +99,32 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let manifest = ManifestId::random();
         let is_sealed = attributes.label(Label::Encryption).is_some();
         let kept = sse::kept_checksum(key.as_ref(), object.checksum.as_ref())?;
-        let command = |bucket| Command::CompleteUpload {
-            bucket,
-            key: request.key.clone(),
-            upload: id,
-            condition: condition.clone(),
-            parts: object.parts.clone(),
-            manifest,
-            size: object.size,
-            etag: object.etag,
-            checksum: kept.clone(),
-            request_digest: digests[usize::from(is_sealed)],
+        let command = |bucket| {
+            MaybeReplica(commands::CompleteUpload {
+                bucket,
+                key: request.key.clone(),
+                upload: id,
+                condition: condition.clone(),
+                parts: object.parts.clone(),
+                manifest,
+                size: object.size,
+                etag: object.etag,
+                checksum: kept.clone(),
+                request_digest: digests[usize::from(is_sealed)],
+            })
         };
-        match access.command_as(&found, command).await? {
-            Ok(Outcome::Version(record)) => {
+        match access.submit_under(&found, command).await? {
+            Ok(Written::New(record)) => {
                 let named = (record.version, record.null);
                 let mut response = build_response(&request, named, &record.etag, object.checksum.as_ref());
                 encryption::insert(response.headers_mut(), &record.attributes, &request.headers);
                 insert_expiration(response.headers_mut(), &found, &request.key, &record);
                 return Ok(response);
             }
-            Ok(Outcome::AlreadyReplicated(version)) => {
+            Ok(Written::AlreadyReplicated(version)) => {
                 let named = (version.unwrap_or_default(), version.is_none());
                 return Ok(build_response(&request, named, &object.etag, object.checksum.as_ref()));
             }
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
             Err(Rejection::SettingsChanged) if tries > 0 => group::admit_condition(&access, &condition).await?,
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),
             // A part was uploaded again, or an identical request won the race.
@@ -147,18 +150,14 @@ async fn read_parts(
     let last = asked.last().map_or(0, |part| part.number);
     let mut uploaded: Vec<PartRecord> = Vec::with_capacity(asked.len());
     loop {
-        let query = |bucket| Query::Parts { bucket, key: access.key().to_owned(), upload, after, limit: PAGE };
-        match access.query(query).await?.1 {
-            Answer::Parts { upload: state, parts, more, .. } => {
-                uploaded.extend(parts);
-                let reached = uploaded.last().map_or(0, |part| part.number);
-                if !more || reached >= last || reached <= after {
-                    return Ok((state, uploaded));
-                }
-                after = reached;
-            }
-            answer => return Err(error::unexpected_response(&answer)),
+        let query = |bucket| queries::Parts { bucket, key: access.key().to_owned(), upload, after, limit: PAGE };
+        let (state, Page { entries: parts, more }) = access.read(query).await?.1;
+        uploaded.extend(parts);
+        let reached = uploaded.last().map_or(0, |part| part.number);
+        if !more || reached >= last || reached <= after {
+            return Ok((state, uploaded));
         }
+        after = reached;
     }
 }
 

@@ -9,13 +9,13 @@ use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::acl::Asked;
 use cairn_gateway_protocol::attributes;
 use cairn_gateway_protocol::checksum::name;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::record::{Attributes, Label};
 use cairn_storage_api::meta::replication::ReplicaOf;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{UploadId, now_ms};
 use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
@@ -82,13 +82,12 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         let kept = sse::kept(sealing.as_ref(), attributes.clone(), None)?;
         let found = access.found();
         let made = match sse::holds(&access, sealing.as_ref()) {
-            true => access.command_as(&found, |bucket| command(bucket, &kept)).await?,
+            true => access.submit_under(&found, |bucket| command(bucket, &kept)).await?,
             false => Err(Rejection::SettingsChanged),
         };
         tries -= 1;
         match made {
-            Ok(Outcome::Done) => break kept,
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
+            Ok(_) => break kept,
             Err(Rejection::SettingsChanged) if tries > 0 => {}
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),
             // S3 has no such limit, and so no error code for it.
@@ -130,8 +129,8 @@ async fn upload_limit_for_group(access: &Access) -> Result<u32, S3Error> {
     }
     let others: Vec<_> = client.map().metadata_groups().filter(|group| *group != access.entry().group).collect();
     let count = |group| async move {
-        match tokio::time::timeout(COUNT_TIMEOUT, client.query(group, Query::OfUser { user })).await {
-            Ok(Ok(Answer::OfUser { open_uploads, .. })) => u32::try_from(open_uploads).unwrap_or(u32::MAX),
+        match tokio::time::timeout(COUNT_TIMEOUT, client.read(group, queries::OfUser { user })).await {
+            Ok(Ok((_, open_uploads))) => u32::try_from(open_uploads).unwrap_or(u32::MAX),
             _ => 0,
         }
     };

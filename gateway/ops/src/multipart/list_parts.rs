@@ -5,13 +5,13 @@ use cairn_gateway_core::gate::upload::initiator;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{self, Code, S3Error, no_such_upload};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
 use cairn_gateway_protocol::params::{Params, max_entries};
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_sse as sse;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UploadState;
 use cairn_storage_api::meta::record::{ETag, PartRecord, UploadRecord};
-use cairn_storage_api::meta::{Answer, Query};
 
 use super::upload_id;
 use crate::bucket::list::non_empty;
@@ -33,9 +33,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let after = marker(&request.query)?;
     let id = upload_id(&request.query)?;
     // Request at least one entry, because a metadata query need not support a limit of zero.
-    let query = |bucket| Query::Parts { bucket, key: request.key.clone(), upload: id, after, limit: max.max(1) };
-    let answer = access.query(query).await?.1;
-    let Answer::Parts { upload, mut parts, more, .. } = answer else { return Err(error::unexpected_response(&answer)) };
+    let query = |bucket| queries::Parts { bucket, key: request.key.clone(), upload: id, after, limit: max.max(1) };
+    let (upload, queries::Page { entries: mut parts, more }) = access.read(query).await?.1;
     let UploadState::Open(upload) = upload else { return Err(no_such_upload(&id.to_string())) };
     if max == 0 {
         parts.clear();

@@ -8,12 +8,13 @@ use cairn_gateway_core::gate::upload::initiator;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::{Params, max_entries};
 use cairn_gateway_protocol::xml::{Document, Encoding};
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry};
 use cairn_storage_api::meta::record::UploadRecord;
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_base::types::{UploadId, UserId};
 
 use crate::bucket::list::{encoding, non_empty, with_need};
@@ -37,7 +38,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let gateway = access.gateway();
     let mut asked = ListUploadsParams::from_query(&request.query)?;
     let (from, after_upload) = asked.from()?;
-    let query = |bucket| Query::Uploads {
+    let query = |bucket| queries::Uploads {
         bucket,
         prefix: asked.prefix.clone(),
         delimiter: asked.delimiter.clone(),
@@ -46,8 +47,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         // Request at least one entry, because a metadata query need not support a limit of zero.
         limit: asked.max.max(1),
     };
-    let answer = access.query(query).await?.1;
-    let Answer::Uploads { mut entries, more, .. } = answer else { return Err(error::unexpected_response(&answer)) };
+    let Page { mut entries, more } = access.read(query).await?.1;
     if asked.max == 0 {
         entries.clear();
     }

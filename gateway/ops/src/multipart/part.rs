@@ -2,11 +2,11 @@
 
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_data::{DataKey, Stored};
-use cairn_gateway_protocol::error::{self, S3Error};
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::commands;
 use cairn_storage_api::meta::record::{DirectoryEntry, PartRecord};
-use cairn_storage_api::meta::{Command, Outcome};
 use cairn_storage_base::types::{ManifestId, UploadId};
 
 use crate::object::group;
@@ -30,7 +30,7 @@ pub async fn put(slot: Slot<'_>, stored: Stored) -> Result<PartRecord, S3Error> 
         NewBody::Empty => ManifestId::random(),
     };
     let checksum = sse::kept_checksum(slot.key.as_ref(), stored.checksum.as_ref())?;
-    let command = |bucket, body| Command::PutPart {
+    let command = |bucket, body| commands::PutPart {
         bucket,
         key: slot.access.key().to_owned(),
         upload: slot.upload,
@@ -42,8 +42,7 @@ pub async fn put(slot: Slot<'_>, stored: Stored) -> Result<PartRecord, S3Error> 
         body,
     };
     match group::publish(slot.access, slot.opened, stored.body.clone(), stored.since, command).await? {
-        Ok(Outcome::Part(record)) => Ok(PartRecord { checksum: stored.checksum, ..*record }),
-        Ok(outcome) => Err(error::unexpected_response(&outcome)),
+        Ok(record) => Ok(PartRecord { checksum: stored.checksum, ..*record }),
         Err(rejection) => Err(group::rejected(rejection, slot.access.key())),
     }
 }

@@ -14,7 +14,7 @@ use cairn_gateway_core::storage_class;
 use cairn_gateway_data::{Intake, aged};
 use cairn_gateway_protocol::append::{OFFSET, is_append};
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_sse as sse;
@@ -23,7 +23,7 @@ use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
     Body as Kept, Checksum, ChecksumKind, DirectoryEntry, ETag, Label, VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_base::types::ManifestId;
 use futures::stream;
 use http::header::IF_NONE_MATCH;
@@ -122,10 +122,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
     let (part_checksum, whole) = (kept(stored.checksum.as_ref())?, kept(whole.as_ref())?);
     let manifest = ManifestId::random();
     let command = |bucket, body: NewBody| {
-        if bucket != opened.id {
-            return Command::Nothing;
-        }
-        let command = Command::AppendObject {
+        let command = commands::AppendObject {
             bucket,
             key: access.key().to_owned(),
             condition: condition.clone(),
@@ -139,10 +136,10 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             checksum: whole.clone(),
         };
         // An encrypted object stays encrypted with its own data key.
-        if key.is_some() { command } else { sse::guarded(&access, None, command) }
+        (bucket == opened.id && (key.is_some() || sse::holds(&access, None))).then_some(command)
     };
     match group::publish(&access, &opened, stored.body.clone(), stored.since, command).await? {
-        Ok(Outcome::Version(record)) => {
+        Ok(Some(record)) => {
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
             insert_size(response.headers_mut(), &headers, &record);
@@ -153,8 +150,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             }
             Ok(response)
         }
-        Ok(Outcome::Done) => Err(Code::ServiceUnavailable.into()),
-        Ok(outcome) => Err(error::unexpected_response(&outcome)),
+        Ok(None) => Err(Code::ServiceUnavailable.into()),
         Err(Rejection::SourceChanged) => {
             let size = current(&access).await?.1.map_or(0, |object| object.record.size);
             // The object was replaced by another of the same size.
@@ -200,11 +196,9 @@ async fn readable(access: &Access, offset: u64) -> Result<(Arc<DirectoryEntry>, 
 /// Fetches the object's current version, if there is one, with its bytes if they are stored inline in the metadata.
 async fn current(access: &Access) -> Result<(Arc<DirectoryEntry>, Option<ObjectAnswer>), S3Error> {
     let (which, wanted) = (VersionSelector::Current, Wanted::All);
-    let query = |bucket| Query::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
-    match access.query(query).await? {
-        (entry, Answer::Object { object, .. }) => Ok((entry, object.map(|object| *object))),
-        (_, answer) => Err(error::unexpected_response(&answer)),
-    }
+    let query = |bucket| queries::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
+    let (entry, found) = access.read(query).await?;
+    Ok((entry, found.object.map(|object| *object)))
 }
 
 fn versioned() -> S3Error {

@@ -15,8 +15,9 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
 use cairn_gateway_protocol::copy_source::{CopySource, MAX_COPY_LEN};
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::params::has_directive;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_protocol::{acl, attributes, lock};
@@ -26,9 +27,9 @@ use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{
     AnnotationSet, Attributes, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, Label, VersionRecord,
 };
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{ManifestId, UserId, now_ms};
-use http::HeaderMap;
+use futures::future::Either;
 
 use super::response::{insert_expiration, write_checksum};
 use super::{conditions, group, locate, version};
@@ -108,7 +109,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             copy.bytes(&object.record, sealing).await?
         };
         match result {
-            Ok(Outcome::Version(record)) => {
+            Ok(Some(record)) => {
                 let mut response = build_response(&record, checksum.as_ref());
                 let (headers, source) = (response.headers_mut(), &object.record);
                 version::insert_new(headers, (record.version, record.null));
@@ -118,8 +119,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
                 sse::insert_new(headers, &record.attributes, &request.headers);
                 return Ok(response);
             }
-            Ok(Outcome::Done) => return Err(sse::changed()),
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
+            Ok(None) => return Err(sse::changed()),
             Err(Rejection::SourceChanged) => {}
             Err(rejection) => return Err(group::rejected(rejection, &request.key)),
         }
@@ -131,7 +131,7 @@ impl CopyOptions {
     fn from_request(request: &Request) -> Result<Self, S3Error> {
         let headers = &request.headers;
         let source = CopySource::from_headers(headers)?;
-        let replaces = directive(headers, "x-amz-metadata-directive")?;
+        let replaces = has_directive(headers, "x-amz-metadata-directive", "metadata", "REPLACE")?;
         let website_redirect = attributes::website_redirect(headers)?;
         let is_same = source.bucket == request.bucket && source.key == request.key;
         // Copying an older version onto its key is not a self-copy.
@@ -172,8 +172,8 @@ impl CopyOptions {
     }
 }
 
-/// The outcome of the command that commits a copy, and the copy's unencrypted checksum.
-type Copied = (Result<Outcome, Rejection>, Option<Checksum>);
+/// The new version (`None` if the bucket's encryption has changed), and the copy's unencrypted checksum.
+type Copied = (Result<Option<Box<VersionRecord>>, Rejection>, Option<Checksum>);
 
 /// The source, target and options of one copy.
 struct Copy<'a> {
@@ -246,7 +246,7 @@ impl Copy<'_> {
         let command = |bucket| {
             let (owner, labels) = self.owner_and_labels(source);
             let attributes = kept.clone().map(|kept| with_labels(kept, &labels));
-            let command = Command::CopyObject {
+            let command = commands::CopyObject {
                 source_bucket: from.id,
                 source_key: self.source.key().to_owned(),
                 source_version: source.version,
@@ -259,9 +259,9 @@ impl Copy<'_> {
                 inline_id,
                 checksum: None,
             };
-            sse::guarded(self.access, sealing, command)
+            sse::holds(self.access, sealing).then_some(command)
         };
-        let result = self.access.command_from(self.source, command).await?.1;
+        let result = self.access.submit_from(self.source, command).await?.1;
         Ok((result, source.checksum.clone()))
     }
 
@@ -313,18 +313,24 @@ impl Copy<'_> {
             let (key, condition, checksum) = (access.key().to_owned(), condition.clone(), checksum.clone());
             let (size, etag) = (stored.size, ETag { md5: stored.md5, parts: None });
             let attributes = with_labels(kept.clone(), &labels);
-            let command = match annotations.as_ref().map_or(Some(Vec::new()), |annotations| annotations.now(access)) {
-                Some(none) if none.is_empty() && read.is_none() => {
-                    Command::PutObject { bucket, key, condition, owner, size, etag, checksum, attributes, body }
-                }
-                Some(annotations) => {
-                    let object = NewContent { size, etag, checksum, attributes, body };
-                    let put = PutAnnotated { bucket, key, condition, owner, object, read, annotations };
-                    Command::PutAnnotated(Box::new(put))
-                }
-                None => Command::Nothing,
+            let annotations = annotations.as_ref().map_or(Some(Vec::new()), |annotations| annotations.now(access))?;
+            let command = if annotations.is_empty() && read.is_none() {
+                Either::Left(commands::PutObject {
+                    bucket,
+                    key,
+                    condition,
+                    owner,
+                    size,
+                    etag,
+                    checksum,
+                    attributes,
+                    body,
+                })
+            } else {
+                let object = NewContent { size, etag, checksum, attributes, body };
+                Either::Right(PutAnnotated { bucket, key, condition, owner, object, read, annotations })
             };
-            sse::guarded(access, sealing, command)
+            sse::holds(access, sealing).then_some(command)
         };
         let result = match group::publish(access, access.entry(), stored.body.clone(), stored.since, command).await? {
             Err(Rejection::PreconditionFailed | Rejection::NoSuchKey) if condition != options.condition => {
@@ -360,19 +366,9 @@ fn has_same_digests(record: &VersionRecord, algorithm: ChecksumAlgorithm) -> boo
             .is_some_and(|checksum| checksum.algorithm == algorithm && checksum.kind == ChecksumKind::FullObject)
 }
 
-/// Returns whether a directive header is `REPLACE`.
-fn directive(headers: &HeaderMap, name: &'static str) -> Result<bool, S3Error> {
-    match headers.get(name).map(|value| value.as_bytes()) {
-        None | Some(b"COPY") => Ok(false),
-        Some(b"REPLACE") => Ok(true),
-        Some(other) => Err(S3Error::with(Code::InvalidArgument, "Unknown metadata directive.")
-            .detail("ArgumentName", name)
-            .detail("ArgumentValue", String::from_utf8_lossy(other))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use http::HeaderMap;
 
     use super::*;
 
@@ -385,7 +381,9 @@ mod tests {
 
     #[test]
     fn a_directive_is_copy_or_replace() {
-        let read = |headers: &HeaderMap| directive(headers, "x-amz-metadata-directive").map_err(|error| error.code);
+        let read = |headers: &HeaderMap| {
+            has_directive(headers, "x-amz-metadata-directive", "metadata", "REPLACE").map_err(|error| error.code)
+        };
         assert_eq!(read(&HeaderMap::new()), Ok(false));
         assert_eq!(read(&headers("COPY")), Ok(false));
         assert_eq!(read(&headers("REPLACE")), Ok(true));

@@ -1,21 +1,22 @@
 //! DeleteObject: removes a version or adds a delete marker, if the request's conditions hold.
 
-use axum::body::Body;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::acl::Asked;
 use cairn_gateway_protocol::error::{self, Code, S3Error};
 use cairn_gateway_protocol::lock::wants_bypass;
 use cairn_storage_api::meta::command::{DeleteTarget, Deletion, WriteCondition};
+use cairn_storage_api::meta::commands::{MaybeReplica, Written};
 use cairn_storage_api::meta::record::VersionSelector;
-use cairn_storage_api::meta::replication::{ReplicaOf, ReplicationCommand};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::replication::ReplicaOf;
+use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::UnixMillis;
-use http::{HeaderMap, Response, StatusCode};
+use http::HeaderMap;
 
 use super::conditions::delete_condition;
 use super::dates::parse_any_date;
 use super::{group, replica, version};
+use crate::no_content;
 
 /// The IAM action required to delete a version that is locked in `GOVERNANCE` mode.
 pub(crate) const BYPASS: &str = "s3:BypassGovernanceRetention";
@@ -64,19 +65,18 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 async fn receive_marker(access: &Access, replica: &ReplicaOf) -> Reply {
     let command = |bucket| {
         let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
-        Command::Replication(Box::new(ReplicationCommand::Mark { bucket, key, owner, replica: replica.clone() }))
+        MaybeReplica(commands::Mark { bucket, key, owner, replica: replica.clone() })
     };
     let rejected = |rejection| match rejection {
         Rejection::Invalid => replica::not_versioned(),
         rejection => group::rejected(rejection, access.key()),
     };
-    let marker = match access.command(command).await?.1.map_err(rejected)? {
-        Outcome::AlreadyReplicated(version) => version,
-        Outcome::Deletions(results) => match results[..] {
+    let marker = match access.submit(command).await?.1.map_err(rejected)? {
+        Written::AlreadyReplicated(version) => version,
+        Written::New(results) => match results[..] {
             [Ok(Deletion::Marked { version, null })] => (!null).then_some(version),
             _ => return Err(error::unexpected_response(&results)),
         },
-        outcome => return Err(error::unexpected_response(&outcome)),
     };
     let mut response = no_content();
     version::insert_replica(response.headers_mut(), marker);
@@ -92,11 +92,11 @@ pub(super) async fn send(
 ) -> Result<Vec<Result<Deletion, Rejection>>, S3Error> {
     let command = |bucket| {
         let (owner, _) = access.new_object_owner_and_acl(&Asked::Nothing);
-        Command::DeleteVersions { bucket, owner, targets: targets.to_vec(), bypass }
+        commands::DeleteVersions { bucket, owner, targets: targets.to_vec(), bypass }
     };
-    match access.command(command).await?.1 {
-        Ok(Outcome::Deletions(results)) if results.len() == targets.len() => Ok(results),
-        Ok(outcome) => Err(error::unexpected_response(&outcome)),
+    match access.submit(command).await?.1 {
+        Ok(results) if results.len() == targets.len() => Ok(results),
+        Ok(results) => Err(error::unexpected_response(&results)),
         Err(rejection) => Err(group::rejected(rejection, "")),
     }
 }
@@ -125,12 +125,6 @@ fn header<T>(headers: &HeaderMap, name: &'static str, parse: impl Fn(&str) -> Op
             .detail("ArgumentName", name)
             .detail("ArgumentValue", String::from_utf8_lossy(value.as_bytes()))
     })
-}
-
-fn no_content() -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    response
 }
 
 #[cfg(test)]

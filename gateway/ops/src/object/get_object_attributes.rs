@@ -7,12 +7,13 @@ use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{Document, http_date};
 use cairn_gateway_sse as sse;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::queries::PartsOfObject;
 use cairn_storage_api::meta::query::{ObjectPart, Wanted};
 use cairn_storage_api::meta::record::VersionRecord;
-use cairn_storage_api::meta::{Answer, Query};
 use http::HeaderMap;
 use http::header::LAST_MODIFIED;
 
@@ -63,17 +64,14 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         }
         // Request one extra part, because a metadata query need not support a limit of zero.
         let key = || access.key().to_owned();
-        let query = |bucket| Query::ObjectParts { bucket, key: key(), which, after: page.after, limit: page.max + 1 };
-        match access.query(query).await?.1 {
-            Answer::ObjectParts { record: Some(again), mut parts, more, total, .. }
-                if again.version == record.version =>
-            {
-                parts.iter_mut().for_each(|part| sse::open_checksum(object.key.as_ref(), &mut part.checksum));
-                let parts = Parts::new(page, parts, more, total);
-                return Ok(build_response(&requested, &access.found(), &record, Some(parts)));
-            }
-            Answer::ObjectParts { .. } => {}
-            answer => return Err(error::unexpected_response(&answer)),
+        let query = |bucket| queries::ObjectParts { bucket, key: key(), which, after: page.after, limit: page.max + 1 };
+        if let Some(PartsOfObject { record: again, page: queries::Page { entries: mut parts, more }, total }) =
+            access.read(query).await?.1
+            && again.version == record.version
+        {
+            parts.iter_mut().for_each(|part| sse::open_checksum(object.key.as_ref(), &mut part.checksum));
+            let parts = Parts::new(page, parts, more, total);
+            return Ok(build_response(&requested, &access.found(), &record, Some(parts)));
         }
     }
     Err(Code::ServiceUnavailable.into())

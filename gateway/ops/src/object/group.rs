@@ -3,19 +3,22 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::shares;
 use cairn_gateway_data::{DataPath, Intake, Since, Stored, aged};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_response};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_gateway_protocol::lock::Asked;
 use cairn_gateway_sse::{self as sse, Opened};
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
+use cairn_storage_api::meta::queries::Lookup;
 use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
-    AnnotationSet, DirectoryEntry, ETag, Quota, Usage, VersionSelector, Versioning, growth,
+    Amount, AnnotationSet, DirectoryEntry, ETag, Label, Quota, Usage, VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, Outcome, Rejection, TypedCommand, queries};
 use cairn_storage_base::types::{BucketId, GroupId, UploadId, now_ms};
 use http::HeaderMap;
 
@@ -35,11 +38,10 @@ const MAX_TRIES: usize = 4;
 /// `MethodNotAllowed`.
 pub async fn get(access: &Access, wanted: Wanted) -> Result<(Arc<DirectoryEntry>, ObjectAnswer), S3Error> {
     let which = access.version().which()?;
-    let query = |bucket| Query::Object { bucket, key: access.key().to_owned(), which, wanted, limit: FIRST_SPANS };
-    match access.query(query).await? {
-        (entry, Answer::Object { object: Some(object), .. }) => Ok((entry, *object)),
-        (_, Answer::Object { marker, .. }) => Err(Box::pin(version::missing(access, marker)).await),
-        (_, answer) => Err(unexpected_response(&answer)),
+    let query = |bucket| queries::Object { bucket, key: access.key().to_owned(), which, wanted, limit: FIRST_SPANS };
+    match access.read(query).await? {
+        (entry, Lookup { object: Some(object), .. }) => Ok((entry, *object)),
+        (_, Lookup { marker, .. }) => Err(Box::pin(version::missing(access, marker)).await),
     }
 }
 
@@ -76,11 +78,8 @@ async fn get_existing_part(access: &Access, wanted: Wanted) -> Result<(Arc<Direc
 /// Fetches the ETag of the object's current version, if there is one.
 pub async fn current_etag(access: &Access) -> Result<Option<ETag>, S3Error> {
     let (which, wanted) = (VersionSelector::Current, Wanted::Nothing);
-    let query = |bucket| Query::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
-    match access.query(query).await?.1 {
-        Answer::Object { object, .. } => Ok(object.map(|object| object.record.etag)),
-        answer => Err(unexpected_response(&answer)),
-    }
+    let query = |bucket| queries::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
+    Ok(access.read(query).await?.1.object.map(|object| object.record.etag))
 }
 
 /// Checks that the caller may use a write condition. `If-Match` and conditions on an ETag require read permission,
@@ -130,11 +129,9 @@ pub async fn check_quota(access: &Access, length: u64, part: Option<(UploadId, u
     if length < 1 << 20 {
         return Ok(());
     }
-    let Answer::Usage(Some(usage)) = access.query(|bucket| Query::Usage { bucket }).await?.1 else { return Ok(()) };
-    let comes = (u64::from(part.is_none()), length);
-    if has_room(access, &usage, comes).await
-        || has_room(access, &usage, growth(comes, replaced(access, part).await?)).await
-    {
+    let Some(usage) = access.read(|bucket| queries::Usage { bucket }).await?.1 else { return Ok(()) };
+    let added = Amount { objects: part.is_none().into(), bytes: length };
+    if allows(access, &usage, added).await || allows(access, &usage, added.minus(replaced(access, part).await?)).await {
         return Ok(());
     }
     Err(rejected(Rejection::QuotaExceeded, access.key()))
@@ -148,8 +145,8 @@ pub async fn check_growth(access: &Access, length: u64) -> Result<(), S3Error> {
     if length < 1 << 20 {
         return Ok(());
     }
-    match access.query(|bucket| Query::Usage { bucket }).await?.1 {
-        Answer::Usage(Some(usage)) if !has_room(access, &usage, (0, length)).await => {
+    match access.read(|bucket| queries::Usage { bucket }).await?.1 {
+        Some(usage) if !allows(access, &usage, Amount::bytes(length)).await => {
             Err(rejected(Rejection::QuotaExceeded, access.key()))
         }
         _ => Ok(()),
@@ -188,51 +185,45 @@ pub async fn store(
 
 /// Returns the maximum size that the bucket's and its owner's quotas allow for a new object or part.
 async fn quota_headroom(access: &Access, part: Option<(UploadId, u16)>) -> Result<u64, S3Error> {
-    let Answer::Usage(Some(usage)) = access.query(|bucket| Query::Usage { bucket }).await?.1 else {
+    let Some(usage) = access.read(|bucket| queries::Usage { bucket }).await?.1 else {
         return Ok(u64::MAX);
     };
-    let goes = replaced(access, part).await?;
+    let removed = replaced(access, part).await?;
     let owner = access.found().entry.owner;
     // Ignore groups that do not respond: the write may not need their share of the quota.
     let all = shares::all(access.gateway().client(access.pass()), owner).await.unwrap_or_default();
-    let left = |quota: Quota, held: (u64, u64)| {
-        let bytes = quota.bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(held.1).saturating_add(goes.1));
-        if quota.has_room(held, growth((u64::from(part.is_none()), 0), goes)) { bytes } else { 0 }
+    let left = |quota: Quota, held: Amount| {
+        let bytes =
+            quota.bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(held.bytes).saturating_add(removed.bytes));
+        if quota.allows(held, Amount { objects: part.is_none().into(), bytes: 0 }.minus(removed)) { bytes } else { 0 }
     };
     let of_owner = all.iter().flatten().next().map_or(u64::MAX, |share| left(share.quota, shares::held(&all)));
-    let of_bucket = left(usage.quota, (usage.objects, usage.bytes));
+    let of_bucket = left(usage.quota, Amount { objects: usage.objects, bytes: usage.bytes });
     Ok(if usage.counts_from.is_some() { of_owner } else { of_owner.min(of_bucket) })
 }
 
-/// Returns whether the bucket's and its owner's quotas allow `growth`, given as (objects, bytes).
-async fn has_room(access: &Access, usage: &Usage, growth: (u64, u64)) -> bool {
+/// Returns whether the bucket's and its owner's quotas allow `growth`.
+async fn allows(access: &Access, usage: &Usage, growth: Amount) -> bool {
     let (client, found) = (access.gateway().client(access.pass()), access.found());
     // Ignore groups that do not respond: the write may not need their share of the quota.
-    let of_owner = shares::has_room(client, found.entry.owner, found.entry.group, growth);
-    usage.has_room(growth, (0, 0)) && of_owner.await.unwrap_or(true)
+    let of_owner = shares::allows(client, found.entry.owner, found.entry.group, growth);
+    usage.allows(growth, Amount::default()) && of_owner.await.unwrap_or(true)
 }
 
-/// Returns the quota usage, as (objects, bytes), of the object or part that a new one would overwrite.
-async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<(u64, u64), S3Error> {
-    let query = |bucket| {
-        let key = access.key().to_owned();
-        match part {
-            Some((upload, number)) => Query::Parts { bucket, key, upload, after: number.saturating_sub(1), limit: 1 },
-            None => Query::Object { bucket, key, which: VersionSelector::Null, wanted: Wanted::Nothing, limit: 0 },
-        }
-    };
-    match access.query(query).await?.1 {
-        Answer::Parts { parts, .. } => {
-            let old = parts.first().filter(|old| part.is_some_and(|(_, number)| number == old.number));
-            Ok((0, old.map_or(0, |old| old.size)))
-        }
-        Answer::Object { .. } if access.found().versioning == Versioning::Enabled => Ok((0, 0)),
-        Answer::Object { object, .. } => Ok(object.map_or((0, 0), |object| {
-            let annotations = AnnotationSet::of(&object.record.attributes).map_or(0, |set| set.bytes);
-            (1, object.record.size.saturating_add(annotations))
-        })),
-        answer => Err(unexpected_response(&answer)),
+/// Returns the quota usage of the object or part that a new one would overwrite.
+async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<Amount, S3Error> {
+    let key = || access.key().to_owned();
+    if let Some((upload, number)) = part {
+        let query = |bucket| queries::Parts { bucket, key: key(), upload, after: number.saturating_sub(1), limit: 1 };
+        let (_, (_, parts)) = access.read(query).await?;
+        return Ok(Amount::bytes(parts.entries.first().filter(|old| number == old.number).map_or(0, |old| old.size)));
     }
+    let (which, wanted) = (VersionSelector::Null, Wanted::Nothing);
+    let (_, found) = access.read(|bucket| queries::Object { bucket, key: key(), which, wanted, limit: 0 }).await?;
+    Ok(found.object.filter(|_| access.found().versioning != Versioning::Enabled).map_or(Amount::default(), |object| {
+        let annotations = AnnotationSet::of(&object.record.attributes).map_or(0, |set| set.bytes);
+        Amount::object(object.record.size.saturating_add(annotations))
+    }))
 }
 
 /// Sends the command that makes a stored body visible. If the Raft group rejects it with `TouchTooOld`, renews the
@@ -244,25 +235,29 @@ async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<(u64
 ///
 /// # Errors
 /// `ServiceUnavailable` if the body cannot be committed; the client must upload it again.
-pub async fn publish(
+pub async fn publish<C: TypedCommand>(
     access: &Access,
     opened: &DirectoryEntry,
     mut body: NewBody,
     mut since: Since,
-    command: impl Fn(BucketId, NewBody) -> Command,
-) -> Result<Result<Outcome, Rejection>, S3Error> {
+    command: impl Fn(BucketId, NewBody) -> C,
+) -> Result<Result<C::Response, Rejection>, S3Error> {
     let in_group = matches!(body, NewBody::Chunks { .. });
     let mut expected = opened.id;
     for _ in 0..MAX_TRIES {
         let guarded = |bucket| {
-            if in_group && bucket != expected { Command::Nothing } else { command(bucket, aged(&body, &since)) }
+            if in_group && bucket != expected {
+                Command::Nothing
+            } else {
+                command(bucket, aged(&body, &since)).encode()
+            }
         };
-        let (entry, result) = access.command(guarded).await?;
+        let (entry, result) = access.submit(guarded).await?;
         match result {
             Ok(Outcome::Done) if entry.id != expected && entry.group == opened.group => expected = entry.id,
             Ok(Outcome::Done) if entry.id != expected => break,
             Err(Rejection::TouchTooOld) => since = access.gateway().data().retouch(opened.group, &mut body).await?,
-            result => return Ok(result),
+            result => return Ok(C::decode_applied(result)?),
         }
     }
     Err(Code::ServiceUnavailable.into())
@@ -284,15 +279,34 @@ pub fn rejected(rejection: Rejection, key: &str) -> S3Error {
             S3Error::with(Code::ServiceUnavailable, "The copy source kept changing during the copy. Please try again.")
         }
         Rejection::TouchTooOld | Rejection::OperationTooOld => Code::ServiceUnavailable.into(),
-        rejection => {
-            tracing::error!(%rejection, "metadata group rejected a command for a reason that has no S3 error");
-            Code::InternalError.into()
-        }
+        rejection => unexpected_rejection(rejection),
     }
 }
 
 pub fn no_such_key(key: &str) -> S3Error {
     S3Error::from(Code::NoSuchKey).detail("Key", key)
+}
+
+/// Replaces a label of the version `record`, which was read under the settings `found`. Returns false if the label or
+/// the settings have changed since, so that the caller starts again.
+pub async fn set_label(
+    access: &Access,
+    found: &Bucket,
+    record: &VersionRecord,
+    label: Label,
+    value: Option<Bytes>,
+) -> Result<bool, S3Error> {
+    cairn_gateway_protocol::limits::check_label_change(&record.attributes, label, value.as_ref())?;
+    let command = |bucket| {
+        let (key, expected) = (access.key().to_owned(), record.attributes.label(label).cloned());
+        Command::SetLabel { bucket, key, version: record.version, label, expected, value: value.clone() }
+    };
+    match access.submit_under(found, command).await? {
+        Ok(_) => Ok(true),
+        Err(Rejection::SourceChanged | Rejection::SettingsChanged) => Ok(false),
+        Err(Rejection::NoSuchKey) => Err(version::missing(access, None).await),
+        Err(rejection) => Err(rejected(rejection, access.key())),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::lock::{
     Asked, format_until, hold_name, mode_name, read_legal_hold, read_retention, wants_bypass,
 };
@@ -12,7 +12,7 @@ use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::command::LockChange;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Label, Lock, Retention};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::{Command, Rejection};
 use cairn_storage_base::types::{Level, now_ms};
 use http::Response;
 
@@ -76,9 +76,8 @@ async fn change(access: &Access, request: &Request, change: LockChange) -> Reply
     };
     let version = object.record.version;
     let command = |bucket| Command::SetLock { bucket, key: access.key().to_owned(), version, change, bypass };
-    match access.command(command).await?.1 {
-        Ok(Outcome::Done) => Ok(Response::new(Body::empty())),
-        Ok(outcome) => Err(error::unexpected_response(&outcome)),
+    match access.submit(command).await?.1 {
+        Ok(_) => Ok(Response::new(Body::empty())),
         Err(Rejection::SourceChanged) => Err(version::missing(access, None).await),
         Err(rejection) => Err(group::rejected(rejection, access.key())),
     }

@@ -6,15 +6,16 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_data::Intake;
 use cairn_gateway_protocol::acl::Asked;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::{attributes, checksum};
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::command::WriteCondition;
+use cairn_storage_api::meta::commands::{MaybeReplica, Written};
 use cairn_storage_api::meta::record::{ETag, Label};
 use cairn_storage_api::meta::replication::ReplicaOf;
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
 
@@ -75,7 +76,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
         attributes.set_label(Label::Replication, replica.as_ref().map(ReplicaOf::encode));
-        let command = Command::PutObject {
+        let command = commands::PutObject {
             bucket,
             key: access.key().to_owned(),
             condition: condition.clone(),
@@ -86,10 +87,10 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             attributes,
             body,
         };
-        sse::guarded(&access, sealing.as_ref(), command)
+        sse::holds(&access, sealing.as_ref()).then_some(MaybeReplica(command))
     };
     match group::publish(&access, access.entry(), stored.body.clone(), stored.since, command).await? {
-        Ok(Outcome::Version(record)) => {
+        Ok(Some(Written::New(record))) => {
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
             version::insert_new(response.headers_mut(), (record.version, record.null));
@@ -101,14 +102,13 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             }
             Ok(response)
         }
-        Ok(Outcome::AlreadyReplicated(version)) => {
+        Ok(Some(Written::AlreadyReplicated(version))) => {
             let mut response = Response::new(Body::empty());
             insert_etag(&ETag { md5: stored.md5, parts: None }, response.headers_mut());
             version::insert_replica(response.headers_mut(), version);
             Ok(response)
         }
-        Ok(Outcome::Done) => Err(sse::changed()),
-        Ok(outcome) => Err(error::unexpected_response(&outcome)),
+        Ok(None) => Err(sse::changed()),
         Err(Rejection::Invalid) if replica.is_some() => Err(replica::not_versioned()),
         Err(rejection) => Err(group::rejected(rejection, access.key())),
     }

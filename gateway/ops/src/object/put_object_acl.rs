@@ -5,13 +5,12 @@ use axum::body::Body;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::acl::Asked;
-use cairn_gateway_protocol::error::{self, Code};
+use cairn_gateway_protocol::error::Code;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::Label;
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use http::Response;
 
-use super::{group, version};
+use super::group;
 use crate::acl;
 
 /// Maximum attempts when the object is replaced concurrently.
@@ -28,27 +27,13 @@ pub async fn handle(mut access: Access, mut request: Request) -> Reply {
             acl::check_owners(&access, (&asked, named.as_deref())).await?;
             return Ok(Response::new(Body::empty()));
         }
-        let (owner, version) = (object.record.owner, object.record.version);
-        let expected = object.record.attributes.label(Label::Acl).cloned();
+        let owner = object.record.owner;
         let list = acl::resolve((&asked, named.as_deref()), owner, found.entry.owner)?;
         access.gateway().check_grantees(&list).await?;
         let value = list.encode(owner);
         found.check_acl(&Asked::Grants(list))?;
-        cairn_gateway_protocol::limits::check_label_change(&object.record.attributes, Label::Acl, value.as_ref())?;
-        let command = |bucket| Command::SetLabel {
-            bucket,
-            key: access.key().to_owned(),
-            version,
-            label: Label::Acl,
-            expected: expected.clone(),
-            value: value.clone(),
-        };
-        match access.command_as(&found, command).await? {
-            Ok(Outcome::Done) => return Ok(Response::new(Body::empty())),
-            Err(Rejection::SourceChanged | Rejection::SettingsChanged) => {}
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
-            Err(Rejection::NoSuchKey) => return Err(version::missing(&access, None).await),
-            Err(rejection) => return Err(group::rejected(rejection, access.key())),
+        if group::set_label(&access, &found, &object.record, Label::Acl, value).await? {
+            return Ok(Response::new(Body::empty()));
         }
     }
     Err(Code::OperationAborted.into())

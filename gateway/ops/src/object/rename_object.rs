@@ -9,12 +9,12 @@ use cairn_gateway_core::gate::{self, Access};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::acl::{Acl, Asked, Canned};
 use cairn_gateway_protocol::copy_source::CopySource;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 use cairn_storage_api::meta::command::Replaces;
 use cairn_storage_api::meta::query::{UploadState, Wanted};
 use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector, Versioning};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{BucketId, UploadId, now_ms};
 use http::{HeaderMap, Response};
 use percent_encoding::percent_decode_str;
@@ -93,9 +93,8 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             replaces,
             remembered: remembered.map(|(token, asked)| (id_in(bucket, &token), asked)),
         };
-        match access.command_from(&from, command).await?.1 {
-            Ok(Outcome::Version(_)) => return Ok(Response::new(Body::empty())),
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
+        match access.submit_from(&from, command).await?.1 {
+            Ok(_) => return Ok(Response::new(Body::empty())),
             Err(Rejection::SourceChanged | Rejection::Exists) => {}
             Err(Rejection::Invalid) if access.found().versioning != Versioning::Unversioned => {
                 let problem = "Objects cannot be renamed in a bucket that has ever had versioning enabled.";
@@ -165,12 +164,11 @@ fn remembered(request: &Request, source: &CopySource) -> Result<Option<TokenDige
 /// # Errors
 /// `IdempotencyParameterMismatch` if the token was used for a different request.
 async fn is_done(access: &Access, (token, digest): TokenDigests) -> Result<bool, S3Error> {
-    let query = |bucket| Query::Upload { bucket, key: String::new(), upload: id_in(bucket, &token) };
-    match access.query(query).await?.1 {
-        Answer::Upload { upload: UploadState::Completed(done), .. } if done.request_digest == digest => Ok(true),
-        Answer::Upload { upload: UploadState::Completed(_), .. } => Err(Code::IdempotencyParameterMismatch.into()),
-        Answer::Upload { .. } => Ok(false),
-        answer => Err(error::unexpected_response(&answer)),
+    let query = |bucket| queries::Upload { bucket, key: String::new(), upload: id_in(bucket, &token) };
+    match access.read(query).await?.1 {
+        UploadState::Completed(done) if done.request_digest == digest => Ok(true),
+        UploadState::Completed(_) => Err(Code::IdempotencyParameterMismatch.into()),
+        UploadState::Unknown | UploadState::Open(_) => Ok(false),
     }
 }
 
@@ -181,8 +179,8 @@ async fn replaces(access: &Access, headers: &HeaderMap) -> Result<Replaces, S3Er
         return Ok(Replaces::Anything);
     }
     let (which, wanted) = (VersionSelector::Current, Wanted::Nothing);
-    let query = |bucket| Query::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
-    let Answer::Object { object, .. } = access.query(query).await?.1 else { return Err(Code::InternalError.into()) };
+    let query = |bucket| queries::Object { bucket, key: access.key().to_owned(), which, wanted, limit: 0 };
+    let object = access.read(query).await?.1.object;
     let record: Option<VersionRecord> = object.map(|object| object.record);
     conditions::check_rename_target(headers, record.as_ref(), now_ms())?;
     Ok(record.map_or(Replaces::Nothing, |record| Replaces::Version(record.version)))
@@ -190,7 +188,6 @@ async fn replaces(access: &Access, headers: &HeaderMap) -> Result<Replaces, S3Er
 
 #[cfg(test)]
 mod tests {
-
     use http::HeaderValue;
 
     use super::*;

@@ -1,12 +1,11 @@
 //! Helpers shared by the object tagging operations.
 
 use cairn_gateway_core::gate::Access;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Label, VersionRecord};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{group, version};
@@ -26,25 +25,9 @@ pub async fn replace(access: &Access, tags: &Tags, headers: &mut HeaderMap) -> R
     for _ in 0..ATTEMPTS {
         let (_, object) = group::get(access, Wanted::Nothing).await?;
         let found = access.found();
-        let expected = object.record.attributes.label(Label::Tags).cloned();
-        cairn_gateway_protocol::limits::check_label_change(&object.record.attributes, Label::Tags, value.as_ref())?;
-        let command = |bucket| Command::SetLabel {
-            bucket,
-            key: access.key().to_owned(),
-            version: object.record.version,
-            label: Label::Tags,
-            expected: expected.clone(),
-            value: value.clone(),
-        };
-        match access.command_as(&found, command).await? {
-            Ok(Outcome::Done) => {
-                version::insert_of(headers, &found, &object.record);
-                return Ok(());
-            }
-            Err(Rejection::SourceChanged | Rejection::SettingsChanged) => {}
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
-            Err(Rejection::NoSuchKey) => return Err(version::missing(access, None).await),
-            Err(rejection) => return Err(group::rejected(rejection, access.key())),
+        if group::set_label(access, &found, &object.record, Label::Tags, value.clone()).await? {
+            version::insert_of(headers, &found, &object.record);
+            return Ok(());
         }
     }
     Err(Code::OperationAborted.into())

@@ -5,16 +5,15 @@ use axum::body::Body;
 use cairn_gateway_core::encryption;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{Reader, malformed, once, trim};
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Label, Lock};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use cairn_storage_base::types::now_ms;
 use http::Response;
 
-use super::{group, version};
+use super::group;
 
 /// Maximum attempts when the object changes concurrently.
 const ATTEMPTS: usize = 4;
@@ -34,24 +33,9 @@ pub async fn handle(mut access: Access, mut request: Request) -> Reply {
                            protected by S3 Object Lock.";
             return Err(S3Error::with(Code::AccessDenied, problem));
         }
-        let label = Label::Encryption;
-        let expected = object.record.attributes.label(label).cloned();
         let value = Some(sse::sealed_anew(&access, &object.record.attributes, &id, bucket_key).await?);
-        cairn_gateway_protocol::limits::check_label_change(&object.record.attributes, label, value.as_ref())?;
-        let command = |bucket| Command::SetLabel {
-            bucket,
-            key: access.key().to_owned(),
-            version: object.record.version,
-            label,
-            expected: expected.clone(),
-            value: value.clone(),
-        };
-        match access.command_as(&found, command).await? {
-            Ok(Outcome::Done) => return Ok(Response::new(Body::empty())),
-            Err(Rejection::SourceChanged | Rejection::SettingsChanged) => {}
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
-            Err(Rejection::NoSuchKey) => return Err(version::missing(&access, None).await),
-            Err(rejection) => return Err(group::rejected(rejection, access.key())),
+        if group::set_label(&access, &found, &object.record, Label::Encryption, value).await? {
+            return Ok(Response::new(Body::empty()));
         }
     }
     Err(Code::OperationAborted.into())

@@ -36,7 +36,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             if how == 0 {
                 let chain = signed.then(chain);
                 let trailer = has_trailers.then_some(&b"AAAAAA=="[..]);
-                seed = [&seed[..3], &encode(chain, &[b"abc", b"de"], trailer)].concat();
+                seed = [&seed[..3], &encode(chain, &["abc", "de"], trailer)].concat();
             }
             seeds.push(seed);
         }
@@ -56,9 +56,9 @@ fn payload(kind: u8) -> ChunkedPayload {
 }
 
 /// Encodes a body as an S3 client does: the chunks, the final empty chunk, and the trailer.
-fn encode(mut chain: Option<Chain>, chunks: &[&[u8]], trailer: Option<&[u8]>) -> Vec<u8> {
+pub(super) fn encode(mut chain: Option<Chain>, chunks: &[impl AsRef<[u8]>], trailer: Option<&[u8]>) -> Vec<u8> {
     let mut body = Vec::new();
-    for chunk in chunks.iter().copied().chain([&[][..]]) {
+    for chunk in chunks.iter().map(AsRef::as_ref).chain([&[][..]]) {
         body.extend(format!("{:x}", chunk.len()).into_bytes());
         if let Some(chain) = &mut chain {
             body.extend_from_slice(b";chunk-signature=");

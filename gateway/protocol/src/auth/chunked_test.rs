@@ -1,5 +1,7 @@
 //! Tests of the decoder on client-style bodies, with arbitrary splits and corruption.
 
+use super::target::encode;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -20,36 +22,6 @@ fn crc32() -> Vec<HeaderName> {
 
 fn unsigned() -> ChunkedPayload {
     ChunkedPayload::new(None, Some(crc32()))
-}
-
-fn text(hex: Hex) -> String {
-    String::from_utf8(hex.to_vec()).unwrap()
-}
-
-/// Encodes a body as an S3 client does: the chunks, the final empty chunk, and the trailer.
-fn encode(mut chain: Option<Chain>, chunks: &[Vec<u8>], trailer: Option<&str>) -> Vec<u8> {
-    let mut body = Vec::new();
-    for chunk in chunks.iter().map(Vec::as_slice).chain([&[][..]]) {
-        body.extend(format!("{:x}", chunk.len()).into_bytes());
-        if let Some(chain) = &mut chain {
-            let signature = chain.sign_chunk(Sha256::new_with_prefix(chunk));
-            body.extend(format!(";chunk-signature={}", text(signature)).into_bytes());
-        }
-        body.extend(b"\r\n");
-        if !chunk.is_empty() {
-            body.extend(chunk);
-            body.extend(b"\r\n");
-        }
-    }
-    if let Some(value) = trailer {
-        body.extend(format!("x-amz-checksum-crc32:{value}\r\n").into_bytes());
-        if let Some(chain) = &mut chain {
-            let signature = chain.sign_trailers(format!("x-amz-checksum-crc32:{value}\n").as_bytes());
-            body.extend(format!("{TRAILER_SIGNATURE}:{}\r\n", text(signature)).into_bytes());
-        }
-    }
-    body.extend(b"\r\n");
-    body
 }
 
 /// Decodes a body that arrives in these pieces, and returns the payload and the trailers.
@@ -102,7 +74,7 @@ fn an_empty_object_has_only_the_last_chunk() {
     let (bytes, trailers) = decode_unsigned("0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n").unwrap();
     assert!(bytes.is_empty());
     assert_eq!(trailers.len(), 1);
-    let signed = encode(Some(chain()), &[], None);
+    let signed = encode(Some(chain()), &[b""; 0], None);
     assert_eq!(decode(ChunkedPayload::new(Some(chain()), None), [&*signed]).unwrap().0, b"");
 }
 
@@ -164,7 +136,7 @@ fn trailers_are_those_that_were_declared_and_no_others() {
 #[test]
 fn signed_trailers_need_a_signature_and_end_with_it() {
     let payload = || ChunkedPayload::new(Some(chain()), Some(crc32()));
-    let body = String::from_utf8(encode(Some(chain()), &[], Some("AAAAAA=="))).unwrap();
+    let body = String::from_utf8(encode(Some(chain()), &[b""; 0], Some(&b"AAAAAA=="[..]))).unwrap();
     assert!(decode(payload(), [body.as_bytes()]).is_ok());
     let (before, signature) = body.split_once(TRAILER_SIGNATURE).unwrap();
     for (altered, error) in [
@@ -255,7 +227,7 @@ proptest! {
     ) {
         let chain = signed.then(chain);
         let trailers = (with_trailer || !signed).then(crc32);
-        let body = encode(chain.clone(), &chunks, trailers.as_ref().map(|_| "AAAAAA=="));
+        let body = encode(chain.clone(), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
         let payload = ChunkedPayload::new(chain, trailers.clone());
         let (bytes, found) = decode(payload.clone(), cut(&body, &places)).unwrap();
         prop_assert_eq!(&bytes, &chunks.concat());
@@ -272,7 +244,7 @@ proptest! {
         bit in 0..8u8,
     ) {
         let trailers = with_trailer.then(crc32);
-        let mut body = encode(Some(chain()), &chunks, trailers.as_ref().map(|_| "AAAAAA=="));
+        let mut body = encode(Some(chain()), &chunks, trailers.as_ref().map(|_| &b"AAAAAA=="[..]));
         let payload = ChunkedPayload::new(Some(chain()), trailers);
         let place = place.index(body.len());
         let original = body[place];
@@ -300,7 +272,7 @@ proptest! {
 
     #[test]
     fn random_ends_of_a_good_body_never_panic(chunks in chunks(), garbage: Vec<u8>, place: prop::sample::Index) {
-        let mut body = encode(None, &chunks, Some("AAAAAA=="));
+        let mut body = encode(None, &chunks, Some(&b"AAAAAA=="[..]));
         let place = place.index(body.len());
         body.truncate(place);
         body.extend(garbage);

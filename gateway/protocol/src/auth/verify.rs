@@ -195,16 +195,7 @@ fn parse_header(
         _ => return Err(AuthError::NoContentSha256),
     };
     let signed_headers = check_signed_headers(&signed_headers, head.headers, Place::Header)?;
-    let canonical = Canonical {
-        method: head.method.as_str(),
-        raw_path: head.raw_path,
-        normalise_path: rules.normalise_path,
-        raw_query: head.raw_query,
-        skip_parameter: None,
-        headers: head.headers,
-        signed_headers: &signed_headers,
-        body_hash,
-    };
+    let canonical = canonical(head, rules, &signed_headers, body_hash);
     Ok(SignedRequest {
         signs: SignedData::Version4 { scope, timestamp: moment.iso_basic(), forms: canonical.forms() },
         access_key,
@@ -253,16 +244,8 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
         _ => UNSIGNED_PAYLOAD,
     };
     let signed_headers = check_signed_headers(&signed_headers, head.headers, Place::Query)?;
-    let canonical = Canonical {
-        method: head.method.as_str(),
-        raw_path: head.raw_path,
-        normalise_path: rules.normalise_path,
-        raw_query: head.raw_query,
-        skip_parameter: Some("X-Amz-Signature"),
-        headers: head.headers,
-        signed_headers: &signed_headers,
-        body_hash,
-    };
+    let canonical =
+        Canonical { skip_parameter: Some("X-Amz-Signature"), ..canonical(head, rules, &signed_headers, body_hash) };
     Ok(SignedRequest {
         signs: SignedData::Version4 { scope, timestamp: moment.iso_basic(), forms: canonical.forms() },
         access_key,
@@ -591,6 +574,12 @@ impl std::fmt::Debug for SignedRequest {
             .field("place", &self.place)
             .finish_non_exhaustive()
     }
+}
+
+fn canonical<'a>(head: &RequestHead<'a>, rules: &Rules, signed_headers: &'a str, body_hash: &'a str) -> Canonical<'a> {
+    let RequestHead { raw_path, raw_query, headers, .. } = *head;
+    let (method, normalise_path) = (head.method.as_str(), rules.normalise_path);
+    Canonical { method, raw_path, normalise_path, raw_query, skip_parameter: None, headers, signed_headers, body_hash }
 }
 
 #[cfg(test)]

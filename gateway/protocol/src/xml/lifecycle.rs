@@ -7,7 +7,7 @@ use rand::Rng;
 
 use super::tagging::read_tag;
 use super::{Document, Reader, iso_8601, malformed, malformed_because, once, too_many, trim};
-use crate::error::{Code, S3Error};
+use crate::error::{Code, S3Error, invalid_argument, not_implemented};
 use crate::tags::{Of, Tags};
 
 /// Maximum rules per bucket, and maximum length of a rule id.
@@ -44,7 +44,7 @@ pub fn read_lifecycle(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
             }
             let rule = rule(reader)?;
             if rules.iter().any(|other| other.id == rule.id) {
-                return Err(invalid("Rule ID must be unique. Found same ID for more than one rule"));
+                return Err(invalid_argument("Rule ID must be unique. Found same ID for more than one rule"));
             }
             rules.push(rule);
         }
@@ -102,7 +102,7 @@ fn rule(reader: &mut Reader<'_>) -> Result<Rule, S3Error> {
     };
     let id = id.filter(|id: &String| !id.is_empty()).unwrap_or_else(|| hex::encode(rand::rng().random::<[u8; 16]>()));
     if id.chars().count() > MAX_ID_LEN {
-        return Err(invalid("ID length should not exceed allowed limit of 255"));
+        return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
     }
     if expiration.is_none() && noncurrent.is_none() && abort.is_none() && transitions.is_empty() {
         let problem = "At least one action needs to be specified in a rule";
@@ -217,7 +217,9 @@ fn transition(reader: &mut Reader<'_>, of_current: bool) -> Result<Transition, S
     };
     match class.ok_or_else(malformed)? {
         class if COLDER_CLASSES.contains(&class.as_str()) => Ok(Transition { when, class }),
-        class if matches!(class.as_str(), "GLACIER" | "DEEP_ARCHIVE") => Err(not_built("transitions to archives")),
+        class if matches!(class.as_str(), "GLACIER" | "DEEP_ARCHIVE") => {
+            Err(not_implemented("transitions to archives"))
+        }
         _ => Err(malformed_because(format_args!("StorageClass must be one of {}", COLDER_CLASSES.join(", ")))),
     }
 }
@@ -227,7 +229,7 @@ fn days(text: &str, name: &str) -> Result<u32, S3Error> {
     u32::try_from(days)
         .ok()
         .filter(|days| (1..=i32::MAX.unsigned_abs()).contains(days))
-        .ok_or_else(|| invalid(&format!("'{name}' must be a positive integer")))
+        .ok_or_else(|| invalid_argument(format!("'{name}' must be a positive integer")))
 }
 
 fn number(text: &str) -> Result<u64, S3Error> {
@@ -242,15 +244,7 @@ fn midnight(text: &str) -> Result<u64, S3Error> {
         .map(|at| at.unix_timestamp())
         .or_else(|_| time::Date::parse(text, &day).map(|day| day.midnight().assume_utc().unix_timestamp()));
     let at_ms = at.ok().and_then(|seconds| u64::try_from(seconds).ok()).ok_or_else(malformed)? * 1000;
-    if at_ms % DAY_MS == 0 { Ok(at_ms) } else { Err(invalid("'Date' must be at midnight GMT")) }
-}
-
-fn invalid(problem: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
-}
-
-fn not_built(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {what}"))
+    if at_ms % DAY_MS == 0 { Ok(at_ms) } else { Err(invalid_argument("'Date' must be at midnight GMT")) }
 }
 
 pub fn write_lifecycle(rules: &[Rule]) -> Document {

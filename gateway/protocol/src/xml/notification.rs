@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::EventKind;
 use rand::Rng;
 
 use super::{Document, Reader, malformed, once, too_many, trim};
-use crate::error::{Code, S3Error};
+use crate::error::{S3Error, invalid_argument, not_implemented};
 
 /// Maximum rules per bucket, and maximum length of a rule id.
 const MAX_RULES: usize = 100;
@@ -47,7 +47,7 @@ pub fn read_notification(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
         let mut rules: Vec<Rule> = Vec::new();
         while let Some(name) = reader.child()? {
             if name == "EventBridgeConfiguration" {
-                return Err(not_built("events for Amazon EventBridge"));
+                return Err(not_implemented("events for Amazon EventBridge"));
             }
             let (element, target) = TARGETS.into_iter().find(|(element, _)| *element == name).ok_or_else(malformed)?;
             if rules.len() == MAX_RULES {
@@ -55,10 +55,10 @@ pub fn read_notification(document: &[u8]) -> Result<Vec<Rule>, S3Error> {
             }
             let rule = rule(reader, element, target)?;
             if rules.iter().any(|other| other.id == rule.id) {
-                return Err(invalid("Same ID used for multiple configurations. IDs must be unique"));
+                return Err(invalid_argument("Same ID used for multiple configurations. IDs must be unique"));
             }
             if rules.iter().any(|other| other.overlaps(&rule)) {
-                return Err(invalid(
+                return Err(invalid_argument(
                     "Configurations overlap. Configurations on the same bucket cannot share a common event type.",
                 ));
             }
@@ -90,11 +90,11 @@ fn rule(reader: &mut Reader<'_>, element: &str, target: &str) -> Result<Rule, S3
         return Err(malformed());
     }
     if events.iter().all(|event| READ_EVENTS.contains(&event.as_str())) {
-        return Err(not_built("events for reads (s3:ObjectAccessed)"));
+        return Err(not_implemented("events for reads (s3:ObjectAccessed)"));
     }
     let id = id.filter(|id: &String| !id.is_empty()).unwrap_or_else(|| hex::encode(rand::rng().random::<[u8; 16]>()));
     if id.chars().count() > MAX_ID_LEN {
-        return Err(invalid("ID length should not exceed allowed limit of 255"));
+        return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
     }
     let (arn, filters) = (arn.ok_or_else(malformed)?, filters.unwrap_or_default());
     Ok(Rule { id, target: String::new(), events, filters, arn, element: element.to_owned() })
@@ -114,8 +114,8 @@ pub fn event_name(name: &str) -> Result<String, S3Error> {
         return Ok(name.to_owned());
     }
     match OTHER_EVENTS.iter().any(|start| name.starts_with(start)) {
-        true => Err(not_built(&format!("the event {name}"))),
-        false => Err(invalid("A specified event is not supported for notifications.")),
+        true => Err(not_implemented(&format!("the event {name}"))),
+        false => Err(invalid_argument("A specified event is not supported for notifications.")),
     }
 }
 
@@ -133,14 +133,16 @@ fn filter(reader: &mut Reader<'_>) -> Result<Vec<(String, String)>, S3Error> {
             }
             let (name, value) = filter_rule(reader)?;
             if !["prefix", "suffix"].iter().any(|known| name.eq_ignore_ascii_case(known)) {
-                return Err(invalid("filter rule name must be either prefix or suffix"));
+                return Err(invalid_argument("filter rule name must be either prefix or suffix"));
             }
             if found.iter().any(|(other, _)| other.eq_ignore_ascii_case(&name)) {
                 let name = name.to_ascii_lowercase();
-                return Err(invalid(&format!("Cannot specify more than one {name} rule in a filter.")));
+                return Err(invalid_argument(format!("Cannot specify more than one {name} rule in a filter.")));
             }
             if value.len() > MAX_VALUE_LEN {
-                return Err(invalid("Size of filter rule value cannot exceed 1024 bytes in UTF-8 representation"));
+                return Err(invalid_argument(
+                    "Size of filter rule value cannot exceed 1024 bytes in UTF-8 representation",
+                ));
             }
             found.push((name, value));
         }
@@ -158,14 +160,6 @@ fn filter_rule(reader: &mut Reader<'_>) -> Result<(String, String), S3Error> {
         }
     }
     name.zip(value).ok_or_else(malformed)
-}
-
-fn invalid(problem: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
-}
-
-fn not_built(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {what}"))
 }
 
 pub fn write_notification(rules: &[Rule]) -> Document {
@@ -192,6 +186,7 @@ pub fn write_notification(rules: &[Rule]) -> Document {
 
 #[cfg(test)]
 mod tests {
+    use crate::error::Code;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use super::Content::{self, Children, Choice, OneOf, Text};
 use super::Occurs::{Any, Once, Optional};
 use super::{Document, Element, Schema, invalid_element, malformed_because, too_many, trim};
 use crate::bucket_name;
-use crate::error::{Code, S3Error};
+use crate::error::{Code, S3Error, invalid_argument};
 use crate::tags::{Of, Tags};
 
 /// Maximum length of a rule id, in characters.
@@ -98,14 +98,14 @@ fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
     let id = match rule.get("ID") {
         "" => hex::encode(rand::rng().random::<[u8; 16]>()),
         id if id.chars().count() > MAX_ID_LEN => {
-            return Err(invalid(format!("A rule's ID can have at most {MAX_ID_LEN} characters.")));
+            return Err(invalid_argument(format!("A rule's ID can have at most {MAX_ID_LEN} characters.")));
         }
         id => id.to_owned(),
     };
     let (filter, prefix, tags) = read_filter(rule)?;
     let priority = rule.find("Priority").map(|priority| {
         let number = trim(&priority.text).parse::<i32>().map_err(|_| invalid_element("Rule/Priority"))?;
-        u32::try_from(number).map_err(|_| invalid("A rule's Priority cannot be negative."))
+        u32::try_from(number).map_err(|_| invalid_argument("A rule's Priority cannot be negative."))
     });
     let delete_markers = match (filter, switch(rule, "DeleteMarkerReplication")) {
         // The first version of the schema always replicates delete markers.
@@ -188,16 +188,18 @@ fn read_destination(to: &Element, usable: &[&str]) -> Result<(DestinationForm, D
     let (form, target, bucket) = match (own, arn.strip_prefix(S3_ARN), account) {
         (Some((target, bucket)), _, None) => (DestinationForm::Arn, Some(target), bucket),
         (Some(_), _, Some(_)) => {
-            return Err(invalid("A Destination whose ARN names the target cannot have an Account."));
+            return Err(invalid_argument("A Destination whose ARN names the target cannot have an Account."));
         }
         (None, Some(bucket), Some(target)) => (DestinationForm::Account, Some(target), bucket),
         (None, Some(bucket), None) => (DestinationForm::Implied, None, bucket),
         (None, None, _) => {
-            return Err(invalid(format!("A Destination's Bucket must be {S3_ARN}BUCKET or {CAIRN_ARN}TARGET:BUCKET.")));
+            return Err(invalid_argument(format!(
+                "A Destination's Bucket must be {S3_ARN}BUCKET or {CAIRN_ARN}TARGET:BUCKET."
+            )));
         }
     };
     if !bucket_name::is_valid(bucket) {
-        return Err(invalid(format!("The destination {bucket:?} is not a valid bucket name.")));
+        return Err(invalid_argument(format!("The destination {bucket:?} is not a valid bucket name.")));
     }
     let target = match (target, usable) {
         (_, []) => {
@@ -223,7 +225,7 @@ fn read_destination(to: &Element, usable: &[&str]) -> Result<(DestinationForm, D
 fn check_pair(one: &Rule, other: &Rule) -> Result<(), S3Error> {
     let is_legacy = one.form.filter == FilterForm::Legacy;
     if one.id == other.id {
-        return Err(invalid(format!("Rule IDs must be unique, but two rules have the ID {:?}.", one.id)));
+        return Err(invalid_argument(format!("Rule IDs must be unique, but two rules have the ID {:?}.", one.id)));
     }
     let problem = if is_legacy != (other.form.filter == FilterForm::Legacy) {
         "cannot be combined: either all rules have a Filter, or none"
@@ -235,10 +237,6 @@ fn check_pair(one: &Rule, other: &Rule) -> Result<(), S3Error> {
         return Ok(());
     };
     Err(refused(format!("The rules {:?} and {:?} {problem}.", one.id, other.id)))
-}
-
-fn invalid(problem: impl Into<String>) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem.into())
 }
 
 fn refused(problem: impl Into<String>) -> S3Error {

@@ -102,7 +102,7 @@ async fn a_page_shows_what_its_reader_may_see() {
         assert_eq!(browse(&setup, "GET", page, &ben, "", "").await.status, StatusCode::FORBIDDEN, "{page}");
     }
     setup.fake.0.lock().users.retain(|user| user.name != "anna");
-    setup.service.0.gateway.forget_users().await;
+    setup.service.0.gateway.refresh_users().await;
     assert_eq!(browse(&setup, "GET", "/objects?bucket=annas", &anna, "", "").await.status, StatusCode::FORBIDDEN);
 }
 

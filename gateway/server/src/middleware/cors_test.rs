@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use bytes::Bytes;
 use cairn_gateway_testing::Fake;
 use cairn_storage_api::meta::record::Setting;
@@ -7,7 +5,6 @@ use http::StatusCode;
 use http_body_util::{BodyExt, Full};
 
 use super::super::{Hooks, Service};
-use crate::options::Limits;
 
 const RULES: &str = r#"[{"id": null, "origins": ["http://*.example"], "methods": ["GET", "PUT"], "headers": ["x-*"],
     "exposed": ["ETag"], "max_age_seconds": 60}]"#;
@@ -35,8 +32,7 @@ fn setup() -> (Fake, Service) {
     let anna = fake.add_user("anna", false);
     let (with, _) = (fake.add_bucket("with", anna.id), fake.add_bucket("without", anna.id));
     fake.0.lock().set(with, Setting::Cors, Some(RULES));
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
+    let hooks = Hooks::default();
     let service = Service::new(fake.gateway(), hooks);
     (fake, service)
 }

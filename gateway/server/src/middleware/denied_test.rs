@@ -14,7 +14,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::options::Limits;
 use crate::server::serve;
 
 /// The credentials that a test request is sent with.
@@ -57,14 +56,9 @@ async fn world() -> SocketAddr {
     let carl = fake.add_user("carl", false);
     fake.add_bucket("annas", anna.id);
     let key = |name: &str, disabled, expires_ms| AccessKey {
-        access_key: format!("KEY{name}"),
-        secret_key: format!("secret of {name}"),
-        user: anna.id,
-        description: String::new(),
-        created_ms: 0,
         disabled,
         expires_ms,
-        policy: None,
+        ..AccessKey::new(anna.id, format!("KEY{name}"), format!("secret of {name}"), 0)
     };
     let rights = UserRights { disabled: true, ..UserRights::default() };
     let mut table = UserTable {
@@ -92,8 +86,7 @@ async fn world() -> SocketAddr {
     fake.0.lock().identities = table;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
+    let hooks = Hooks::default();
     tokio::spawn(serve(listener, fake.gateway(), hooks, std::future::pending()));
     address
 }

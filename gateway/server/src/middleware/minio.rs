@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::response::IntoResponse;
 use cairn_gateway_admin::api;
 use cairn_gateway_admin::minio::{self, CallResponse, Payload, unsupported};
 use cairn_gateway_core::gate::Reach;
-use cairn_gateway_core::request::{Content, Reply, Request, Unread};
+use cairn_gateway_core::request::{Content, Reply, Request};
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Target, Version};
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::operation::Target;
 use cairn_gateway_protocol::sealed;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request};
+use http::{HeaderMap, Response, StatusCode, header, request};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -97,21 +97,10 @@ pub(super) async fn respond(
     let call = minio::find(&head.method, &target.key, &target.query)?;
     progress.operation = call.name();
     let mut request = Request {
-        id: progress.id.clone(),
-        trail: progress.trail.clone(),
-        caller: signed.caller,
-        method: head.method,
-        bucket: target.bucket,
-        key: target.key,
-        query: target.query.into(),
-        version: Version::Current,
         document_len: api::MAX_BODY_LEN + sealed::overhead(api::MAX_BODY_LEN),
-        virtual_host: target.virtual_host,
         signature: signed.signature,
-        peer: head.extensions.get::<Peer>().copied(),
-        headers: head.headers.into(),
         payload: signed.payload,
-        body: Unread::new(body),
+        ..progress.request(signed.caller, head, target, body)
     };
     let (pass, reach) = call.admit(gateway, &request)?;
     let document = request.read_document(gateway).await?;
@@ -139,10 +128,7 @@ pub(super) async fn respond(
 }
 
 fn json_response(status: StatusCode, body: Vec<u8>) -> Response<Body> {
-    let mut response = Response::new(Body::from(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
+    (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 /// Runs `work`, which derives an encryption key, on a blocking thread. Fails with `SlowDown` if no permit is free

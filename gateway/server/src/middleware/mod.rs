@@ -32,13 +32,13 @@ use bytes::Bytes;
 use cairn_gateway_console::InMemory;
 use cairn_gateway_core::audit::{End, Trail};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::Identity;
+use cairn_gateway_core::identity::{Caller, Identity};
 use cairn_gateway_core::request::{Reply, Request, Unread};
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_ops::deferred::Deferred;
 use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_ops::listener::Listening;
-use cairn_gateway_protocol::auth::Rules;
+use cairn_gateway_protocol::auth::{Payload, Rules};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{Operation, Target, Version};
 use cairn_gateway_protocol::origin::{Origin, Peer};
@@ -120,6 +120,27 @@ struct Progress {
 }
 
 impl Progress {
+    /// Returns the request for a handler, as yet without a signature or a limit for its document.
+    fn request(&self, caller: Caller, head: request::Parts, target: Target, body: Body) -> Request {
+        Request {
+            id: self.id.clone(),
+            caller,
+            method: head.method,
+            bucket: target.bucket,
+            key: target.key,
+            query: target.query.into(),
+            version: Version::Current,
+            document_len: 0,
+            virtual_host: target.virtual_host,
+            signature: None,
+            peer: head.extensions.get::<Peer>().copied(),
+            trail: self.trail.clone(),
+            headers: head.headers.into(),
+            payload: Payload::Unsigned,
+            body: Unread::new(body),
+        }
+    }
+
     /// Records an error for the audit and access logs, and renders it.
     fn fail(&mut self, error: &S3Error, host_id: &str) -> Response<Body> {
         self.trail.failed(error.code);
@@ -409,22 +430,12 @@ impl Service {
             let seen = &mut entry.seen;
             (seen.row, seen.caller, seen.signature) = (row, Some(signed.caller.clone()), signed.signature);
         }
+        let certificate = head.extensions.remove();
         let request = Request {
-            id: progress.id.clone(),
-            caller: signed.caller,
-            method: head.method,
-            bucket: target.bucket,
-            key: target.key,
-            query: target.query.into(),
-            version: Version::Current,
             document_len: row.document_len.min(gateway.settings().bounds.document_len),
-            virtual_host: target.virtual_host,
             signature: signed.signature,
-            peer: head.extensions.get::<Peer>().copied(),
-            trail: progress.trail.clone(),
-            headers: head.headers.into(),
             payload: signed.payload,
-            body: Unread::new(body),
+            ..progress.request(signed.caller, head, target, body)
         };
         let may_be_a_page =
             gateway.settings().console && !request.virtual_host && row.operation == Operation::GetObject;
@@ -434,8 +445,7 @@ impl Service {
             Box::pin(faults::dispatch(&self.0, row, request, progress, Ok)).await?
         };
         if let Some(listening) = response.extensions_mut().remove::<Listening>() {
-            let identify =
-                reauthenticate::identify(gateway.clone(), signed.signer.zip(signed.known), head.extensions.remove());
+            let identify = reauthenticate::identify(gateway.clone(), signed.signer.zip(signed.known), certificate);
             *response.body_mut() = listening.into_body(identify);
         }
         if may_be_a_page {

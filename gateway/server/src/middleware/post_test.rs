@@ -8,7 +8,6 @@ use http_body_util::Full;
 
 use super::super::{Hooks, Service};
 use super::*;
-use crate::options::Limits;
 
 /// The response to a form posted to the bucket `bucket`.
 struct TestResponse {
@@ -25,12 +24,7 @@ async fn post(cluster: &Cluster, fields: &[(&str, &str)], file: &[u8]) -> TestRe
     body.extend(b"--xx\r\nContent-Disposition: form-data; name=\"file\"; filename=\"a.txt\"\r\n\r\n");
     body.extend(file);
     body.extend(b"\r\n--xx--\r\n");
-    let hooks = Hooks {
-        ready: std::sync::Arc::new(|| Box::pin(async { true })),
-        metrics: None,
-        limits: Limits::default(),
-        tls: None,
-    };
+    let hooks = Hooks::default();
     let request = http::Request::post("/bucket")
         .header("host", "localhost:9000")
         .header("content-type", "multipart/form-data; boundary=xx")

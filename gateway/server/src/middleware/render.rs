@@ -4,6 +4,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use cairn_gateway_admin::iam::{self, Api};
 use cairn_gateway_admin::minio;
+use cairn_gateway_admin_types::call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{self, Document};
 use http::{HeaderValue, Response, header};
@@ -94,13 +95,9 @@ fn html(error: &S3Error, id: &str, host_id: &str) -> String {
 
 /// Renders a JSON error. It includes the details, as XML does, because clients learn the region from them.
 fn json(error: &S3Error, id: &str) -> String {
-    let details: serde_json::Map<_, _> =
-        error.details.iter().map(|(name, value)| ((*name).to_owned(), value.as_str().into())).collect();
-    let mut document = serde_json::json!({ "code": error.code.as_str(), "message": error.message(), "request_id": id });
-    if !details.is_empty() {
-        document["details"] = details.into();
-    }
-    document.to_string()
+    let details = error.details.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+    let [code, message, request_id] = [error.code.as_str(), error.message(), id].map(str::to_owned);
+    call::encode(&call::Error { code, message, request_id, details })
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@
 use axum::body::Body;
 use cairn_gateway_admin::{api, grants, history};
 use cairn_gateway_core::gate;
-use cairn_gateway_core::request::{Reply, Request, Unread};
+use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::auth::Place;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Target, Version};
-use cairn_gateway_protocol::origin::Peer;
+use cairn_gateway_protocol::operation::Target;
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 
 use super::render::Form;
@@ -83,22 +82,12 @@ pub(super) async fn respond(
     }
     let is_weakly_signed = signed.place == Place::Query || signed.version2;
     let (bucket, key) = of_bucket.unwrap_or((target.bucket, target.key));
+    let caller = if is_admin { signed.caller.with_signer(signed.signer) } else { signed.caller };
     let request = Request {
-        id: progress.id.clone(),
-        caller: if is_admin { signed.caller.with_signer(signed.signer) } else { signed.caller },
-        method: head.method,
-        bucket,
-        key,
-        query: target.query.into(),
-        version: Version::Current,
         document_len: api::MAX_BODY_LEN,
-        virtual_host: target.virtual_host,
         signature: signed.signature,
-        peer: head.extensions.get::<Peer>().copied(),
-        trail: progress.trail.clone(),
-        headers: head.headers.into(),
         payload: signed.payload,
-        body: Unread::new(body),
+        ..progress.request(caller, head, Target { bucket, key, ..target }, body)
     };
     // Temporary credentials are allowed no admin action, because anything they created here would outlive them.
     let action = gate::admin_action(&request).filter(|_| request.caller.session().is_none());

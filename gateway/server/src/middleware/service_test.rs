@@ -276,8 +276,7 @@ async fn a_name_that_is_taken_is_not_given_again() {
 async fn any_region_is_accepted_unless_one_is_configured() {
     let fake = Fake::default();
     fake.add_user("anna", false);
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
+    let hooks = Hooks::default();
     let setup = Setup { service: Service::new(fake.gateway(), hooks), fake, ready: Arc::default() };
     let body =
         "<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";

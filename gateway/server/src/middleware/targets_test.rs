@@ -14,11 +14,10 @@ use cairn_gateway_protocol::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned
 use cairn_gateway_protocol::operation::Level;
 use cairn_gateway_protocol::table::ROWS;
 use cairn_gateway_testing::{Fake, settings};
-use cairn_storage_api::client::{Client, MetaService, ServiceError};
+use cairn_storage_api::client::{Client, CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
-use cairn_storage_api::meta::record::{self, Attributes, ETag, VersionRecord};
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection, RootCommand};
-use cairn_storage_base::types::{BucketId, GroupId, ManifestId, UserId, VersionId, now_ms};
+use cairn_storage_api::meta::{Answer, Command, Envelope, Query, Rejection, RootCommand, record};
+use cairn_storage_base::types::{BucketId, GroupId, ManifestId, now_ms};
 use cairn_storage_testing::scaled;
 use futures::future::BoxFuture;
 use hmac::{Hmac, KeyInit, Mac};
@@ -29,7 +28,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use self::shapes::{Shape, built, shape};
 use super::*;
-use crate::options::Limits;
 use crate::server::serve;
 
 /// The whole cross products take over 200,000 connections, so the default suite takes one combination in this many. It is
@@ -110,11 +108,7 @@ impl Recorder {
 }
 
 impl MetaService for Recorder {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.note_command(&envelope.command);
         match envelope.command {
             // The next request needs the bucket.
@@ -141,17 +135,7 @@ impl MetaService for Recorder {
 
 /// Returns a one-byte object.
 fn source(wanted: Wanted) -> ObjectAnswer {
-    let record = VersionRecord {
-        version: VersionId::default(),
-        modified_ms: 0,
-        size: 1,
-        etag: ETag { md5: [0; 16], parts: None },
-        checksum: None,
-        owner: UserId::default(),
-        attributes: Attributes::default(),
-        body: record::Body::Inline(ManifestId::default()),
-        null: true,
-    };
+    let record = cairn_storage_testing::fixtures::version(1, record::Body::Inline(ManifestId::default()));
     let bytes = match wanted {
         Wanted::Nothing => WantedBytes::Nothing,
         _ => WantedBytes::Inline { bytes: Bytes::from_static(b"x"), first: 0, last: 0, part: None },
@@ -179,8 +163,7 @@ async fn world() -> World {
     let gateway = Gateway::new(client, data, settings());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let hooks =
-        Hooks { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None };
+    let hooks = Hooks::default();
     tokio::spawn(serve(listener, gateway, hooks, std::future::pending()));
     World { recorder, address }
 }

@@ -7,11 +7,10 @@ use axum::body::Body;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::{Reply, Request, Unread};
+use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_ops::dispatch::dispatch;
-use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::operation::{Operation, Target, Version, website_of_host};
+use cairn_gateway_protocol::operation::{Operation, Target, website_of_host};
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_gateway_protocol::table::ROWS;
 use cairn_gateway_protocol::url_encoding::url_encode;
@@ -119,20 +118,17 @@ impl Visitor<'_> {
         let headers: HeaderMap = headers.map(|(name, value)| (name.clone(), value.clone())).collect();
         let request = Request {
             id: self.progress.id.clone(),
-            caller: Identity::anonymous(),
-            method: if operation == Operation::HeadObject { Method::HEAD } else { Method::GET },
             bucket: self.bucket.to_owned(),
             key: key.to_owned(),
-            query: Default::default(),
-            version: Version::Current,
-            document_len: 0,
             virtual_host: true,
-            signature: None,
             peer: self.peer,
             trail: self.progress.trail.clone(),
-            headers: headers.into(),
-            payload: Payload::Unsigned,
-            body: Unread::new(Body::empty()),
+            ..Request::unsigned(
+                Identity::anonymous(),
+                if operation == Operation::HeadObject { Method::HEAD } else { Method::GET },
+                headers,
+                Body::empty(),
+            )
         };
         Box::pin(dispatch(self.gateway, row, request)).await
     }

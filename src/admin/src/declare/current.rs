@@ -4,35 +4,20 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use cairn_gateway_admin_types::identities::{Proof, UserDetails, Verified};
+use cairn_gateway_admin_types::{call, routes};
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
 use cairn_gateway_protocol::lock::read_configuration;
 use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
 use cairn_gateway_remote::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
-use cairn_storage_api::meta::record::Versioning;
-use cairn_storage_base::types::BucketRules;
+use cairn_storage_api::meta::record::{Quota, Versioning};
 use http::{Method, StatusCode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::client::{Call, Client};
-use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, PolicyState, Subresource};
+use super::model::{Bucket, BucketState, Current, Declared, HolderState, KeyState, Subresource};
 use super::section::join;
-
-/// The admin API's lists. Each response has one of the fields.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Lists {
-    users: Vec<HolderState>,
-    groups: Vec<HolderState>,
-    policies: Vec<PolicyState>,
-}
-
-#[derive(Deserialize)]
-struct StorageRules {
-    rules: BucketRules,
-}
 
 /// Reads only the state that the plan for `declared` depends on, so that the caller needs no other permissions.
 pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current> {
@@ -62,8 +47,8 @@ pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current
 /// Reads all buckets, users, groups and policies. Keys are listed with their users.
 pub(super) async fn read_all(client: &Client) -> Result<Current> {
     let mut current = Current::default();
-    let lists: Lists = get_json(client, &["users"]).await.context("failed to list the users")?;
-    for user in lists.users.iter().filter(|user| !user.root) {
+    let list = call_api(client, routes::users()).await.context("failed to list the users")?;
+    for user in list.users.iter().filter(|user| !user.root) {
         read_user(client, &user.name, &mut current).await?;
     }
     read_groups_and_policies(client, &mut current).await?;
@@ -74,17 +59,17 @@ pub(super) async fn read_all(client: &Client) -> Result<Current> {
     Ok(current)
 }
 
-async fn get_json<T: DeserializeOwned>(client: &Client, segments: &[&str]) -> Result<T> {
-    parse_json(&client.send(&Call::admin(Method::GET, segments)).await?)
-}
-
-fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    serde_json::from_slice(body).context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
+async fn call_api<R: DeserializeOwned>(client: &Client, request: call::Call<R>) -> Result<R> {
+    call::decode(&client.send(&request.into()).await?)
+        .context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
 }
 
 async fn read_user(client: &Client, name: &str, current: &mut Current) -> Result<()> {
-    match get_json(client, &["users", name]).await {
-        Ok(user) => drop(current.users.insert(name.to_owned(), user)),
+    match call_api(client, routes::user(name)).await {
+        Ok(UserDetails { user, permissions, groups, keys }) => {
+            let (root, access_key, groups) = (user.root, user.access_key, groups.into_iter().collect());
+            current.users.insert(name.to_owned(), HolderState { root, access_key, groups, keys, ..permissions.into() });
+        }
         Err(error) if code_of(&error) == Some("NoSuchUser") => {}
         Err(error) => return Err(error.context(format!("failed to read {}", join("users", name)))),
     }
@@ -92,32 +77,26 @@ async fn read_user(client: &Client, name: &str, current: &mut Current) -> Result
 }
 
 async fn read_groups_and_policies(client: &Client, current: &mut Current) -> Result<()> {
-    let lists: Lists = get_json(client, &["groups"]).await.context("failed to list the groups")?;
-    current.groups = lists.groups.into_iter().map(|group| (group.name.clone(), group)).collect();
-    let lists: Lists = get_json(client, &["policies"]).await.context("failed to list the policies")?;
-    current.policies = lists.policies.into_iter().map(|policy| (policy.name.clone(), policy)).collect();
+    let list = call_api(client, routes::groups()).await.context("failed to list the groups")?;
+    current.groups = list.groups.into_iter().map(|group| (group.name, group.permissions.into())).collect();
+    let list = call_api(client, routes::policies()).await.context("failed to list the policies")?;
+    current.policies = list.policies.into_iter().map(|policy| (policy.name.clone(), policy)).collect();
     Ok(())
 }
 
 /// Looks up an access key and compares its secret, of which only a salted hash is sent.
 async fn verify_key(client: &Client, name: &str, secret: &str) -> Result<Option<KeyState>> {
-    #[derive(Deserialize)]
-    struct Verified {
-        user: Option<String>,
-        matches: bool,
-    }
     let salt = hex::encode(rand::random::<[u8; 16]>());
     let sha256 = payload_hash(Zeroizing::new(format!("{salt}{secret}")).as_bytes());
-    let body = json!({ "salt": salt, "sha256": sha256 }).to_string();
-    let sent = client.send(&Call::admin(Method::POST, &["keys", name, "verify"]).with_body(body)).await;
-    let Verified { user, matches } = parse_json(&sent.map_err(|error| {
+    let sent = call_api(client, routes::verify_key(name, &Proof { salt, sha256 })).await;
+    let Verified { user, matches } = sent.map_err(|error| {
         let problem = match code_of(&error) {
             Some("AccessDenied") => "only the root user can apply a file that declares users or keys",
             Some("MethodNotAllowed") => "the gateway is too old to apply users and keys; upgrade it",
             _ => "failed to read the access keys",
         };
         error.context(problem)
-    })?)?;
+    })?;
     Ok(user.map(|user| KeyState { user, matches }))
 }
 
@@ -173,13 +152,15 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
         }
     }
     if declared.is_none_or(|bucket| bucket.quota_bytes.is_some() || bucket.quota_objects.is_some()) {
-        match get_json(client, &["quota", name]).await {
+        match call_api(client, routes::quota(name)).await {
             Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("quota"),
-            quota => state.quota = quota?,
+            quota => {
+                state.quota = quota.map(|found| Quota { bytes: found.quota.bytes, objects: found.quota.objects })?
+            }
         }
     }
     if declared.is_none_or(|bucket| bucket.storage.is_some()) {
-        match get_json::<StorageRules>(client, &["storage-rules", name]).await {
+        match call_api(client, routes::storage_rules(name)).await {
             Err(error) if declared.is_none() && is_denied(&error) => state.denied.push("storage"),
             // An older server has no storage rules.
             Err(error) if declared.is_none() && code_of(&error) == Some("MethodNotAllowed") => {}

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use cairn_gateway_admin_types::identities;
 use cairn_storage_api::meta::record::{ObjectLock, Quota, Versioning};
 
-use super::model::{BucketState, Current, Declared, HolderState, KeyState, PolicyState};
+use super::model::{BucketState, Current, Declared, HolderState, KeyState};
 use super::{bucket_policy, export, plan};
 
 const DENY: &str = r#"{"Statement":{"Sid":"PublicRead","Effect":"Deny","Principal":"*","Action":"s3:PutObject",
@@ -25,7 +26,13 @@ fn with_bucket(bucket: BucketState) -> Current {
 
 fn with_user(policies: impl IntoIterator<Item = String>) -> Current {
     let user = HolderState { policies: policies.into_iter().collect(), ..HolderState::default() };
-    let policy = PolicyState { name: "readonly".to_owned(), builtin: true, policy: String::new() };
+    let policy = identities::Policy {
+        name: "readonly".to_owned(),
+        builtin: true,
+        policy: String::new(),
+        created: None,
+        updated: None,
+    };
     let (users, policies) = ([("app".to_owned(), user)].into(), [("readonly".to_owned(), policy)].into());
     Current { users, policies, ..Current::default() }
 }

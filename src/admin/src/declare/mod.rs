@@ -11,7 +11,7 @@ mod model;
 mod names;
 mod parse;
 mod plan;
-mod remote;
+
 mod rules;
 mod section;
 mod startup;
@@ -30,7 +30,9 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::json;
 
-pub use self::client::{Client, MAX_RESPONSE_LEN, Transport};
+pub use cairn_gateway_remote::Transport;
+
+pub use self::client::{Client, MAX_RESPONSE_LEN};
 pub use self::model::Declared;
 pub use self::plan::Change;
 pub use self::startup::STARTUP_ADDRESS;
@@ -81,7 +83,7 @@ pub fn apply(arguments: Apply) -> BoxFuture<'static, Result<()>> {
 async fn apply_unboxed(arguments: Apply) -> Result<()> {
     let Apply { file, dry_run, endpoint } = arguments;
     let declared = Declared::load(&file)?;
-    let client = remote::connect(&endpoint)?;
+    let client = Client::connect(&endpoint)?;
     let mut changes = Vec::new();
     let mut report = |change: &Change| {
         changes.push(json!({ "setting": change.setting, "change": change.description }));
@@ -123,7 +125,7 @@ pub fn export(arguments: Export) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn export_unboxed(arguments: Export) -> Result<()> {
-    let client = remote::connect(&arguments.endpoint)?;
+    let client = Client::connect(&arguments.endpoint)?;
     let current = current::read_all(&client).await?;
     for (name, bucket) in current.buckets.iter().filter(|(_, bucket)| !bucket.denied.is_empty()) {
         let (path, denied) = (section::join("buckets", name), bucket.denied.join(", "));

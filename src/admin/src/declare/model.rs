@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cairn_gateway_admin_types::identities::{self, Permissions};
 use cairn_gateway_protocol::cors;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::lifecycle;
 use cairn_storage_api::meta::record::{DefaultRetention, ObjectLock, Quota, Versioning};
 use cairn_storage_base::types::BucketRules;
-use serde::Deserialize;
 use zeroize::Zeroizing;
 
 /// A validated declaration, with its secrets and policy files loaded.
@@ -100,7 +100,7 @@ pub(super) struct Current {
     pub buckets: BTreeMap<String, BucketState>,
     pub users: BTreeMap<String, HolderState>,
     pub groups: BTreeMap<String, HolderState>,
-    pub policies: BTreeMap<String, PolicyState>,
+    pub policies: BTreeMap<String, identities::Policy>,
     pub keys: BTreeMap<String, KeyState>,
 }
 
@@ -119,11 +119,9 @@ pub(super) struct BucketState {
     pub denied: Vec<&'static str>,
 }
 
-/// A user or group, as the admin API returns it. The default is the state of a new one.
-#[derive(Default, Deserialize)]
-#[serde(default)]
+/// A user or group. The default is the state of a new one.
+#[derive(Default)]
 pub(super) struct HolderState {
-    pub name: String,
     pub root: bool,
     pub disabled: bool,
     pub policies: BTreeSet<String>,
@@ -132,23 +130,13 @@ pub(super) struct HolderState {
     /// The key that was created with the user, or a placeholder.
     pub access_key: String,
     /// The user's other keys.
-    pub keys: Vec<AdditionalKey>,
+    pub keys: Vec<identities::Key>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct AdditionalKey {
-    pub access_key: String,
-    pub disabled: bool,
-    pub expires: Option<String>,
-    pub policy: Option<String>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct PolicyState {
-    pub name: String,
-    pub builtin: bool,
-    pub policy: String,
+impl From<Permissions> for HolderState {
+    fn from(Permissions { disabled, policies, inline, .. }: Permissions) -> Self {
+        Self { disabled, policies: policies.into_iter().collect(), inline, ..Self::default() }
+    }
 }
 
 pub(super) struct KeyState {

@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Error, Result, anyhow, bail, ensure};
+use cairn_gateway_admin_types::call::Raw;
+use cairn_gateway_admin_types::identities::{DeclaredKey, Secret};
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::settings::NewRules;
 use cairn_gateway_policy::is_public;
 use cairn_gateway_protocol::xml::{Document, write_lifecycle};
 use cairn_storage_api::meta::lifecycle::{Expiration, Rule};
@@ -14,7 +18,6 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::BucketRule;
 use http::Method;
-use serde_json::json;
 
 use super::bucket_policy::{self, is_same_json};
 use super::client::Call;
@@ -90,7 +93,7 @@ impl Plan<'_> {
             Some(_) => "replace the document",
             None => "create",
         };
-        self.push(&path, description, Call::admin(Method::PUT, &["policies", name]).with_body(text.to_owned()));
+        self.push(&path, description, routes::put_policy(name, &Raw(text.into())).into());
         Ok(())
     }
 
@@ -110,24 +113,35 @@ impl Plan<'_> {
             ensure!(exists, "{path}.groups: there is no group {group:?}; declare [{}]", join("groups", group));
         }
         if existing.is_none() {
-            self.push(&path, "create", Call::admin(Method::PUT, &[kind, name]));
+            self.push(
+                &path,
+                "create",
+                if kind == "users" { routes::declare_user } else { routes::add_group }(name).into(),
+            );
         }
+        let switch = if kind == "users" { routes::switch_user } else { routes::switch_group };
         // Disable before the permissions change, and enable after.
         if wanted.disabled == Some(true) && !old.disabled {
-            self.push(&format!("{path}.disabled"), "disable", Call::admin(Method::POST, &[kind, name, "disable"]));
+            self.push(&format!("{path}.disabled"), "disable", switch(name, "disable").into());
         }
         for (policy, is_added) in differences(&old.policies, wanted.policies.as_ref(), MAX_ATTACHED_POLICIES) {
-            let (verb, method) = if is_added { ("attach", Method::PUT) } else { ("detach", Method::DELETE) };
-            let call = Call::admin(method, &[kind, name, "policies", policy]);
-            self.push(&format!("{path}.policies"), format!("{verb} {policy}"), call);
+            let (verb, call) = if is_added {
+                ("attach", routes::attach(kind, name, policy))
+            } else {
+                ("detach", routes::detach(kind, name, policy))
+            };
+            self.push(&format!("{path}.policies"), format!("{verb} {policy}"), call.into());
         }
         for (group, is_added) in differences(&old.groups, wanted.groups.as_ref(), MAX_GROUPS_OF_USER) {
-            let (verb, method) = if is_added { ("join", Method::PUT) } else { ("leave", Method::DELETE) };
-            let call = Call::admin(method, &["groups", group, "members", name]);
-            self.push(&format!("{path}.groups"), format!("{verb} {group}"), call);
+            let (verb, call) = if is_added {
+                ("join", routes::add_member(group, name))
+            } else {
+                ("leave", routes::remove_member(group, name))
+            };
+            self.push(&format!("{path}.groups"), format!("{verb} {group}"), call.into());
         }
         if wanted.disabled == Some(false) && old.disabled {
-            self.push(&format!("{path}.disabled"), "enable", Call::admin(Method::POST, &[kind, name, "enable"]));
+            self.push(&format!("{path}.disabled"), "enable", switch(name, "enable").into());
         }
         Ok(())
     }
@@ -157,8 +171,8 @@ impl Plan<'_> {
                 (format!("create for the user {user}"), secret)
             }
         };
-        let body = json!({ "user": user, "secret_key": secret.as_str() }).to_string();
-        self.push(&path, description, Call::admin(Method::PUT, &["keys", name]).with_body(body));
+        let key = DeclaredKey { user: user.clone(), secret_key: Secret(secret.as_str().to_owned()) };
+        self.push(&path, description, routes::declare_key(name, &key).into());
         Ok(())
     }
 
@@ -245,11 +259,9 @@ impl Plan<'_> {
             objects: wanted.quota_objects.unwrap_or(old.objects),
         };
         // A request sets both limits.
-        let call = || {
-            let limits = [("bytes", new.bytes), ("objects", new.objects)];
-            let limits: Vec<_> = limits.iter().filter_map(|(key, max)| Some(format!("{key}={}", (*max)?))).collect();
-            let method = if limits.is_empty() { Method::DELETE } else { Method::POST };
-            Call { query: limits.join("&"), ..Call::admin(method, &["quota", name]) }
+        let call = || match new == Quota::default() {
+            true => routes::remove_quota(name).into(),
+            false => routes::set_quota(name).with_some("bytes", new.bytes).with_some("objects", new.objects).into(),
         };
         if new.bytes != old.bytes {
             self.push(&format!("{path}.quota"), transition(old.bytes, new.bytes, rules::quote_size), call());
@@ -273,8 +285,7 @@ impl Plan<'_> {
         if let Some(new) = wanted.storage.as_ref().filter(|new| **new != old.storage) {
             let keys = |rule: &BucketRule| format!("{}*{}", rule.prefix, rule.suffix);
             let changes = list_changes(old.storage.rules(), new.rules(), keys);
-            let call =
-                Call::admin(Method::PUT, &["storage-rules", name]).with_body(json!({ "rules": new }).to_string());
+            let call = routes::set_storage_rules(name, &NewRules { rules: new.clone() }).into();
             self.push(&format!("{path}.storage"), format!("{changes} (for new, unencrypted objects)"), call);
         }
         let effective = |list: &[Rule]| list.iter().map(rules::effective).collect::<Vec<_>>();

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Result, anyhow, bail};
+use cairn_gateway_admin_types::identities;
 use cairn_gateway_core::identity::ACCOUNT;
 use cairn_gateway_policy::{Asked, Context, Identity, Principal, Verdict, builtin};
 
-use super::model::{Bucket, Current, Declared, HolderState, KeyState, PolicyState, Subresource};
+use super::model::{Bucket, Current, Declared, HolderState, KeyState, Subresource};
 use super::section::{ensure_none, join};
 use super::{bucket_policy, plan};
 
@@ -36,7 +37,13 @@ impl Declared {
         let root_key = KeyState { user: ROOT_USER.to_owned(), matches: false };
         new.keys.extend(root_access_key.map(|name| (name.to_owned(), root_key)));
         for &(name, text) in builtin::ALL {
-            let policy = PolicyState { name: name.to_owned(), builtin: true, policy: text.to_owned() };
+            let policy = identities::Policy {
+                name: name.to_owned(),
+                builtin: true,
+                policy: text.to_owned(),
+                created: None,
+                updated: None,
+            };
             new.policies.insert(name.to_owned(), policy);
         }
         plan::plan(self, &new).map(drop)

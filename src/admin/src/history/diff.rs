@@ -3,34 +3,26 @@
 use anyhow::Result;
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::text;
-use cairn_gateway_protocol::auth::sign::uri_encode;
-use http::Method;
-use serde::Deserialize;
-use serde_json::Value;
+use cairn_gateway_admin_types::history::Difference;
+use cairn_gateway_admin_types::routes;
+use serde_json::json;
 
 use super::api::Bucket;
 use super::moment::Moment;
 use super::output::{Output, count};
 use super::target::Target;
 
-#[derive(Deserialize)]
-struct Page {
-    changes: Vec<Value>,
-    next: Option<String>,
-}
-
 pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Moment) -> Result<()> {
     let bucket = Bucket { endpoint, name: &target.bucket };
     let (from, to) = (bucket.resolve(from).await?.encoded(), bucket.resolve(to).await?.encoded());
-    let query = format!("from={from}&prefix={}&to={to}", uri_encode(&target.prefix));
-    let (mut output, mut after, mut total) = (Output::new(endpoint), String::new(), 0);
+    let call = || routes::diff(bucket.name).with("from", &from).with("to", &to).with("prefix", &target.prefix);
+    let (mut output, mut after, mut total) = (Output::new(endpoint), None, 0);
     loop {
-        let page: Page = bucket.step(Method::GET, &format!("/diff?{after}{query}"), &Value::Null).await?;
+        let page = bucket.step(call().with_some("after", after)).await?;
         total += page.changes.len() as u64;
-        output.each(&page.changes, describe, Value::clone)?;
+        output.each(&page.changes, describe, |change| json!(change))?;
         match page.next {
-            Some(next) if !output.is_closed() => after = format!("after={}&", uri_encode(&next)),
+            Some(next) if !output.is_closed() => after = Some(next),
             _ => break,
         }
         output.progress(format!("Comparing: {} so far", count(total, "difference")));
@@ -41,7 +33,7 @@ pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Momen
     Ok(())
 }
 
-fn describe(change: &Value) -> String {
-    let size = ["to", "from"].iter().find_map(|side| change[side]["size"].as_u64()).unwrap_or(0);
-    format!("{:<9}{:>10}  {}", text(change, "change"), ByteSize(size).to_string(), text(change, "key"))
+fn describe(change: &Difference) -> String {
+    let size = change.to.as_ref().or(change.from.as_ref()).map_or(0, |object| object.size);
+    format!("{:<9}{:>10}  {}", change.change, ByteSize(size).to_string(), change.key)
 }

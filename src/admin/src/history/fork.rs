@@ -3,28 +3,15 @@
 use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
-use http::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use cairn_gateway_admin_types::history::NamedPoint;
+use cairn_gateway_admin_types::routes;
+use serde_json::json;
 
-use super::api::{Bucket, Failure};
+use super::api::Bucket;
 use super::arguments::Fork;
 use super::moment::{Moment, Point};
 use super::output::{Output, count};
 use super::target::Source;
-
-#[derive(Deserialize)]
-struct Step {
-    copied: u64,
-    bytes: u64,
-    failures: Vec<Failure>,
-    done: bool,
-}
-
-#[derive(Deserialize)]
-struct AbortStep {
-    done: bool,
-}
 
 pub async fn run(Fork { source, name, abort, endpoint }: Fork) -> Result<()> {
     match name {
@@ -45,10 +32,10 @@ async fn create(endpoint: &Endpoint, source: &Source, name: &str) -> Result<()> 
         "the fork {name} is unfinished; resume it with `cairn fork {origin} {name}`, or delete it with \
          `cairn fork --abort {name}`"
     );
-    let request = json!({ "name": name, "at": at.encoded() });
+    let request = NamedPoint { name: name.to_owned(), at: Some(at.encoded()) };
     let (mut output, mut copied, mut bytes, mut has_begun) = (Output::new(endpoint), 0_u64, 0_u64, false);
     loop {
-        let step: Step = match bucket.step(Method::POST, "/fork", &request).await {
+        let step = match bucket.step(routes::fork(bucket.name, &request)).await {
             Err(error) if has_begun => return Err(error.context(unfinished)),
             step => step?,
         };
@@ -72,7 +59,7 @@ async fn create(endpoint: &Endpoint, source: &Source, name: &str) -> Result<()> 
 
 async fn delete(endpoint: &Endpoint, name: &str) -> Result<()> {
     let mut output = Output::new(endpoint);
-    while !(Bucket { endpoint, name }.step::<AbortStep>(Method::DELETE, "/fork", &Value::Null).await?).done {
+    while !(Bucket { endpoint, name }.step(routes::abort_fork(name)).await?).done {
         output.progress(format!("Deleting the objects of {name}"));
     }
     output.end_progress();

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::terminal::printable;
+use cairn_gateway_admin_types::history::Failure;
 use indicatif::{HumanCount, ProgressBar};
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::api::Failure;
 use super::arguments::Consent;
 
 pub struct Output {
@@ -37,8 +38,8 @@ impl Output {
     }
 
     /// Prints a result as lines of text, or as one line of JSON.
-    pub fn result(&mut self, lines: &[String], json: &Value) -> Result<()> {
-        if self.json { self.print([json.to_string()]) } else { self.print(lines.iter().cloned()) }
+    pub fn result(&mut self, lines: &[String], json: &impl Serialize) -> Result<()> {
+        if self.json { self.print([serde_json::to_string(json)?]) } else { self.print(lines.iter().cloned()) }
     }
 
     /// Prints one line of text or JSON for each item.

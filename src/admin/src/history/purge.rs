@@ -2,20 +2,14 @@
 
 use anyhow::Result;
 use cairn_cli_common::endpoint::Endpoint;
-use http::Method;
-use serde::Deserialize;
+use cairn_gateway_admin_types::history::Purge;
+use cairn_gateway_admin_types::routes;
 use serde_json::json;
 
 use super::api::Bucket;
 use super::arguments::Consent;
 use super::output::{Output, confirm, count, must_ask};
 use super::target::Target;
-
-#[derive(Deserialize)]
-struct Step {
-    removed: u64,
-    done: bool,
-}
 
 pub async fn run(endpoint: &Endpoint, object: &Target, consent: Consent) -> Result<()> {
     if must_ask(consent) {
@@ -24,7 +18,7 @@ pub async fn run(endpoint: &Endpoint, object: &Target, consent: Consent) -> Resu
     let bucket = Bucket { endpoint, name: &object.bucket };
     let (mut output, mut removed) = (Output::new(endpoint), 0_u64);
     loop {
-        let step: Step = bucket.step(Method::POST, "/purge", &json!({ "key": object.prefix })).await?;
+        let step = bucket.step(routes::purge(bucket.name, &Purge { key: object.prefix.clone() })).await?;
         removed = removed.saturating_add(step.removed);
         if step.done {
             break;

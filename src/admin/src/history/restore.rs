@@ -3,30 +3,15 @@
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
-use http::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use cairn_gateway_admin_types::history::{self, Action, RestoreStep, Restored};
+use cairn_gateway_admin_types::routes;
+use serde_json::json;
 
-use super::api::{Bucket, Failure, decode};
+use super::api::Bucket;
 use super::arguments::RestoreOptions;
 use super::moment::{Moment, Point};
 use super::output::{Output, confirm, count, must_ask, quoted};
 use super::target::Target;
-
-#[derive(Deserialize)]
-struct Step {
-    changes: Vec<Change>,
-    failures: Vec<Failure>,
-    undo: Option<String>,
-    cursor: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Change {
-    key: String,
-    action: String,
-    size: Option<u64>,
-}
 
 #[derive(Default)]
 struct Totals {
@@ -39,13 +24,13 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, step: &Step) {
+    fn add(&mut self, step: &RestoreStep) {
         for change in &step.changes {
-            if change.action == "delete" {
+            if change.action == Action::Delete {
                 self.deleted += 1;
             } else {
                 self.restored += 1;
-                self.bytes = self.bytes.saturating_add(change.size.unwrap_or(0));
+                self.bytes = self.bytes.saturating_add(change.size);
             }
         }
         self.failed += step.failures.len() as u64;
@@ -93,10 +78,15 @@ impl Restore<'_> {
     /// Goes through all keys once, and prints the changes of each step.
     async fn pass(&mut self, options: RestoreOptions) -> Result<Totals> {
         let RestoreOptions { dry_run, no_undo, quiet, .. } = options;
-        let mut request =
-            json!({ "to": self.to.encoded(), "prefix": self.target.prefix, "dry_run": dry_run, "no_undo": no_undo });
+        let mut request = history::Restore {
+            to: self.to.encoded(),
+            prefix: self.target.prefix.clone(),
+            dry_run,
+            no_undo,
+            cursor: None,
+        };
         // The first step is not retried: a second undo snapshot could already contain some of the changes.
-        let mut step: Step = decode(self.bucket.send(Method::POST, "/restore", &request).await?)?;
+        let mut step = self.bucket.endpoint.call(routes::restore(self.bucket.name, &request)).await?;
         let mut totals = Totals::default();
         loop {
             totals.add(&step);
@@ -113,15 +103,15 @@ impl Restore<'_> {
             self.output.failures(&step.failures)?;
             let Some(cursor) = step.cursor else { break };
             self.output.progress(totals.describe(dry_run));
-            request["cursor"] = Value::String(cursor);
-            let next = self.bucket.step(Method::POST, "/restore", &request).await;
+            request.cursor = Some(cursor);
+            let next = self.bucket.step(routes::restore(self.bucket.name, &request)).await;
             step = if dry_run { next? } else { next.with_context(|| self.incomplete(&totals))? };
         }
         self.output.end_progress();
         Ok(totals)
     }
 
-    fn print_changes(&mut self, changes: &[Change], dry_run: bool) -> Result<()> {
+    fn print_changes(&mut self, changes: &[Restored], dry_run: bool) -> Result<()> {
         let mark = if dry_run { "(dry run) " } else { "" };
         self.output.each(
             changes,

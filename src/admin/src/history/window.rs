@@ -2,11 +2,10 @@
 
 use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, call};
-use cairn_cli_common::json::{array, text};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::history::{NewWindow, Overview};
+use cairn_gateway_admin_types::routes;
 use futures::future::BoxFuture;
-use http::Method;
-use serde_json::{Value, json};
 
 use super::api::Bucket;
 use super::arguments::{Consent, Window};
@@ -27,14 +26,10 @@ pub async fn set(endpoint: &Endpoint, bucket: &str, Window(window_ms): Window, c
     let bucket = Bucket { endpoint, name: bucket };
     if must_ask(consent) {
         let overview = bucket.overview().await?;
-        let default = overview["default_window_ms"].as_u64().unwrap_or(0);
-        confirm_if_shorter(
-            bucket.name,
-            overview["window_ms"].as_u64().unwrap_or(default),
-            window_ms.unwrap_or(default),
-        )?;
+        let default = overview.default_window_ms;
+        confirm_if_shorter(bucket.name, overview.window_ms.unwrap_or(default), window_ms.unwrap_or(default))?;
     }
-    let overview = bucket.send(Method::PUT, "/window", &json!({ "window_ms": window_ms })).await?;
+    let overview = endpoint.call(routes::set_window(bucket.name, &NewWindow { window_ms })).await?;
     let line = format!("History window of {}: {}", bucket.name, describe_window(&overview));
     Output::new(endpoint).result(&[line], &overview)
 }
@@ -57,8 +52,7 @@ async fn set_default_window_unboxed(endpoint: &Endpoint, value: &str, confirmati
     let window_ms =
         window_ms.ok_or_else(|| anyhow!("{value:?} is neither a duration of 1s or more, such as 7d, nor off"))?;
     if !confirmation.dry_run && must_ask(Consent { yes: confirmation.yes }) {
-        let config = call(endpoint, Method::GET, "/_cairn/admin/v1/config", Vec::new()).await?;
-        let old_ms = config["history_window_ms"].as_u64().unwrap_or(0);
+        let old_ms = endpoint.call(routes::config()).await?.history_window_ms.unwrap_or(0);
         confirm_if_shorter("every bucket that follows the default", old_ms, window_ms)?;
     }
     cluster::set_config_with(endpoint, DEFAULT_WINDOW, &format!("{window_ms}ms"), confirmation).await
@@ -80,22 +74,21 @@ fn length(window_ms: u64) -> String {
     if window_ms == 0 { "off".to_owned() } else { duration(window_ms) }
 }
 
-fn describe_window(overview: &Value) -> String {
-    match overview["window_ms"].as_u64() {
+fn describe_window(overview: &Overview) -> String {
+    match overview.window_ms {
         Some(own) => length(own),
-        None => format!("{} (the cluster's default)", length(overview["default_window_ms"].as_u64().unwrap_or(0))),
+        None => format!("{} (the cluster's default)", length(overview.default_window_ms)),
     }
 }
 
-fn describe(overview: &Value) -> Vec<String> {
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
+fn describe(overview: &Overview) -> Vec<String> {
     let mut lines = vec![format!("Window     {}", describe_window(overview))];
-    lines.extend(overview["oldest"].as_str().map(|oldest| format!("Rewinds to {} or later", whole_seconds(oldest))));
-    let (objects, bytes) = (number(&overview["usage"]["objects"]), number(&overview["usage"]["bytes"]));
+    lines.extend(overview.oldest.as_ref().map(|oldest| format!("Rewinds to {} or later", whole_seconds(oldest))));
+    let (objects, bytes) = (overview.usage.objects, overview.usage.bytes);
     lines.push(format!("Holds      {}, {}", count(objects, "past version"), ByteSize(bytes)));
-    lines.extend(array(overview, "schedules").map(|schedule| {
-        let every = duration(number(&schedule["every_ms"]));
-        format!("Schedule   {}: every {every}, keeps {}", text(schedule, "name"), schedule["keep"])
+    lines.extend(overview.schedules.iter().map(|schedule| {
+        let every = duration(schedule.every_ms);
+        format!("Schedule   {}: every {every}, keeps {}", schedule.name, schedule.keep)
     }));
     match snapshots::table(overview) {
         table if table.is_empty() => lines.push("Snapshots  none".to_owned()),

@@ -1,12 +1,14 @@
 //! Copies the metadata of every group, and collects the chunks that it references.
 
 use anyhow::{Context, Result};
+use cairn_gateway_admin_types::backup::Export;
+use cairn_storage_base::types::GroupId;
 use cairn_storage_meta::archive::ChunkScanner;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::session::{Export, Session};
+use super::session::Session;
 use crate::progress::Progress;
 use crate::repository::{Content, GroupIndex, Needed, Part, Repository, SeriesWriter, chunk_entry};
 use crate::sort::Sorter;
@@ -49,7 +51,7 @@ pub(super) async fn copy(
 
 impl Exporter<'_> {
     async fn group(&self, export: &Export) -> Result<GroupIndex> {
-        let group = export.group;
+        let group = GroupId(export.group);
         let invalid = || format!("the metadata of group {group} is not valid");
         let (mut scanner, mut referenced) = (ChunkScanner::default(), Sorter::<36>::default());
         let mut frames = SeriesWriter::new(self.backup, group, Content::Frames);

@@ -9,6 +9,7 @@ mod session;
 
 use anyhow::{Context, Result};
 use cairn_cli_common::shutdown::Shutdown;
+use cairn_storage_base::types::Level;
 
 pub(crate) use self::chunks::Copied;
 use self::session::Session;
@@ -42,7 +43,7 @@ async fn write(arguments: &Create, session: &Session, repository: &Repository, l
     let index = Index {
         name,
         cluster: moment.cluster.clone(),
-        level: moment.level,
+        level: Level(moment.level),
         storage_rule: moment.storage_rule,
         time_ms: moment.time_ms,
         groups,

@@ -1,26 +1,28 @@
-//! HTTP client of the admin commands: TLS trust, timeouts, request signing and error messages.
+//! The connection of the admin commands: TLS trust, timeouts, typed calls and error messages.
 
 mod environment;
 
+use std::fmt;
+use std::io::{ErrorKind, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
-use cairn_gateway_protocol::auth::Rules;
-use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, payload_hash, sign_headers};
+use cairn_gateway_admin_types::call::{self, Call};
+use cairn_gateway_remote::{ErrorResponse, RawRequest, Store};
 use cairn_storage_base::text_file;
-use cairn_storage_base::types::now_ms;
 use clap::Args;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use futures::future::BoxFuture;
+use http::StatusCode;
 use reqwest::{Certificate, Client, Url};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use self::environment::default_url;
 pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
+pub use cairn_gateway_remote::status_of;
 
 /// Timeout for connecting, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,70 +66,98 @@ pub struct Endpoint {
     #[arg(long)]
     pub json: bool,
 
-    /// Connection state that is reused across requests.
+    /// Created by the first request. It remembers the region that the endpoint requires.
     #[arg(skip)]
-    learned: Arc<ConnectionState>,
+    store: SharedStore,
 }
 
-/// State learned from an endpoint's responses and reused for later requests.
-#[derive(Debug, Default)]
-struct ConnectionState {
-    client: OnceLock<Client>,
-    /// The region that the endpoint requires in signatures.
-    region: OnceLock<String>,
-    /// Whether to sign without the path prefix of the endpoint's URL, because a proxy strips that prefix.
-    bare: AtomicBool,
+#[derive(Clone, Default)]
+struct SharedStore(Arc<OnceLock<Store>>);
+
+impl fmt::Debug for SharedStore {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Store")
+    }
 }
 
-/// An error response from the endpoint.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-struct Refusal {
-    status: StatusCode,
-    message: String,
+impl Endpoint {
+    /// Sends a signed request and decodes its response.
+    ///
+    /// # Errors
+    /// The environment has no credentials, the endpoint is unreachable or untrusted, the API returns an error, or the
+    /// response lacks a required field.
+    pub async fn call<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R> {
+        decode(&self.send(call.request, RESPONSE_TIMEOUT).await?.1)
+    }
+
+    /// Like [`Self::call`], with a longer timeout for requests that read chunk copies.
+    pub async fn call_long<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R> {
+        decode(&self.send(call.request, LONG_RESPONSE_TIMEOUT).await?.1)
+    }
+
+    /// Like [`Self::call`], and prints the response: with `--json` as the server sent it, and otherwise as `text`.
+    pub async fn show<R: DeserializeOwned>(&self, call: Call<R>, text: impl FnOnce(&R) -> String) -> Result<R> {
+        let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
+        let response = decode(&body)?;
+        print(&if self.json { format!("{}\n", String::from_utf8_lossy(&body)) } else { text(&response) })?;
+        Ok(response)
+    }
+
+    /// Like [`Self::call`], but returns the status and the body as they are.
+    pub async fn fetch<R>(&self, call: Call<R>) -> Result<(StatusCode, Bytes)> {
+        self.send(call.request, RESPONSE_TIMEOUT).await
+    }
+
+    /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
+    ///
+    /// # Errors
+    /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
+    pub fn connect(&self) -> Result<Store> {
+        let (keys, name) = (credentials()?, &self.endpoint);
+        let base = parse(name)?;
+        ensure!(
+            base.username().is_empty() && base.password().is_none(),
+            "invalid endpoint: it must not include credentials"
+        );
+        ensure!(
+            base.query().is_none() && base.fragment().is_none(),
+            "invalid endpoint {name}: it must not have a query or fragment"
+        );
+        let region = self.region.as_deref().unwrap_or(REGION).to_owned();
+        Ok(Store::with_client(client(&base, &self.connection)?, base, keys, region))
+    }
+
+    #[inline(never)]
+    fn send(&self, request: call::Request, within: Duration) -> BoxFuture<'_, Result<(StatusCode, Bytes)>> {
+        let (request, within) = (RawRequest::from(request), self.connection.timeout.map_or(within, Into::into));
+        Box::pin(async move {
+            let store = match self.store.0.get() {
+                Some(store) => store,
+                None => self.connect().map(|store| self.store.0.get_or_init(|| store))?,
+            };
+            let exchange = async {
+                let response = store.send_raw(&request, within, self.region.is_none()).await?;
+                anyhow::Ok((response.status(), response.bytes().await?))
+            };
+            exchange.await.map_err(|error| explain(error, &self.endpoint, within))
+        })
+    }
 }
 
-/// Sends a signed request and returns its JSON response.
+fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
+    call::decode(body)
+        .context("the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?")
+}
+
+/// Writes to standard output. A reader that has exited, as `head` does, is not an error.
 ///
 /// # Errors
-/// The environment has no credentials, the endpoint is unreachable or untrusted, or the admin API returns an error.
-pub async fn call(endpoint: &Endpoint, method: Method, path: &str, body: Vec<u8>) -> Result<Value> {
-    call_with(endpoint, method, path, "", body).await
-}
-
-/// Like [`call`], with a query string that is already percent-encoded.
-///
-/// # Errors
-/// As [`call`].
-pub async fn call_with(endpoint: &Endpoint, method: Method, path: &str, query: &str, body: Vec<u8>) -> Result<Value> {
-    send_request(endpoint, method, path, query, body, RESPONSE_TIMEOUT).await
-}
-
-/// Like [`call_with`], with a longer timeout for requests that read chunk copies.
-///
-/// # Errors
-/// As [`call`].
-pub async fn call_long(endpoint: &Endpoint, method: Method, path: &str, query: &str, body: Vec<u8>) -> Result<Value> {
-    send_request(endpoint, method, path, query, body, LONG_RESPONSE_TIMEOUT).await
-}
-
-/// Like [`call_with`], but returns the status and the body of a successful response, which need not be JSON.
-///
-/// # Errors
-/// As [`call`].
-pub async fn call_bytes(
-    endpoint: &Endpoint,
-    method: Method,
-    path: &str,
-    query: &str,
-    body: Vec<u8>,
-) -> Result<(StatusCode, Bytes)> {
-    exchange(endpoint, method, path, query, body.into(), RESPONSE_TIMEOUT).await
-}
-
-/// Returns the HTTP status with which the endpoint rejected a request; `None` if there was no response.
-pub fn status_of(error: &Error) -> Option<StatusCode> {
-    error.downcast_ref::<Refusal>().map(|refusal| refusal.status)
+/// The write fails for another reason.
+pub fn print(text: &str) -> Result<()> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("failed to write to standard output"),
+    }
 }
 
 /// Returns whether `error` is a timeout while waiting for a response, in which case a retry would take just as long.
@@ -149,99 +179,6 @@ pub async fn health(url: &str, connection: &ConnectOptions) -> Result<()> {
     let response = response.map_err(|error| explain_transport_error(error, url.as_str(), within))?;
     ensure!(response.status().is_success(), "{url} returned {}", response.status());
     Ok(())
-}
-
-async fn send_request(
-    endpoint: &Endpoint,
-    method: Method,
-    path: &str,
-    query: &str,
-    body: Vec<u8>,
-    within: Duration,
-) -> Result<Value> {
-    let (_, bytes) = exchange(endpoint, method, path, query, body.into(), within).await?;
-    if bytes.is_empty() {
-        return Ok(Value::Null);
-    }
-    serde_json::from_slice(&bytes).context("the response is not JSON: is the endpoint a Cairn gateway?")
-}
-
-async fn exchange(
-    endpoint: &Endpoint,
-    method: Method,
-    path: &str,
-    query: &str,
-    body: Bytes,
-    within: Duration,
-) -> Result<(StatusCode, Bytes)> {
-    let (access_key, secret_key) = credentials()?;
-    let credentials = Credentials { access_key: &access_key, secret_key: &secret_key };
-    let name = endpoint.endpoint.as_str();
-    let base = parse(name)?;
-    ensure!(
-        base.query().is_none() && base.fragment().is_none(),
-        "invalid endpoint {name}: it must not have a query or fragment"
-    );
-    ensure!(
-        base.username().is_empty() && base.password().is_none(),
-        "invalid endpoint {name}: it must not include credentials"
-    );
-    let prefix = base.path().trim_end_matches('/');
-    let mut url = base.clone();
-    url.set_path(&format!("{prefix}{path}"));
-    url.set_query((!query.is_empty()).then_some(query));
-
-    let learned = &endpoint.learned;
-    if learned.client.get().is_none() {
-        let _ = learned.client.set(client(&base, &endpoint.connection)?);
-    }
-    let client = learned.client.get().context("the HTTP client is not initialized")?;
-    let within = endpoint.connection.timeout.map_or(within, Into::into);
-    loop {
-        let region = endpoint.region.as_ref().or(learned.region.get()).map_or(REGION, String::as_str);
-        let bare = learned.bare.load(Ordering::Relaxed);
-        let signed_path = if bare { url.path().strip_prefix(prefix).unwrap_or_default() } else { url.path() };
-        let headers = sign(&method, &url, signed_path, &body, credentials, region)?;
-        let request = client.request(method.clone(), url.clone()).headers(headers).body(body.clone()).timeout(within);
-        let response = request.send().await.map_err(|error| explain_transport_error(error, name, within))?;
-        let status = response.status();
-        let elsewhere = response.headers().get(header::LOCATION).cloned().filter(|_| status.is_redirection());
-        let bytes = response.bytes().await.map_err(|error| explain_transport_error(error, name, within))?;
-        if status.is_success() {
-            return Ok((status, bytes));
-        }
-        let refusal: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        let again = match refusal["code"].as_str() {
-            Some("AuthorizationHeaderMalformed") if endpoint.region.is_none() => {
-                let named = refusal["details"]["Region"].as_str().filter(|named| *named != region);
-                named.is_some_and(|named| learned.region.set(named.to_owned()).is_ok())
-            }
-            Some("SignatureDoesNotMatch") if !prefix.is_empty() => !learned.bare.swap(true, Ordering::Relaxed),
-            _ => false,
-        };
-        if !again {
-            return Err(refused(&refusal, status, elsewhere.as_ref()));
-        }
-    }
-}
-
-fn sign(
-    method: &Method,
-    url: &Url,
-    signed_path: &str,
-    body: &[u8],
-    credentials: Credentials<'_>,
-    region: &str,
-) -> Result<HeaderMap> {
-    let host = url.host_str().unwrap_or_default();
-    let host = url.port().map_or(host.to_owned(), |port| format!("{host}:{port}"));
-    let mut headers = HeaderMap::new();
-    headers.insert(header::HOST, HeaderValue::from_str(&host)?);
-    let request =
-        Unsigned { method, raw_path: signed_path, raw_query: url.query().unwrap_or_default(), headers: &headers };
-    let signed = sign_headers(&request, &payload_hash(body), credentials, &Rules::s3(region), now_ms())?;
-    headers.extend(signed);
-    Ok(headers)
 }
 
 /// Parses an HTTP or HTTPS URL.
@@ -315,15 +252,22 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
     anyhow!(error).context(message)
 }
 
-/// Converts an error response into an error message.
-fn refused(refusal: &Value, status: StatusCode, elsewhere: Option<&HeaderValue>) -> Error {
-    let elsewhere = elsewhere.and_then(|to| to.to_str().ok());
-    let message = match (refusal["message"].as_str(), refusal["code"].as_str(), elsewhere) {
-        (Some(message), Some(code), _) => format!("{message} ({code})"),
-        (_, _, Some(to)) => format!("the endpoint returned {status} and redirects to {to}"),
-        _ => format!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct"),
+/// Adds the likely cause to a transport error, or to an error response that did not come from Cairn's admin API.
+pub fn explain(error: Error, address: &str, within: Duration) -> Error {
+    let hint = match error.downcast_ref::<ErrorResponse>().filter(|response| !response.is_of_admin_api) {
+        Some(ErrorResponse { status, location: Some(to), .. }) => {
+            format!("the endpoint returned {status} and redirects to {to}")
+        }
+        Some(ErrorResponse { status, .. }) => {
+            format!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct")
+        }
+        None => {
+            return error
+                .downcast()
+                .map_or_else(|error| error, |error| explain_transport_error(error, address, within));
+        }
     };
-    Error::new(Refusal { status, message })
+    error.context(hint)
 }
 
 #[cfg(test)]

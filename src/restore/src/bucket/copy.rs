@@ -7,6 +7,7 @@ use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin::api::restore::wire::{Begun, Content, Data, Existing, Step, StepOfRun};
+use cairn_gateway_admin_types::routes;
 use cairn_storage::types::{ChunkId, VersionId};
 use cairn_storage_api::meta::command::NamedPart;
 use cairn_storage_api::meta::query::ObjectPart;
@@ -45,7 +46,7 @@ impl Totals {
 
 pub struct Copier<'a> {
     endpoint: &'a Endpoint,
-    route: String,
+    bucket: String,
     begun: Begun,
     repository: &'a Repository,
     source: &'a Source,
@@ -61,12 +62,17 @@ impl<'a> Copier<'a> {
         (repository, source): (&'a Repository, &'a Source),
         totals: &'a Totals,
     ) -> Self {
-        let (route, chunk_permits) = (format!("buckets/{bucket}/steps"), Semaphore::new(CONCURRENT_CHUNKS));
-        Self { endpoint, route, begun, repository, source, totals, chunk_permits }
+        let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(CONCURRENT_CHUNKS));
+        Self { endpoint, bucket, begun, repository, source, totals, chunk_permits }
     }
 
     pub async fn step<T: DeserializeOwned>(&self, step: Step) -> Result<T> {
-        api::post(self.endpoint, &self.route, &StepOfRun { run: self.begun.run, step }).await
+        api::post(
+            self.endpoint,
+            |body| routes::restore_step(&self.bucket, body),
+            &StepOfRun { run: self.begun.run, step },
+        )
+        .await
     }
 
     /// Writes all keys, and returns those whose data the repository lacks.

@@ -16,6 +16,7 @@ use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::json::show;
 use cairn_gateway_admin::api::restore::key;
 use cairn_gateway_admin::api::restore::wire::{Begin, KeyRequest, Owner, Restored, Step, WrappedKey};
+use cairn_gateway_admin_types::routes;
 use cairn_storage::seal::PortableKey;
 use cairn_storage::seal::transport::Receiver;
 use cairn_storage_api::meta::record::Setting;
@@ -38,14 +39,15 @@ struct Settings {
 
 pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &str) -> Result<()> {
     let (endpoint, name) = (&arguments.endpoint, new_name(arguments, old_name)?);
-    api::status(endpoint).await?;
+    // Not retried, so that a wrong endpoint or key is reported at once.
+    endpoint.call(routes::status()).await?;
     let index = repository.select(arguments.backup.as_deref()).await?;
     let source = Source::open(repository, &index, old_name).await?;
     let settings = settings(&source, name, arguments.keep_lifecycle)?;
     let totals = Totals::new();
     let run = || async {
         let begin = begin(arguments, &index, &source, &settings).await?;
-        let begun = api::post(endpoint, &format!("buckets/{name}"), &begin).await?;
+        let begun = api::post(endpoint, |body| routes::begin_restore(name, body), &begin).await?;
         let copier = Copier::new(endpoint, name, begun, (repository, &source), &totals);
         Box::pin(copier.copy_all()).await?.ensure_none(
             &format!("keys whose data is damaged or missing in backup {}", index.name),
@@ -81,7 +83,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
 
 pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
     let name = new_name(arguments, old_name)?;
-    api::delete(&arguments.endpoint, &format!("buckets/{name}")).await?;
+    arguments.endpoint.call(routes::abandon_restore(name)).await?;
     show(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
         println!(
             "Bucket {name} is open, and incomplete. It may lack versions, its quota, and its versioning, Object Lock, \
@@ -144,6 +146,6 @@ async fn begin(arguments: &Restore, index: &Index, source: &Source, settings: &S
 async fn wrap_key(endpoint: &Endpoint, index: &Index) -> Result<WrappedKey> {
     let old = PortableKey::from_bytes(index.portable_key()).context("the backup's master key has an unknown format")?;
     let receiver = Receiver::new()?;
-    let agreed = api::post(endpoint, "key", &KeyRequest { public_key: receiver.public_key() }).await?;
+    let agreed = api::post(endpoint, routes::restore_key, &KeyRequest { public_key: receiver.public_key() }).await?;
     key::wrap(receiver, agreed, &old).context("failed to encrypt the backup's master key for the cluster")
 }

@@ -10,11 +10,12 @@ use cairn_cli_backup::task::blocking;
 use cairn_gateway_admin::api::restore::wire::{Data, MAX_KEYS, Owner};
 use cairn_storage::meta::archive::Archive;
 use cairn_storage::types::{GroupId, ROOT_GROUP, VersionId};
+use cairn_storage_api::meta::queries::{Page, PartsOfObject, Settings};
 use cairn_storage_api::meta::query::{ListFrom, ObjectAnswer, ObjectPart, VersionEntry, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
     Body, DirectoryEntry, Quota, Setting, VersionRecord, VersionSelector, Versioning,
 };
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::{TypedQuery, queries};
 use futures::StreamExt;
 use tempfile::TempDir;
 
@@ -49,19 +50,16 @@ impl Source {
         let unpacked = unpacked.await?;
         let absent = || format!("backup {} has no bucket {name}", index.name);
         install(&unpacked, repository, index, ROOT_GROUP).await?;
-        let Answer::Directory(entry) = query(&unpacked, ROOT_GROUP, Query::Directory { name: name.to_owned() }).await?
-        else {
-            bail!(UNEXPECTED)
-        };
+        let entry = query(&unpacked, ROOT_GROUP, queries::Directory { name: name.to_owned() }).await?;
         let entry = entry.with_context(absent)?;
-        let Answer::User(Some(user)) = query(&unpacked, ROOT_GROUP, Query::UserById { id: entry.owner }).await? else {
+        let Some(user) = query(&unpacked, ROOT_GROUP, queries::UserById { id: entry.owner }).await? else {
             bail!("backup {} lacks the owner of bucket {name}", index.name)
         };
         let owner = Owner::Original { id: user.id, name: user.name.clone(), is_root: user.root };
 
         install(&unpacked, repository, index, entry.group).await?;
-        let settings = query(&unpacked, entry.group, Query::BucketSettings { bucket: entry.id }).await?;
-        let Answer::BucketSettings { settings: Some(_), values: settings } = settings else { bail!(absent()) };
+        let settings = query(&unpacked, entry.group, queries::BucketSettings { bucket: entry.id }).await?;
+        let Settings { epoch: Some(_), values: settings } = settings else { bail!(absent()) };
         let value = |wanted| settings.iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
         ensure!(
             value(Setting::Fork).is_none(),
@@ -69,15 +67,13 @@ impl Source {
             index.name
         );
         let versioning = value(Setting::Versioning).and_then(|value| Versioning::named(value)).unwrap_or_default();
-        let Answer::Usage(usage) = query(&unpacked, entry.group, Query::Usage { bucket: entry.id }).await? else {
-            bail!(UNEXPECTED)
-        };
+        let usage = query(&unpacked, entry.group, queries::Usage { bucket: entry.id }).await?;
         let quota = usage.map(|usage| usage.quota).filter(|quota| *quota != Quota::default());
         Ok(Self { unpacked, entry, owner, settings, versioning, quota })
     }
 
-    async fn query(&self, question: Query) -> Result<Answer> {
-        query(&self.unpacked, self.entry.group, question).await
+    async fn query<Q: TypedQuery>(&self, request: Q) -> Result<Q::Response> {
+        query(&self.unpacked, self.entry.group, request).await
     }
 
     /// Returns the next keys after `after`, each with all of its versions. Empty at the end.
@@ -86,8 +82,8 @@ impl Source {
         let (mut keys, mut after) = (Vec::<Key>::new(), None);
         loop {
             let (bucket, prefix, limit) = (self.entry.id, String::new(), MAX_KEYS as u32);
-            let page = self.query(Query::Versions { bucket, prefix, delimiter: None, from, after, limit }).await?;
-            let Answer::Versions { entries, more, .. } = page else { bail!(UNEXPECTED) };
+            let page = self.query(queries::Versions { bucket, prefix, delimiter: None, from, after, limit }).await?;
+            let Page { entries, more } = page;
             ensure!(!more || !entries.is_empty(), UNEXPECTED);
             for entry in entries {
                 let VersionEntry::Version { key: name, record, .. } = entry else { bail!(UNEXPECTED) };
@@ -112,8 +108,8 @@ impl Source {
     /// Returns a version's whole record, and its parts if it has any.
     pub async fn version(&self, key: &str, version: VersionId) -> Result<(VersionRecord, Vec<ObjectPart>)> {
         let (bucket, key, which) = (self.entry.id, key.to_owned(), VersionSelector::Id(version));
-        match self.query(Query::ObjectParts { bucket, key, which, after: 0, limit: MAX_ENTRIES }).await? {
-            Answer::ObjectParts { record: Some(record), parts, more: false, .. } => Ok((*record, parts)),
+        match self.query(queries::ObjectParts { bucket, key, which, after: 0, limit: MAX_ENTRIES }).await? {
+            Some(PartsOfObject { record, page, .. }) if !page.more => Ok((*record, page.entries)),
             _ => bail!(UNEXPECTED),
         }
     }
@@ -122,10 +118,8 @@ impl Source {
     pub async fn data(&self, key: &str, version: VersionId, part: Option<u16>) -> Result<Data> {
         let (bucket, key, which) = (self.entry.id, key.to_owned(), VersionSelector::Id(version));
         let wanted = part.map_or(Wanted::All, Wanted::Part);
-        match self.query(Query::Object { bucket, key, which, wanted, limit: MAX_ENTRIES }).await? {
-            Answer::Object { object: Some(object), .. } => self.data_of(*object).await,
-            _ => bail!(UNEXPECTED),
-        }
+        let found = self.query(queries::Object { bucket, key, which, wanted, limit: MAX_ENTRIES }).await?;
+        self.data_of(*found.object.context(UNEXPECTED)?).await
     }
 
     /// Returns a version's first annotation with a name after `after`.
@@ -137,9 +131,8 @@ impl Source {
     ) -> Result<Option<(String, VersionRecord, Data)>> {
         let (bucket, key, which, prefix) = (self.entry.id, key.to_owned(), VersionSelector::Id(version), String::new());
         let page =
-            self.query(Query::Annotations { bucket, key, which, prefix, after, limit: 1, with_bytes: true }).await?;
-        let Answer::Annotations { mut entries, .. } = page else { bail!(UNEXPECTED) };
-        let Some((name, annotation)) = entries.pop() else { return Ok(None) };
+            self.query(queries::Annotations { bucket, key, which, prefix, after, limit: 1, with_bytes: true }).await?;
+        let Some((name, annotation)) = page.ok().and_then(|(_, mut page)| page.entries.pop()) else { return Ok(None) };
         Ok(Some((name, annotation.record.clone(), self.data_of(annotation).await?)))
     }
 
@@ -165,10 +158,7 @@ impl Source {
                 return Ok(Data::Chunks(chunks));
             }
             ensure!(offset > start, "the backup's list of chunks is incomplete");
-            let Answer::Chunks(more) = self.query(Query::Chunks { manifest, offset, limit: MAX_ENTRIES }).await? else {
-                bail!(UNEXPECTED)
-            };
-            spans = more;
+            spans = self.query(queries::Chunks { manifest, offset, limit: MAX_ENTRIES }).await?;
         }
     }
 }
@@ -188,7 +178,7 @@ async fn install(unpacked: &Arc<Unpacked>, repository: &Repository, index: &Inde
     installed.await.with_context(|| format!("failed to read group {group} of backup {}", index.name))
 }
 
-async fn query(unpacked: &Arc<Unpacked>, group: GroupId, query: Query) -> Result<Answer> {
-    let unpacked = unpacked.clone();
-    blocking(move || Ok(unpacked.archive.query(group, &query)?)).await
+async fn query<Q: TypedQuery>(unpacked: &Arc<Unpacked>, group: GroupId, query: Q) -> Result<Q::Response> {
+    let (unpacked, query) = (unpacked.clone(), query.encode());
+    Ok(Q::decode(blocking(move || Ok(unpacked.archive.query(group, &query)?)).await?)?)
 }

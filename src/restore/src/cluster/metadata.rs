@@ -8,8 +8,8 @@ use cairn_storage::client::{Client, ServiceError};
 use cairn_storage::types::{BucketId, ClusterMap, GroupId, ROOT_GROUP};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::meta::replication::{MAX_ENTRIES, ReplicationAnswer, ReplicationCommand, ReplicationQuery};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::replication::MAX_ENTRIES;
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, commands, queries};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::summary::Summary;
@@ -44,12 +44,12 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index) -> Re
 /// Gives the new cluster's map the default storage rule of the old one.
 async fn set_storage_rule(client: &Client, index: &Index) -> Result<()> {
     for _ in 0..ATTEMPTS {
-        let Answer::Map(Some(map)) = client.query(ROOT_GROUP, Query::Map).await? else { bail!(unexpected(ROOT_GROUP)) };
+        let map = client.read(ROOT_GROUP, queries::Map {}).await?.context("the new cluster has no map")?;
         if map.storage_rule == index.storage_rule {
             return Ok(());
         }
-        let (expected, map) = (map.epoch, ClusterMap { storage_rule: index.storage_rule, ..*map });
-        match client.command(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
+        let (expected, map) = (map.epoch, ClusterMap { storage_rule: index.storage_rule, ..map });
+        match client.submit(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
             Ok(Ok(_)) => {}
             Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -62,7 +62,7 @@ async fn set_storage_rule(client: &Client, index: &Index) -> Result<()> {
 
 /// Disables lifecycle and replication rules unless the operator keeps them, and describes the loaded metadata.
 pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
-    let Answer::Users(users) = client.query(ROOT_GROUP, Query::Users).await? else { bail!(unexpected(ROOT_GROUP)) };
+    let users = client.read(ROOT_GROUP, queries::Users {}).await?;
     let mut summary = Summary { users: users.len() as u64, ..Summary::default() };
     for group in client.map().metadata_groups() {
         if !arguments.keep_lifecycle {
@@ -71,15 +71,11 @@ pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
         if !arguments.keep_replication {
             disable_replication(client, group, &mut summary).await?;
         }
-        let Answer::Statistics(counts) = client.query(group, Query::Statistics).await? else {
-            bail!(unexpected(group))
-        };
+        let counts = client.read(group, queries::Statistics {}).await?;
         summary.buckets = summary.buckets.saturating_add(counts.buckets);
         summary.versions = summary.versions.saturating_add(counts.objects);
         summary.bytes = summary.bytes.saturating_add(counts.object_bytes);
-        let Answer::EventQueues(queues) = client.query(group, Query::EventQueues).await? else {
-            bail!(unexpected(group))
-        };
+        let queues = client.read(group, queries::EventQueues {}).await?;
         let queued = queues.iter().map(|(_, queue)| queue.waiting());
         summary.queued_events = queued.fold(summary.queued_events, u64::saturating_add);
     }
@@ -89,7 +85,7 @@ pub async fn prepare(client: &Client, arguments: &Restore) -> Result<Summary> {
 }
 
 async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
-    for bucket in buckets_with(client, group, Setting::Lifecycle).await? {
+    for bucket in client.read(group, queries::BucketsWith { setting: Setting::Lifecycle }).await? {
         if let Some((name, value)) = setting_of(client, group, bucket, Setting::Lifecycle).await?
             && let value @ Some(_) = rules::disable_lifecycle(&value)?
         {
@@ -102,15 +98,15 @@ async fn disable_lifecycle(client: &Client, group: GroupId, summary: &mut Summar
 
 async fn disable_replication(client: &Client, group: GroupId, summary: &mut Summary) -> Result<()> {
     summary.replication_dropped = summary.replication_dropped.saturating_add(queued(client, group).await?);
-    for bucket in buckets_with(client, group, Setting::Replication).await? {
+    for bucket in client.read(group, queries::BucketsWith { setting: Setting::Replication }).await? {
         let Some((name, value)) = setting_of(client, group, bucket, Setting::Replication).await? else { continue };
         let disabled = rules::disable_replication(&value).with_context(|| format!("bucket {name}"))?;
         let set =
             |value| send(client, group, Command::SetBucketSetting { bucket, setting: Setting::Replication, value });
         // A queue is dropped only when no rule names its destination.
         set(None).await?;
-        let scan = Command::Replication(Box::new(ReplicationCommand::Scan { bucket, limit: MAX_ENTRIES as u32 }));
-        while let Outcome::Progress { more: true, .. } = send(client, group, scan.clone()).await? {}
+        let scan = commands::Scan { bucket, limit: MAX_ENTRIES as u32 };
+        while send(client, group, scan.clone()).await?.more {}
         set(Some(disabled)).await?;
         summary.replication_disabled.push(name);
     }
@@ -119,20 +115,8 @@ async fn disable_replication(client: &Client, group: GroupId, summary: &mut Summ
 
 /// Returns the number of entries in the group's replication queues.
 async fn queued(client: &Client, group: GroupId) -> Result<u64> {
-    if let Answer::Replication(answer) =
-        client.query(group, Query::Replication(Box::new(ReplicationQuery::Backlogs))).await?
-        && let ReplicationAnswer::Backlogs(backlogs) = *answer
-    {
-        return Ok(backlogs.iter().map(|backlog| backlog.entries).fold(0, u64::saturating_add));
-    }
-    bail!(unexpected(group))
-}
-
-async fn buckets_with(client: &Client, group: GroupId, setting: Setting) -> Result<Vec<BucketId>> {
-    match client.query(group, Query::BucketsWith { setting }).await? {
-        Answer::Buckets(buckets) => Ok(buckets),
-        _ => bail!(unexpected(group)),
-    }
+    let backlogs = client.read(group, queries::Backlogs {}).await?;
+    Ok(backlogs.iter().map(|backlog| backlog.entries).fold(0, u64::saturating_add))
 }
 
 /// Returns a bucket's name and the value of one of its settings; `None` if the bucket was deleted.
@@ -142,26 +126,19 @@ async fn setting_of(
     bucket: BucketId,
     wanted: Setting,
 ) -> Result<Option<(String, Bytes)>> {
-    let record = client.query(group, Query::Bucket { bucket }).await?;
-    let settings = client.query(group, Query::BucketSettings { bucket }).await?;
-    let (Answer::Bucket(record), Answer::BucketSettings { values, .. }) = (record, settings) else {
-        bail!(unexpected(group))
-    };
-    let value = values.into_iter().find(|(setting, _)| *setting == wanted).map(|(_, value)| value);
-    Ok(record.map(|(record, _)| record.name).zip(value))
+    let record = client.read(group, queries::Bucket { bucket }).await?;
+    let settings = client.read(group, queries::BucketSettings { bucket }).await?;
+
+    Ok(record.map(|(record, _)| record.name).zip(settings.get(wanted).cloned()))
 }
 
 /// Sends an idempotent command, and repeats it while the group is busy.
-async fn send(client: &Client, group: GroupId, command: Command) -> Result<Outcome> {
+async fn send<C: TypedCommand + Clone>(client: &Client, group: GroupId, command: C) -> Result<C::Response> {
     for _ in 1..ATTEMPTS {
-        match client.command(group, command.clone()).await {
+        match client.submit(group, command.clone()).await {
             Err(ServiceError::Unavailable | ServiceError::Busy) => tokio::time::sleep(RETRY_DELAY).await,
             result => return Ok(result??),
         }
     }
-    Ok(client.command(group, command).await??)
-}
-
-fn unexpected(group: GroupId) -> String {
-    format!("unexpected response from metadata group {group}")
+    Ok(client.submit(group, command).await??)
 }

@@ -1,13 +1,13 @@
 //! Makes the secrets in the loaded metadata usable in the new cluster.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use cairn_cli_backup::repository::Index;
 use cairn_gateway_admin::api::restore::offline;
 use cairn_storage::cluster::RootCredentials;
 use cairn_storage::node::Node;
 use cairn_storage::seal::PortableKey;
 use cairn_storage::types::ROOT_GROUP;
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 
 use crate::faults::Faults;
 
@@ -40,9 +40,7 @@ pub async fn reseal(node: &Node, index: &Index, allows_locked: bool, locked_befo
 /// Returns root's keys, and whether they are new because the old ones cannot be decrypted. A server makes the keys in
 /// `root-credentials` root's when it starts.
 pub async fn root_credentials(node: &Node) -> Result<(RootCredentials, bool)> {
-    let Answer::Users(users) = node.client().query(ROOT_GROUP, Query::Users).await? else {
-        bail!("unexpected response from the root group")
-    };
+    let users = node.client().read(ROOT_GROUP, queries::Users {}).await?;
     let old = users.iter().find(|user| user.root).and_then(|root| {
         let secret_key = node.keyring().open_secret_key(&root.access_key, &root.secret_key).ok()?;
         Some(RootCredentials::new(&root.access_key, &secret_key))

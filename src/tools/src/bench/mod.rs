@@ -74,7 +74,7 @@ async fn run_unboxed(args: Bench) -> Result<()> {
     ensure!(args.size.iter().all(|size| *size <= ByteSize::gib(5)), "--size must be at most 5GiB");
     let Endpoint { endpoint, connection, region, .. } = &args.endpoint;
     let region = region.clone().unwrap_or_else(|| "us-east-1".to_owned());
-    let store = Store::new(endpoint, connection, cairn_cli_common::endpoint::credentials()?, region)?;
+    let store = crate::store::connect(endpoint, connection, cairn_cli_common::endpoint::credentials()?, region)?;
     let store =
         Arc::new(store.with_session_token(cairn_cli_common::endpoint::session_token().filter(|_| uses_aws_keys())));
     // List the buckets to learn the region. Ignore errors, because a user who may not list buckets may still use one.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::json::{array, text};
+
 use cairn_gateway_policy::{Kind, builtin};
 use cairn_gateway_protocol::sealed;
 use http::Method;
@@ -208,7 +208,10 @@ impl Identities<'_> {
     async fn group(&self, name: &str, group: &Group) -> Result<bool> {
         let policies = self.attached(self.export.group_mappings.get(name))?;
         match self.admin.get("group", &[("group", name)]).await? {
-            Some(present) if present["status"] == group.status && names(text(&present, "policy")) == policies => {
+            Some(present)
+                if present["status"] == group.status
+                    && names(present["policy"].as_str().unwrap_or_default()) == policies =>
+            {
                 return Ok(false);
             }
             Some(_) => self.may_replace()?,
@@ -229,10 +232,11 @@ impl Identities<'_> {
             }
         }
         let present = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
-        let member_of: BTreeSet<&str> = array(&present, "memberOf").filter_map(Value::as_str).collect();
+        let member_of: BTreeSet<&str> =
+            present["memberOf"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         if !present.is_null() {
             if present["status"] == user.status
-                && names(text(&present, "policyName")) == policies
+                && names(present["policyName"].as_str().unwrap_or_default()) == policies
                 && member_of == groups
                 && self.has_secret(name, &user.secret_key, user.status == "enabled").await?
             {
@@ -278,8 +282,9 @@ impl Identities<'_> {
         // Defer a translation error until the service account from an earlier run has been removed.
         let policy = policy.map(|policy| translate(policy, Kind::Session)).transpose();
         if let Some(present) = present {
-            let narrowed =
-                serde_json::from_str(text(&present, "policy")).ok().filter(|_| present["impliedPolicy"] == false);
+            let narrowed = serde_json::from_str(present["policy"].as_str().unwrap_or_default())
+                .ok()
+                .filter(|_| present["impliedPolicy"] == false);
             let is_enabled = self.export.users.get(parent).is_none_or(|user| user.status == "enabled");
             if present["accountStatus"] == *status
                 && (is_roots || present["parentUser"] == *parent)
@@ -342,8 +347,13 @@ impl Identities<'_> {
             }
         }
         let keys = self.admin.get("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
-        for key in keys.as_object().into_iter().flatten().flat_map(|(_, user)| array(user, "serviceAccounts")) {
-            let name = text(key, "accessKey");
+        for key in keys
+            .as_object()
+            .into_iter()
+            .flatten()
+            .flat_map(|(_, user)| user["serviceAccounts"].as_array().into_iter().flatten())
+        {
+            let name = key["accessKey"].as_str().unwrap_or_default();
             if !self.export.service_accounts.contains_key(name) {
                 let fails = mirrors && key["accountStatus"] != "off";
                 self.counts

@@ -152,15 +152,11 @@ async fn run_unboxed(args: Import) -> Result<()> {
     let report = report.map(|(path, key)| Report::create(path, key, options.read_all)).transpose()?;
     let variable = |name: &str| std::env::var(name).with_context(|| format!("{name} is not set"));
     let keys = (variable("CAIRN_SOURCE_ACCESS_KEY")?, variable("CAIRN_SOURCE_SECRET_KEY")?);
-    let source = Store::new(url, &endpoint.connection, keys, source_region.clone())?;
+    let source = crate::store::connect(url, &endpoint.connection, keys, source_region.clone())?;
     let source = Arc::new(source.with_session_token(std::env::var("CAIRN_SOURCE_SESSION_TOKEN").ok()));
     let region = endpoint.region.clone().unwrap_or_else(|| "us-east-1".to_owned());
-    let target = Store::new(
-        &endpoint.endpoint,
-        &endpoint.connection,
-        cairn_cli_common::endpoint::import_credentials()?,
-        region,
-    )?;
+    let keys = cairn_cli_common::endpoint::import_credentials()?;
+    let target = crate::store::connect(&endpoint.endpoint, &endpoint.connection, keys, region)?;
     let target = Arc::new(target.with_session_token(session_token()));
     let buckets = &select_buckets(&source, buckets).await?;
     match target.list_bucket_names().await {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, ServiceError};
 use crate::meta::backup::{BackupCommand, BackupStatus, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt};
-use crate::meta::{Answer, Command, Query, Rejection};
+use crate::meta::{Command, Rejection, queries};
 
 /// How long a backup holds the cluster without a renewal, in milliseconds.
 pub const LEASE_MS: u64 = 5 * 60 * 1000;
@@ -161,11 +161,9 @@ pub async fn status(client: &Client) -> Result<BackupStatus, BackupError> {
     if client.level() < Level::V4 {
         return Ok(BackupStatus::default());
     }
-    let Answer::Backup(mut status) = client.query(ROOT_GROUP, Query::Backup).await? else {
-        return Err(unexpected(ROOT_GROUP));
-    };
+    let mut status = client.read(ROOT_GROUP, queries::Backup {}).await?;
     status.holds.retain(|hold| hold.until_ms > now_ms());
-    Ok(*status)
+    Ok(status)
 }
 
 fn require_level(client: &Client) -> Result<(), LevelTooLow> {
@@ -189,7 +187,7 @@ async fn send_to_all(client: &Client, command: BackupCommand) -> Result<(), Back
 }
 
 async fn send(client: &Client, group: GroupId, command: BackupCommand) -> Result<(), BackupError> {
-    match client.command(group, Command::Backup(Box::new(command))).await? {
+    match client.submit(group, Command::Backup(Box::new(command))).await? {
         Ok(_) => Ok(()),
         Err(Rejection::PreconditionFailed) => Err(BackupError::Lapsed(group)),
         Err(Rejection::LimitExceeded) => Err(BackupError::TooMany),
@@ -224,7 +222,7 @@ async fn try_capture(
     pause_ms: u32,
 ) -> Result<Session, BackupError> {
     // Find every leader first, so that no group is paused while another holds an election.
-    for answer in join_all(groups.iter().map(|group| client.query(*group, Query::Level))).await {
+    for answer in join_all(groups.iter().map(|group| client.read(*group, queries::Level {}))).await {
         answer?;
     }
     let pauses = join_all(groups.iter().map(|group| pause(client, *group, (id, attempt), pause_ms)));
@@ -261,11 +259,10 @@ async fn export(
     (id, attempt): (u64, u32),
     step: ExportStep,
 ) -> Result<ExportAnswer, BackupError> {
-    match client.query(group, Query::Export(Box::new(ExportRequest { id, attempt, step }))).await? {
-        Answer::Export(ExportAnswer::Interrupted) => Err(BackupError::Unsettled),
-        Answer::Export(ExportAnswer::Failed(cause)) => Err(BackupError::Failed { group, cause }),
-        Answer::Export(answer) => Ok(answer),
-        _ => Err(unexpected(group)),
+    match client.read(group, ExportRequest { id, attempt, step }).await? {
+        ExportAnswer::Interrupted => Err(BackupError::Unsettled),
+        ExportAnswer::Failed(cause) => Err(BackupError::Failed { group, cause }),
+        answer => Ok(answer),
     }
 }
 

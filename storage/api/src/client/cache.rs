@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{MetaService, ServiceError};
+use crate::client::CommandResult;
 use crate::meta::query::ObjectQuery;
-use crate::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use crate::meta::{Answer, Envelope, Query};
 
 /// How often a query must be seen within two cache generations before the gateway requests a lease for it. A lease may
 /// delay a writer.
@@ -146,11 +147,7 @@ impl Cache {
 }
 
 impl MetaService for Cache {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.groups.command(group, envelope)
     }
 

@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 pub use self::ranges::{MAX_FETCH_BYTES, MAX_PIECES, RangeService};
 use crate::cluster::report::NodeReport;
 use crate::meta::record::Author;
-use crate::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
+use crate::meta::{
+    Answer, Command, Envelope, Outcome, Query, Rejection, TypedCommand, TypedQuery, UnexpectedResponse, queries,
+};
 use crate::status::{
     DamagedCopy, DiskCondition, LevelReport, Listed, MetadataCheck, Overview, ScrubStatus, Stat, WalkStatus,
 };
@@ -42,6 +44,12 @@ pub enum ServiceError {
     /// A limit was exceeded, or the caller and the node are incompatible. Retrying does not help.
     #[error("refused: {0}")]
     Refused(String),
+}
+
+impl From<UnexpectedResponse> for ServiceError {
+    fn from(error: UnexpectedResponse) -> Self {
+        Self::Refused(error.to_string())
+    }
 }
 
 /// Why a disk operation failed.
@@ -74,11 +82,7 @@ pub enum DiskError {
 pub trait MetaService: Send + Sync + 'static {
     /// Commits and applies the command through the group's leader. Retries with the same operation id for about five
     /// seconds. The outer error means that the result is unknown.
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>>;
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult>;
 
     /// Runs a linearizable query: it sees everything that was committed before the call.
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>>;
@@ -236,36 +240,30 @@ impl Client {
     }
 
     /// Sends a command under a new operation id.
-    pub async fn command(&self, group: GroupId, command: Command) -> Result<Result<Outcome, Rejection>, ServiceError> {
-        self.command_judged_by(Vec::new(), group, command).await
+    pub async fn submit<C: TypedCommand>(
+        &self,
+        group: GroupId,
+        command: C,
+    ) -> Result<Result<C::Response, Rejection>, ServiceError> {
+        self.submit_as(None, Vec::new(), group, command).await
     }
 
     /// Sends a command that is applied only if the bucket settings that authorized the request are unchanged. `judged`
     /// lists each such bucket with its settings epoch (its count of settings changes) at the time of authorization.
-    pub async fn command_judged_by(
-        &self,
-        judged: Vec<(BucketId, u64)>,
-        group: GroupId,
-        command: Command,
-    ) -> Result<Result<Outcome, Rejection>, ServiceError> {
-        self.command_of(None, judged, group, command).await
-    }
-
-    /// Sends a command on behalf of `author`, the requester to name in the S3 event notifications that it causes. The
-    /// command is applied only if the settings of the buckets in `judged` are unchanged; see
-    /// [`Self::command_judged_by`].
-    pub async fn command_of(
+    /// `author` is the requester to name in the S3 event notifications that the command causes.
+    pub async fn submit_as<C: TypedCommand>(
         &self,
         author: Option<Box<Author>>,
         judged: Vec<(BucketId, u64)>,
         group: GroupId,
-        command: Command,
-    ) -> Result<Result<Outcome, Rejection>, ServiceError> {
-        self.send(group, Envelope { operation: OperationId::new(), command, judged, author }).await
+        command: C,
+    ) -> Result<Result<C::Response, Rejection>, ServiceError> {
+        let envelope = Envelope { operation: OperationId::new(), command: command.encode(), judged, author };
+        Ok(C::decode_applied(self.send(group, envelope).await?)?)
     }
 
     /// Sends a command under an operation id that the caller has issued.
-    pub async fn send(&self, group: GroupId, envelope: Envelope) -> Result<Result<Outcome, Rejection>, ServiceError> {
+    pub async fn send(&self, group: GroupId, envelope: Envelope) -> CommandResult {
         // Refuse a command above the cluster level: a node of an older release could not decode it.
         let allowed = self.level().require(envelope.command.level(), "this command");
         allowed.map_err(|error| ServiceError::Refused(error.to_string()))?;
@@ -273,8 +271,8 @@ impl Client {
     }
 
     /// Runs a linearizable query on a group.
-    pub async fn query(&self, group: GroupId, query: Query) -> Result<Answer, ServiceError> {
-        self.meta.query(group, query).await
+    pub async fn read<Q: TypedQuery>(&self, group: GroupId, query: Q) -> Result<Q::Response, ServiceError> {
+        Ok(Q::decode(self.meta.query(group, query.encode()).await?)?)
     }
 
     /// Returns for each of up to 10,000 chunks of a group whether an object or an upload needs it. At level 1 a chunk
@@ -284,11 +282,11 @@ impl Client {
         if count == 0 {
             return Ok(Vec::new());
         }
-        let query = if self.level() >= Level::V2 { Query::Needed { hashes } } else { Query::Referenced { hashes } };
-        match self.query(group, query).await? {
-            Answer::Referenced(needed) if needed.len() == count => Ok(needed),
-            _ => Err(ServiceError::Refused(format!("group {group} did not report which chunks are needed"))),
-        }
+        let needed = match self.level() >= Level::V2 {
+            true => self.read(group, queries::Needed { hashes }).await?,
+            false => self.read(group, queries::Referenced { hashes }).await?,
+        };
+        if needed.len() == count { Ok(needed) } else { Err(UnexpectedResponse("Needed").into()) }
     }
 
     /// The cluster level: nothing of a higher level may be stored or sent. The level only rises, and this value may lag
@@ -336,3 +334,36 @@ impl Client {
         self.disks.overview().await
     }
 }
+
+/// The untyped forms of [`Client::read`], [`Client::submit`] and [`Client::submit_as`].
+impl Client {
+    pub async fn query(&self, group: GroupId, query: Query) -> Result<Answer, ServiceError> {
+        self.read(group, query).await
+    }
+
+    pub async fn command(&self, group: GroupId, command: Command) -> CommandResult {
+        self.submit(group, command).await
+    }
+
+    pub async fn command_judged_by(
+        &self,
+        judged: Vec<(BucketId, u64)>,
+        group: GroupId,
+        command: Command,
+    ) -> CommandResult {
+        self.submit_as(None, judged, group, command).await
+    }
+
+    pub async fn command_of(
+        &self,
+        author: Option<Box<Author>>,
+        judged: Vec<(BucketId, u64)>,
+        group: GroupId,
+        command: Command,
+    ) -> CommandResult {
+        self.submit_as(author, judged, group, command).await
+    }
+}
+
+/// The outcome of a command or its rejection, if its group responded.
+pub type CommandResult = Result<Result<Outcome, Rejection>, ServiceError>;

@@ -16,7 +16,7 @@ use cairn_storage_base::types::{ClusterMap, DiskState, Level, Levels, NodeEntry,
 use futures::future::join_all;
 
 use super::{Client, ServiceError};
-use crate::meta::{Answer, Command, Query};
+use crate::meta::{Command, queries};
 use crate::status::LevelReport;
 
 /// How long after its last call a gateway of an older release blocks an upgrade. A running gateway calls every second.
@@ -146,10 +146,7 @@ pub async fn finish(client: &Client) -> Result<Survey, UpgradeError> {
 }
 
 async fn committed_map(client: &Client) -> Result<ClusterMap, ServiceError> {
-    match client.query(ROOT_GROUP, Query::Map).await? {
-        Answer::Map(Some(map)) => Ok(*map),
-        _ => Err(ServiceError::Unavailable),
-    }
+    client.read(ROOT_GROUP, queries::Map {}).await?.ok_or(ServiceError::Unavailable)
 }
 
 /// Commits `level` in every group, the root group first. Every disk must already require the level, so that no older
@@ -160,7 +157,7 @@ pub async fn commit_level(client: &Client, map: &ClusterMap, level: Level) -> Re
         return Ok(());
     }
     for group in std::iter::once(ROOT_GROUP).chain(map.metadata_groups()) {
-        let result = client.command(group, Command::SetLevel { level }).await?;
+        let result = client.submit(group, Command::SetLevel { level }).await?;
         result.map_err(|rejection| ServiceError::Refused(rejection.to_string()))?;
     }
     Ok(())

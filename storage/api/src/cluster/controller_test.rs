@@ -2,6 +2,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ClusterId, NodeEntry, ROOT_GROUP};
+use cairn_storage_testing::fixtures::disk;
 use proptest::prelude::*;
 
 use super::*;
@@ -35,10 +36,6 @@ impl Observed for Seen {
             (false, false) => Standing::Runs,
         }
     }
-}
-
-fn disk(number: u8) -> DiskId {
-    DiskId([number; 16])
 }
 
 /// A cluster whose disks are on the given nodes; every node is a rack of its own. All groups start on the first disk.

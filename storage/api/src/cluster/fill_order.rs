@@ -34,15 +34,12 @@ pub fn spare_pieces(form: Form, row: &Row, is_up: impl Fn(DiskId) -> bool) -> is
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_testing::fixtures::disk;
     use std::sync::Arc;
 
     use cairn_storage_base::types::{Leaver, Scheme, ShardTable, Slot, Table};
 
     use super::*;
-
-    fn disk(number: u8) -> DiskId {
-        DiskId([number; 16])
-    }
 
     /// A row in which disk 1 is filling, and each leaver had the given slot.
     fn row(slots: &[u8], leaving: &[(u8, u8)]) -> Row {

@@ -5,13 +5,10 @@ use cairn_storage_base::placement;
 use cairn_storage_base::types::{
     ChunkId, Epoch, GroupEntry, Leaver, NodeEntry, NodeId, ROOT_GROUP, Scheme, ShardTable, Slot, Table,
 };
+use cairn_storage_testing::fixtures::disk;
 use proptest::prelude::*;
 
 use super::*;
-
-fn disk(number: u8) -> DiskId {
-    DiskId([number; 16])
-}
 
 /// A cluster of one rack whose disks, numbered from zero, are on the given nodes. The first disks are the voters.
 fn cluster(nodes: &[u64], voters: u8, failures: u8) -> ClusterMap {

@@ -2,16 +2,20 @@
 
 pub mod backup;
 pub mod command;
+pub mod commands;
 mod error;
 pub mod history;
 pub mod lifecycle;
 pub mod notification;
+pub mod queries;
 pub mod query;
 pub mod record;
 pub mod replication;
+mod request;
 mod scope;
 
 pub use command::{Batch, Command, Envelope, Outcome, Rejection, RootCommand};
 pub use error::StoreError;
 pub use query::{Answer, Query};
+pub use request::{Request, TypedCommand, TypedQuery, UnexpectedResponse};
 pub use scope::Scope;

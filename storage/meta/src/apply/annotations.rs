@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cairn_storage_api::meta::command::{NewBody, NewContent, Outcome, PutAnnotated, Rejection, SetAnnotation};
 use cairn_storage_api::meta::record::{
-    AnnotationSet, Label, Lock, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionRecord,
+    Amount, AnnotationSet, Label, Lock, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionRecord,
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
@@ -43,7 +43,7 @@ impl Applier<'_> {
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release(&old.body)?;
-            self.adjust_usage(place, decrease, (0, old.size))?;
+            self.adjust_usage(place, decrease, Amount::bytes(old.size))?;
             set.count = set.count.saturating_sub(1);
             decrease(&mut set.bytes, old.size);
         }
@@ -137,7 +137,7 @@ impl Applier<'_> {
         self.overlay.put(self.keys.annotation(set.id, name), &record)?;
         set.count = set.count.saturating_add(1);
         increase(&mut set.bytes, size);
-        self.adjust_usage(place, increase, (0, size))
+        self.adjust_usage(place, increase, Amount::bytes(size))
     }
 }
 

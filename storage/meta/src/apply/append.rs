@@ -2,7 +2,7 @@
 //! as chunks.
 
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Body, Checksum, ChecksumKind, ETag, Label, VersionRecord, Versioning};
+use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, Label, VersionRecord, Versioning};
 use cairn_storage_base::types::{ManifestId, VersionId};
 
 use super::objects::Place;
@@ -90,7 +90,7 @@ impl Applier<'_> {
             }
         };
         increase(&mut self.state.statistics.object_bytes, size);
-        self.adjust_usage(place, increase, (0, size))?;
+        self.adjust_usage(place, increase, Amount::bytes(size))?;
         // A new version id lets readers of the old version detect the change.
         (record.version, record.modified_ms) = (self.place, self.timestamp_ms);
         (record.size, record.etag, record.checksum) = (grown, append.etag, append.checksum.cloned());

@@ -111,19 +111,7 @@ fn a_copy_does_not_grow_with_its_source() {
     rig.put_chunks("k", &[10]);
     append(&mut rig, "k", &[1]).unwrap();
     let (record, _) = rig.read("k", Wanted::Nothing, 0).unwrap();
-    let copy = Command::CopyObject {
-        source_bucket: BUCKET,
-        source_key: "k".to_owned(),
-        source_version: record.version,
-        bucket: BUCKET,
-        key: "copy".to_owned(),
-        condition: WriteCondition::Always,
-        owner: record.owner,
-        attributes: None,
-        labels: Vec::new(),
-        inline_id: rig.id(),
-        checksum: None,
-    };
+    let copy = crate::testing::copy(("k", record.version), "copy", record.owner, rig.id());
     rig.run(copy).unwrap();
     append(&mut rig, "k", &[2]).unwrap();
     append(&mut rig, "k", &[3]).unwrap();

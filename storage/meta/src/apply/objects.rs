@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, WriteCondition};
 use cairn_storage_api::meta::record::{
-    AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
+    Amount, AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
@@ -137,8 +137,8 @@ impl Applier<'_> {
         record.version = self.place;
         self.overlay.put(self.key_of(place), &record)?;
         let bytes = record.size.saturating_add(AnnotationSet::of(&record.attributes).map_or(0, |set| set.bytes));
-        self.adjust_usage(source, decrease, (1, bytes))?;
-        self.adjust_usage(place, increase, (1, bytes))?;
+        self.adjust_usage(source, decrease, Amount::object(bytes))?;
+        self.adjust_usage(place, increase, Amount::object(bytes))?;
         if let Some((id, digest)) = remembered {
             self.remember_rename(place.0, id, digest, &record)?;
         }
@@ -227,7 +227,7 @@ impl Applier<'_> {
         self.overlay.put(self.key_of(place), record)?;
         increase(&mut self.state.statistics.objects, 1);
         increase(&mut self.state.statistics.object_bytes, record.size);
-        self.adjust_usage(place, increase, (1, bytes))
+        self.adjust_usage(place, increase, Amount::object(bytes))
     }
 
     /// Returns the database key of the current version.

@@ -35,19 +35,7 @@ fn delete_if(
 fn copy(rig: &mut Rig, from: &str, to: &str) -> Result<Outcome, Rejection> {
     let source_version = rig.read(from, Wanted::Nothing, 0).map(|(record, _)| record.version).unwrap_or_default();
     let inline_id = rig.id();
-    rig.run(Command::CopyObject {
-        source_bucket: BUCKET,
-        source_key: from.to_owned(),
-        source_version,
-        bucket: BUCKET,
-        key: to.to_owned(),
-        condition: WriteCondition::Always,
-        owner: UserId([8; 16]),
-        attributes: None,
-        labels: Vec::new(),
-        inline_id,
-        checksum: None,
-    })
+    rig.run(crate::testing::copy((from, source_version), to, UserId([8; 16]), inline_id))
 }
 
 #[test]
@@ -172,19 +160,7 @@ fn a_copy_is_rejected_if_the_source_version_changed() {
     let seen = rig.read("k", Wanted::Nothing, 0).unwrap().0.version;
     rig.put_bytes("k", b"two");
     let inline_id = rig.id();
-    let stale = Command::CopyObject {
-        source_bucket: BUCKET,
-        source_key: "k".to_owned(),
-        source_version: seen,
-        bucket: BUCKET,
-        key: "copy".to_owned(),
-        condition: WriteCondition::Always,
-        owner: UserId([8; 16]),
-        attributes: None,
-        labels: Vec::new(),
-        inline_id,
-        checksum: None,
-    };
+    let stale = crate::testing::copy(("k", seen), "copy", UserId([8; 16]), inline_id);
     assert_eq!(rig.run(stale), Err(Rejection::SourceChanged));
     assert_eq!(rig.keys(), ["k"]);
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::record::{PartRecord, Quota, UploadRecord, Usage, Versioning, growth};
+use cairn_storage_api::meta::record::{Amount, PartRecord, Quota, UploadRecord, Usage, Versioning};
 use cairn_storage_base::types::{BucketId, VersionId};
 
 use super::objects::Place;
@@ -24,9 +24,6 @@ pub(super) const INITIAL_COUNT_ROWS: u32 = 1_000;
 
 /// The maximum number of database rows in memory at a time while counting usage, however many an object key has.
 const PAGE: usize = 1_000;
-
-/// A number of objects and their size in bytes.
-type Held = (u64, u64);
 
 impl Applier<'_> {
     /// Applies `Command::SetQuota`: sets or removes a bucket's quota, and starts counting its usage if needed.
@@ -93,7 +90,7 @@ impl Applier<'_> {
             if *left == 0 {
                 break;
             }
-            let (objects, bytes) = self.held_by((bucket, &key), left)?;
+            let Amount { objects, bytes } = self.held_by((bucket, &key), left)?;
             increase(&mut usage.objects, objects);
             increase(&mut usage.bytes, bytes);
             // The smallest key that sorts after `key`.
@@ -126,18 +123,18 @@ impl Applier<'_> {
 
     /// Returns the usage of an object key's versions, history and open upload parts. Subtracts the rows read from
     /// `left`.
-    fn held_by(&self, place: Place<'_>, left: &mut u32) -> Result<Held, MetaError> {
+    fn held_by(&self, place: Place<'_>, left: &mut u32) -> Result<Amount, MetaError> {
         let (bucket, key) = (place.0, place.1.as_bytes());
-        let (mut objects, mut bytes) = (0, 0);
+        let Amount { mut objects, mut bytes } = Amount::default();
         if let Some(current) = self.current(place)? {
             *left = left.saturating_sub(1);
-            (objects, bytes) = held(&current);
+            Amount { objects, bytes } = held(&current);
         }
         let mut versions = self.keys.versions_to(bucket, key);
         while let Some(page) = self.next_page(&mut versions, left)? {
             for (raw, value) in page {
                 let version: VersionHead = stored::decode(&value, &raw)?;
-                let (count, size) = held(&version);
+                let Amount { objects: count, bytes: size } = held(&version);
                 increase(&mut objects, count);
                 increase(&mut bytes, size);
             }
@@ -146,7 +143,7 @@ impl Applier<'_> {
         while let Some(page) = self.next_page(&mut history, left)? {
             for (raw, value) in page {
                 let Row(saved) = stored::decode::<Row<VersionHead>>(&value, &raw)?;
-                increase(&mut bytes, saved.map_or(0, |saved| held(&saved).1));
+                increase(&mut bytes, saved.map_or(0, |saved| held(&saved).bytes));
             }
         }
         let mut uploads = self.keys.uploads_to(bucket, key);
@@ -162,7 +159,7 @@ impl Applier<'_> {
                 }
             }
         }
-        Ok((objects, bytes))
+        Ok(Amount { objects, bytes })
     }
 
     /// Returns the first page of `range` and advances the range past it. Subtracts the rows read from `left`.
@@ -182,7 +179,7 @@ impl Applier<'_> {
         &mut self,
         (bucket, key): Place<'_>,
         change: fn(&mut u64, u64),
-        (objects, bytes): Held,
+        Amount { objects, bytes }: Amount,
     ) -> Result<(), MetaError> {
         let slot = self.keys.usage(bucket);
         let Some(mut usage) = self.overlay.load::<Usage>(&slot)? else { return Ok(()) };
@@ -204,9 +201,9 @@ impl Applier<'_> {
     ) -> Applied<()> {
         let Some(usage) = self.overlay.load::<Usage>(&self.keys.usage(place.0))? else { return Ok(()) };
         // The usage that the write frees. Must match `retire_current`.
-        let (objects, bytes) = match (versioning, old) {
-            (Versioning::Enabled, _) => (0, 0),
-            (Versioning::Unversioned, old) => old.map_or((0, 0), held),
+        let freed = match (versioning, old) {
+            (Versioning::Enabled, _) => Amount::default(),
+            (Versioning::Unversioned, old) => old.map(held).unwrap_or_default(),
             (Versioning::Suspended, Some(old)) if old.null => held(old),
             (Versioning::Suspended, _) => {
                 let null: Option<VersionId> =
@@ -215,29 +212,34 @@ impl Applier<'_> {
                     Some(null) => self.overlay.load(&self.keys.version(place.0, place.1.as_bytes(), null))?,
                     None => None,
                 };
-                null.as_ref().map_or((0, 0), held)
+                null.as_ref().map(held).unwrap_or_default()
             }
         };
         let size = size.saturating_add(self.bytes_to_save(place, old)?);
-        self.check_quota(place.0, &usage, (1, size), (objects, bytes.saturating_add(parts)))
+        self.check_quota(
+            place.0,
+            &usage,
+            Amount::object(size),
+            Amount { bytes: freed.bytes.saturating_add(parts), ..freed },
+        )
     }
 
     /// Checks that the quotas allow a part of `size` bytes that replaces one of `old` bytes.
     pub(super) fn check_quota_for_part(&self, bucket: BucketId, size: u64, old: u64) -> Applied<()> {
         match self.overlay.load::<Usage>(&self.keys.usage(bucket))? {
-            Some(usage) => self.check_quota(bucket, &usage, (0, size), (0, old)),
+            Some(usage) => self.check_quota(bucket, &usage, Amount::bytes(size), Amount::bytes(old)),
             None => Ok(()),
         }
     }
 
-    fn check_quota(&self, bucket: BucketId, usage: &Usage, comes: Held, goes: Held) -> Applied<()> {
-        if !usage.has_room(comes, goes) {
+    fn check_quota(&self, bucket: BucketId, usage: &Usage, added: Amount, removed: Amount) -> Applied<()> {
+        if !usage.allows(added, removed) {
             return Err(Rejection::QuotaExceeded.into());
         }
-        let growth = growth(comes, goes);
+        let growth = added.minus(removed);
         match self.share_of(bucket)? {
-            Some((_, share)) if !share.has_room(growth, self.timestamp_ms) => {
-                Err(Rejection::ShareExceeded(growth.0, growth.1).into())
+            Some((_, share)) if !share.allows(growth, self.timestamp_ms) => {
+                Err(Rejection::ShareExceeded(growth.objects, growth.bytes).into())
             }
             _ => Ok(()),
         }
@@ -245,9 +247,9 @@ impl Applier<'_> {
 }
 
 /// Returns the usage of one version, including its annotations.
-pub(super) fn held(head: &VersionHead) -> Held {
+pub(super) fn held(head: &VersionHead) -> Amount {
     let annotations = head.annotations.map_or(0, |set| set.bytes);
-    if head.is_delete_marker() { (0, 0) } else { (1, head.size.saturating_add(annotations)) }
+    if head.is_delete_marker() { Amount::default() } else { Amount::object(head.size.saturating_add(annotations)) }
 }
 
 #[cfg(test)]

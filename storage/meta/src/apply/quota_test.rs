@@ -6,6 +6,9 @@ use super::*;
 use crate::check::check;
 use crate::testing::{BUCKET, Rig, create_bucket};
 
+/// Objects and bytes, as records and commands hold them.
+type Held = (u64, u64);
+
 fn set_quota(rig: &mut Rig, quota: Option<Quota>) {
     assert_eq!(rig.run(Command::SetQuota { bucket: BUCKET, quota }), Ok(Outcome::Done));
     check(&rig.store);
@@ -177,8 +180,8 @@ fn a_provisional_allotment_lapses() {
     let share = lower(&mut rig, 2, (9, 9));
     assert_eq!((share.held, share.uncounted), ((1_001, 1_001), 0));
     let end = share.lapses_ms.unwrap();
-    assert!(share.has_room((1, 1), end - 1) && !share.has_room((1, 1), end));
-    assert!(!share.has_room((1, 1), end - 60_000), "it was made by a clock that was ahead");
+    assert!(share.allows(Amount::object(1), end - 1) && !share.allows(Amount::object(1), end));
+    assert!(!share.allows(Amount::object(1), end - 60_000), "it was made by a clock that was ahead");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 use cairn_storage_api::meta::command::{Command, NewBody};
 use cairn_storage_api::meta::query::{Answer, Query};
 use cairn_storage_api::meta::record::{ChunkEntry, RepairEntry};
+use cairn_storage_testing::fixtures::disk;
 
 use super::*;
 use crate::check::check;
@@ -11,10 +12,6 @@ fn queue(rig: &Rig) -> Vec<RepairEntry> {
         Answer::Repairs(entries) => entries,
         other => panic!("{other:?}"),
     }
-}
-
-fn disk(id: u8) -> DiskId {
-    DiskId([id; 16])
 }
 
 #[test]

@@ -4,7 +4,7 @@ use cairn_storage_api::meta::record::Setting;
 use cairn_storage_base::types::{ClusterId, Generation, GroupId, Recovered};
 
 use super::*;
-use crate::testing::{Rig, create_bucket};
+use crate::testing::{Rig, create_bucket, user};
 
 struct Root {
     _dir: tempfile::TempDir,
@@ -77,20 +77,6 @@ fn names(answer: Answer) -> (Vec<String>, bool) {
     match answer {
         Answer::DirectoryList { entries, more } => (entries.into_iter().map(|entry| entry.name).collect(), more),
         other => panic!("{other:?}"),
-    }
-}
-
-fn user(name: &str) -> UserRecord {
-    let mut id = [0; 16];
-    id[..name.len()].copy_from_slice(name.as_bytes());
-    UserRecord {
-        id: UserId(id),
-        name: name.to_owned(),
-        display_name: name.to_owned(),
-        access_key: format!("AK{name}"),
-        secret_key: "secret".to_owned(),
-        root: false,
-        created_ms: 0,
     }
 }
 

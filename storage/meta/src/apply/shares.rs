@@ -2,7 +2,7 @@
 //! own quota, and the user's [`Share`] holds the sum.
 
 use cairn_storage_api::meta::command::{Outcome, Rejection};
-use cairn_storage_api::meta::record::{Quota, Share, ShareChange, Usage};
+use cairn_storage_api::meta::record::{Amount, Quota, Share, ShareChange, Usage};
 use cairn_storage_base::types::{BucketId, UserId};
 
 use super::quota::INITIAL_COUNT_ROWS;
@@ -22,9 +22,9 @@ impl Applier<'_> {
             (_, None) => return Ok(Outcome::Share(None)),
             (ShareChange::Quota(Some(quota)), Some(share)) => Share { quota, allotted: (0, 0), ticket: None, ..share },
             (ShareChange::Lower { ticket, spare }, Some(share)) => {
-                let objects = share.allotted.0.min(share.held.0.saturating_add(spare.0));
-                let bytes = share.allotted.1.min(share.held.1.saturating_add(spare.1));
-                Share { allotted: (objects, bytes), ticket: Some(ticket), ..share }
+                let allotted =
+                    Amount::from(share.held).zip(spare, u64::saturating_add).zip(share.allotted, u64::min).into();
+                Share { allotted, ticket: Some(ticket), ..share }
             }
             (ShareChange::Allot { ticket, allotted, is_provisional }, Some(share)) if share.ticket == Some(ticket) => {
                 let lapses_ms = is_provisional.then(|| self.timestamp_ms.saturating_add(Share::PROVISIONAL_MS));

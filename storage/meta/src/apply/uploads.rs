@@ -3,7 +3,7 @@
 
 use cairn_storage_api::meta::command::{NamedPart, NewBody, Outcome, Rejection, WriteCondition};
 use cairn_storage_api::meta::record::{
-    Attributes, Body, Checksum, ChecksumAlgorithm, ChecksumKind, CompletedUpload, ETag, Label, PartRecord,
+    Amount, Attributes, Body, Checksum, ChecksumAlgorithm, ChecksumKind, CompletedUpload, ETag, Label, PartRecord,
     UploadRecord, VersionRecord,
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, UserId};
@@ -123,8 +123,8 @@ impl Applier<'_> {
         if let Some(old) = old {
             self.release(&old.body)?;
         }
-        self.adjust_usage(place, decrease, (0, old_size))?;
-        self.adjust_usage(place, increase, (0, size))?;
+        self.adjust_usage(place, decrease, Amount::bytes(old_size))?;
+        self.adjust_usage(place, increase, Amount::bytes(size))?;
         let body = self.write_body(body, size)?;
         let modified_ms = self.timestamp_ms;
         let record = PartRecord { number, id, modified_ms, size, md5, checksum: checksum.clone(), body };
@@ -152,7 +152,7 @@ impl Applier<'_> {
         let in_parts = others.iter().fold(size, |sum, part| sum.saturating_add(part.size));
         self.check_quota_for_version(place, versioning, old.as_ref(), (size, in_parts))?;
 
-        self.adjust_usage(place, decrease, (0, in_parts))?;
+        self.adjust_usage(place, decrease, Amount::bytes(in_parts))?;
         for part in &others {
             self.release(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
@@ -185,7 +185,7 @@ impl Applier<'_> {
         self.check_bucket(place.0)?;
         let initiated_ms = self.initiated(place, upload)?;
         for part in self.parts(upload, usize::MAX)? {
-            self.adjust_usage(place, decrease, (0, part.size))?;
+            self.adjust_usage(place, decrease, Amount::bytes(part.size))?;
             self.release(&part.body)?;
             self.overlay.delete(self.keys.part(upload, part.number));
         }

@@ -67,19 +67,7 @@ fn put_parts(rig: &mut Rig, key: &str, count: u16) -> Vec<[u8; 32]> {
 
 /// Appends a part to a copy of a multipart object. The copy gets a new manifest, which shares the parts.
 fn copy_and_append(rig: &mut Rig, source: &str, key: &str) -> ManifestId {
-    let copy = Command::CopyObject {
-        source_bucket: BUCKET,
-        source_key: source.to_owned(),
-        source_version: version(rig, source),
-        bucket: BUCKET,
-        key: key.to_owned(),
-        condition: WriteCondition::Always,
-        owner: UserId([9; 16]),
-        attributes: None,
-        labels: Vec::new(),
-        inline_id: rig.id(),
-        checksum: None,
-    };
+    let copy = crate::testing::copy((source, version(rig, source)), key, UserId([9; 16]), rig.id());
     rig.run(copy).unwrap();
     let id = rig.id();
     let append = Command::AppendObject {
@@ -192,15 +180,7 @@ fn a_loaded_root_group_keeps_its_users_and_never_reuses_a_bucket_id() {
     let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     let [mut old, mut new] = [&dirs[0], &dirs[1]].map(|dir| new_cluster(dir, ROOT_GROUP));
     let (owner, text) = (UserId([1; 16]), str::to_owned);
-    let user = UserRecord {
-        id: owner,
-        name: text("anna"),
-        display_name: text("Anna"),
-        access_key: text("AK"),
-        secret_key: text("secret"),
-        root: false,
-        created_ms: 0,
-    };
+    let user = UserRecord { display_name: text("Anna"), ..UserRecord::new(owner, "anna", "AK", "secret") };
     let reserve = |rig: &mut Rig, name: &str| {
         let command = RootCommand::ReserveBucket { name: text(name), owner, region: text("r"), group: GroupId(1) };
         let Ok(Outcome::Directory(entry)) = rig.run(Command::Root(command)) else { panic!("not reserved") };

@@ -1,23 +1,10 @@
+use crate::testing::nasty_key;
+
 use proptest::prelude::*;
 
 use super::*;
 
 const KEYS: Keys = Keys { prefix: [0, 0, 0, 5, 0, 0, 0, 1] };
-
-/// Keys that are prefixes of each other and contain the bytes of the escape sequence.
-fn nasty_key() -> impl Strategy<Value = String> {
-    let piece = prop_oneof![
-        Just("a"),
-        Just("/"),
-        Just("\0"),
-        Just("\u{1}"),
-        Just("\u{7f}"),
-        Just("ÿ"),
-        Just("\u{10ffff}"),
-        Just("//")
-    ];
-    prop::collection::vec(piece, 1..6).prop_map(|pieces| pieces.concat())
-}
 
 proptest! {
     #[test]

@@ -1,10 +1,7 @@
 use cairn_storage_base::types::{ClusterId, NodeEntry};
+use cairn_storage_testing::fixtures::disk;
 
 use super::*;
-
-fn disk(number: u8) -> DiskId {
-    DiskId([number; 16])
-}
 
 /// The incarnations of a disk that was started `count` times.
 fn lives(count: u64) -> Vec<Incarnation> {
@@ -22,17 +19,9 @@ fn hello(node: u64, session: u64, disks: &[(u8, u64)]) -> Hello {
         disks: disks
             .iter()
             .map(|(number, incarnation)| DiskNews {
-                id: disk(*number),
                 lives: lives(*incarnation),
-                began: 0,
-                synced: 0,
-                up: true,
-                capacity: 1,
-                free: 1,
                 chunks: 0,
-                misplaced: 0,
-                settled: true,
-                ended: Vec::new(),
+                ..cairn_storage_testing::fixtures::disk_news(disk(*number), 1, 1)
             })
             .collect(),
         old_copies: Vec::new(),

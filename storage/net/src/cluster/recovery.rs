@@ -150,6 +150,7 @@ impl Recovery {
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_testing::fixtures::disk;
     use std::sync::Arc;
 
     use cairn_storage_base::types::{
@@ -157,10 +158,6 @@ mod tests {
     };
 
     use super::*;
-
-    fn disk(number: u8) -> DiskId {
-        DiskId([number; 16])
-    }
 
     fn alone(group: GroupId, replica: ReplicaId) -> SoleVoter {
         SoleVoter { group, replica, disk: disk(1), voters: 3 }

@@ -21,17 +21,11 @@ fn disk(node: usize, number: usize) -> DiskId {
 
 fn hello(node: usize) -> Hello {
     let news = |number| DiskNews {
-        id: disk(node, number),
         lives: vec![Incarnation { incarnation: 1, instance: 1 << 50 }],
         began: 1,
         synced: 1 << 24,
-        up: true,
-        capacity: 1 << 43,
-        free: 1 << 42,
         chunks: 1 << 20,
-        misplaced: 0,
-        settled: true,
-        ended: Vec::new(),
+        ..cairn_storage_testing::fixtures::disk_news(disk(node, number), 1 << 43, 1 << 42)
     };
     Hello {
         cluster: ClusterId([1; 16]),

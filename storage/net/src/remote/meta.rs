@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_storage_api::client::{MetaService, ServiceError};
+use cairn_storage_api::client::{CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::query::ObjectQuery;
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Envelope, Query};
 use cairn_storage_base::types::{DiskId, GroupId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -243,11 +243,7 @@ impl Remote {
 }
 
 impl MetaService for Cluster {
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         async move {
             let request_body = wire::encode(&envelope).map_err(|error| ServiceError::Refused(error.to_string()))?;
             self.0.submit(group, &path::command(group), request_body).await

@@ -29,9 +29,7 @@ struct Seen {
 type Caller = harness::Caller<Arc<Seen>>;
 
 fn noise(len: usize) -> Bytes {
-    let mut bytes = vec![0; len];
-    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
-    bytes.into()
+    cairn_storage_testing::fixtures::noise(len, 0).into()
 }
 
 async fn start(protocol: Protocol) -> (Server, Caller) {

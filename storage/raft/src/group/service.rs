@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{MetaService, ServiceError};
+use cairn_storage_api::client::{CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::backup::ExportAnswer;
-use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Envelope, Query};
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, GroupId, MAX_COMMAND_LEN, ReplicaId};
 use futures::FutureExt;
@@ -156,11 +156,7 @@ impl<'a> Attempts<'a> {
 }
 
 impl Replicas {
-    async fn command_anywhere(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> Result<Result<Outcome, Rejection>, ServiceError> {
+    async fn command_anywhere(&self, group: GroupId, envelope: Envelope) -> CommandResult {
         let refused = |error: codec::FormatError| ServiceError::Refused(error.to_string());
         let encoded = codec::encode_envelope(&envelope).map_err(refused)?;
         if encoded.len() > MAX_COMMAND_LEN + ENVELOPE_SLACK {
@@ -516,11 +512,7 @@ impl MetaService for Replicas {
         self.inner.likely_leader(group).map(|(_, disk)| disk)
     }
 
-    fn command(
-        &self,
-        group: GroupId,
-        envelope: Envelope,
-    ) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.command_anywhere(group, envelope).boxed()
     }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, RepairService, ServiceError};
 use cairn_storage_api::meta::record::RepairEntry;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, UnexpectedResponse, queries};
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, MAX_CHUNK_LEN, UnixMillis, now_ms};
 use cairn_storage_base::{placement, timer};
@@ -112,9 +112,7 @@ impl Heal<'_> {
     /// Processes the oldest entries of the Raft group's repair queue.
     async fn round(&self, seen: &mut FirstSeen) -> Result<Round, ServiceError> {
         let client = self.world.client();
-        let Answer::Repairs(entries) = client.query(self.group, Query::Repairs { limit: PAGE }).await? else {
-            return Ok(Round::default());
-        };
+        let entries = client.read(self.group, queries::Repairs { limit: PAGE }).await?;
         let now = now_ms();
         let is_full = entries.len() >= PAGE as usize;
         seen.retain(|_, since| since.elapsed() < FIRST_SEEN_TTL);
@@ -231,7 +229,7 @@ impl Heal<'_> {
     }
 
     async fn command(&self, command: Command) -> Result<(), ServiceError> {
-        if let Err(rejection) = self.world.client().command(self.group, command).await? {
+        if let Err(rejection) = self.world.client().submit(self.group, command).await? {
             tracing::warn!(group = %self.group, %rejection, "a group rejected a repair command");
         }
         Ok(())
@@ -244,10 +242,10 @@ impl Heal<'_> {
     ) -> Result<Vec<(RepairEntry, Option<RepairWork>)>, ServiceError> {
         let hashes: Vec<_> = entries.iter().map(|entry| entry.hash).collect();
         let count = hashes.len();
-        let referenced = match self.world.client().query(self.group, Query::Referenced { hashes }).await? {
-            Answer::Referenced(referenced) if referenced.len() == count => referenced,
-            _ => return Err(ServiceError::Refused("unexpected response from a metadata group".to_owned())),
-        };
+        let referenced = self.world.client().read(self.group, queries::Referenced { hashes }).await?;
+        if referenced.len() != count {
+            return Err(UnexpectedResponse("Referenced").into());
+        }
         let homes: Vec<Vec<DiskId>> =
             entries.iter().map(|entry| placement::homes(&self.chunk(entry), self.map)).collect();
         let states = self.stat_on_assigned_disks(&entries, &homes).await;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::meta::Query;
+use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{ballast, timer};
 use cairn_storage_net::cluster::directory;
@@ -235,7 +235,7 @@ pub(super) async fn has_quorum_without(view: &View, disk: DiskId) -> bool {
     // Refresh the cluster map, because a stale one may not list all of the disk's groups.
     let Ok(map) = form::refresh_map(view).await else { return false };
     let groups = map.groups.iter().filter(|group| group.all().any(|(_, at)| at == disk));
-    let answers = groups.map(|group| view.client.query(group.id, Query::Clock));
+    let answers = groups.map(|group| view.client.read(group.id, queries::Clock {}));
     futures::future::join_all(answers).await.iter().all(Result::is_ok)
 }
 

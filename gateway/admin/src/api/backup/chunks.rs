@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use bytes::Bytes;
+use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_data::{ReadPlan, sealed_len};
@@ -18,7 +19,7 @@ use futures::{StreamExt, stream};
 use http::header;
 
 use super::{binary_response, invalid};
-use crate::api::copies::{self, Copy};
+use crate::api::copies;
 
 /// Responds with a chunk whose manifest records the length `len`. An encrypted chunk is longer than that, and the
 /// manifest does not say whether it is one.
@@ -86,7 +87,10 @@ async fn read_degraded(gateway: &Gateway, chunk: ChunkId, len: u32) -> Option<Ve
 /// Returns the error for a chunk that could not be read. It counts as lost by the same rule as in fsck.
 async fn diagnose(client: &Client, chunk: ChunkId) -> S3Error {
     let found = copies::locate(client, &client.map(), &[chunk], true).await;
-    if found.iter().any(|found| found.is_recoverable() || found.has(Copy::Unreachable) || found.has(Copy::Unreadable)) {
+    if found
+        .iter()
+        .any(|found| found.is_recoverable() || found.has(PieceState::Unreachable) || found.has(PieceState::Unreadable))
+    {
         return S3Error::with(Code::ServiceUnavailable, format!("Chunk {chunk} cannot be read at the moment."));
     }
     S3Error::with(Code::NoSuchKey, format!("Chunk {chunk} is lost. `cairn fsck` names the objects that need it."))

@@ -1,17 +1,4 @@
-//! The routes below `/_cairn/admin/v1/backup`, with which `cairn backup` reads one moment of the cluster:
-//!
-//! - `GET backup`: `{"running", "last_completed": {"name", "time"} or null}`. All other routes are for root only.
-//! - `POST backup/sessions` with `{"public_key"}`, an X25519 key in base64: captures all groups, and returns `{"id",
-//!   "cluster", "level", "storage_rule", "time_ms", "groups": [{"group", "source"}], "lease_ms", "keys": {"public_key",
-//!   "sealed"}}`.
-//!   `keys` is the cluster's portable key, sealed to the caller's key. Any gateway serves the later requests.
-//! - `GET backup/sessions/ID/groups/GROUP/frames/N?source=`: a frame of a group's metadata, or 204 after the last.
-//!   Frames are requested in order from 0, and the last request may be repeated.
-//! - `POST backup/sessions/ID/renew`: extends the lease. Success proves that no chunk of the backup was collected.
-//! - `DELETE backup/sessions/ID[?completed=NAME]`: ends the session, and records the backup as the last completed one.
-//! - `GET backup/chunks/GROUP/HASH?len=N`: a whole chunk as it is stored, or 404 if it is lost.
-//!
-//! After a 503 the request may be repeated. After a 409 the session cannot continue.
+//! The routes below `/_cairn/admin/v1/backup`, with which `cairn backup` reads one moment of the cluster.
 
 mod chunks;
 
@@ -20,6 +7,8 @@ use std::str::FromStr;
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cairn_gateway_admin_types::backup::{Backups, Completed, Export, NewSession, SealedKey, Session};
+use cairn_gateway_admin_types::call::Empty;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
@@ -30,18 +19,16 @@ use cairn_storage_api::client::backup::{self, BackupError, LEASE_MS, Source};
 use cairn_storage_api::meta::backup::MAX_BACKUP_NAME_LEN;
 use cairn_storage_api::seal::{Keyring, SealError, transport};
 use cairn_storage_base::types::{ChunkId, GroupId};
-use http::{HeaderValue, Response, StatusCode, header};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use http::{HeaderValue, Response, header};
 
-use super::json_response;
+use crate::response::{json_response, no_content};
 
 /// Serves a request for `path`, the part after `backup/`.
 pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &str) -> Reply {
     let client = gateway.client(pass);
     let (method, segments) = (request.method.clone(), path.split('/').collect::<Vec<_>>());
     match (method.as_str(), &segments[..]) {
-        ("GET", [""]) => status(gateway, pass).await.map(json_response),
+        ("GET", [""]) => status(client).await.map(json_response),
         ("POST", ["sessions"]) => {
             let document = request.read_document(gateway).await?;
             let keys = sealed_keys(&gateway.settings().keyring, &document)?;
@@ -55,13 +42,13 @@ pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &
         }
         ("POST", ["sessions", id, "renew"]) => {
             backup::renew(client, session_id(id)?).await.map_err(refusal)?;
-            Ok(json_response(json!({})))
+            Ok(json_response(Empty {}))
         }
         ("DELETE", ["sessions", id]) => {
             let completed = request.query.get("completed").map(backup_name).transpose()?;
             backup::end(client, session_id(id)?, completed).await.map_err(refusal)?;
             tracing::info!(session = id, completed, "backup session ended");
-            Ok(json_response(json!({})))
+            Ok(json_response(Empty {}))
         }
         ("GET", ["chunks", group, hash]) => {
             let mut chunk = ChunkId { group: group_id(client, group)?, hash: [0; 32] };
@@ -77,46 +64,42 @@ pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &
 ///
 /// # Errors
 /// The root group does not respond.
-pub async fn status(gateway: &Gateway, pass: Pass) -> Result<Value, S3Error> {
-    let status = backup::status(gateway.client(pass)).await.map_err(refusal)?;
-    let last = status.last_completed.map(|last| json!({ "name": last.name, "time": iso_8601(last.time_ms) }));
-    Ok(json!({ "running": !status.holds.is_empty(), "last_completed": last }))
+async fn status(client: &Client) -> Result<Backups, S3Error> {
+    let status = backup::status(client).await.map_err(refusal)?;
+    let last = status.last_completed.map(|last| Completed { name: last.name, time: iso_8601(last.time_ms) });
+    Ok(Backups { running: !status.holds.is_empty(), last_completed: last })
 }
 
-async fn begin(client: &Client, keys: Value) -> Result<Value, S3Error> {
+async fn begin(client: &Client, keys: SealedKey) -> Result<Session, S3Error> {
     let session = backup::begin(client).await.map_err(refusal)?;
     let id = format!("{:016x}", session.id);
     tracing::info!(session = id, "backup session started");
-    let groups = session.groups.iter().map(|(group, source)| json!({ "group": group.0, "source": source.to_string() }));
-    Ok(json!({
-        "id": id,
-        "cluster": client.map().cluster.to_string(),
-        "level": client.level().0,
-        "storage_rule": client.map().storage_rule,
-        "time_ms": session.time_ms,
-        "groups": groups.collect::<Vec<_>>(),
-        "lease_ms": LEASE_MS,
-        "keys": keys,
-    }))
+    let groups = session.groups.iter().map(|(group, source)| Export { group: group.0, source: source.to_string() });
+    let (map, level) = (client.map(), client.level().0);
+    let (cluster, storage_rule) = (map.cluster.to_string(), map.storage_rule);
+    Ok(Session {
+        id,
+        cluster,
+        level,
+        storage_rule,
+        time_ms: session.time_ms,
+        groups: groups.collect(),
+        lease_ms: LEASE_MS,
+        keys,
+    })
 }
 
 /// Seals the cluster's portable key to the public key in the body of a request for a session.
-fn sealed_keys(keyring: &Keyring, body: &[u8]) -> Result<Value, S3Error> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Wanted {
-        public_key: String,
-    }
-
+fn sealed_keys(keyring: &Keyring, body: &[u8]) -> Result<SealedKey, S3Error> {
     let malformed = || {
         let message = "The body must be JSON: {\"public_key\": \"an X25519 public key in base64\"}.";
         S3Error::with(Code::InvalidArgument, message)
     };
-    let wanted: Wanted = serde_json::from_slice(body).map_err(|_| malformed())?;
+    let wanted: NewSession = serde_json::from_slice(body).map_err(|_| malformed())?;
     let receiver = STANDARD.decode(wanted.public_key).map_err(|_| malformed())?;
     let missing = || S3Error::with(Code::NotImplemented, "This gateway has no key derived from the cluster secret.");
     match transport::seal_to(&receiver, &keyring.portable_key().ok_or_else(missing)?.to_bytes()) {
-        Ok((sender, sealed)) => Ok(json!({ "public_key": STANDARD.encode(sender), "sealed": STANDARD.encode(sealed) })),
+        Ok((sender, sealed)) => Ok(SealedKey { public_key: STANDARD.encode(sender), sealed: STANDARD.encode(sealed) }),
         Err(SealError::Damaged) => Err(malformed()),
         Err(_) => Err(Code::InternalError.into()),
     }
@@ -124,9 +107,7 @@ fn sealed_keys(keyring: &Keyring, body: &[u8]) -> Result<Value, S3Error> {
 
 async fn frame(gateway: &Gateway, client: &Client, id: u64, source: (GroupId, Source), number: u64) -> Reply {
     let Some(frame) = backup::frame(client, id, source, number).await.map_err(refusal)? else {
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = StatusCode::NO_CONTENT;
-        return Ok(response);
+        return Ok(no_content());
     };
     let reservation = gateway.data().reserve_response(frame.len() as u64).await.ok_or(Code::SlowDown)?;
     Ok(binary_response(Body::from(reservation.hold(frame))))
@@ -178,6 +159,7 @@ fn backup_name(name: &str) -> Result<&str, S3Error> {
 #[cfg(test)]
 mod tests {
     use cairn_storage_api::cluster::Secret;
+    use serde_json::json;
 
     use super::*;
 
@@ -187,8 +169,8 @@ mod tests {
         let body = |key: &[u8]| json!({ "public_key": STANDARD.encode(key) }).to_string();
         let receiver = transport::Receiver::new().unwrap();
         let keys = sealed_keys(&keyring, body(&receiver.public_key()).as_bytes()).unwrap();
-        let field = |name: &str| STANDARD.decode(keys[name].as_str().unwrap()).unwrap();
-        let opened = receiver.open(&field("public_key"), &field("sealed")).unwrap();
+        let [public_key, sealed] = [keys.public_key, keys.sealed].map(|field| STANDARD.decode(field).unwrap());
+        let opened = receiver.open(&public_key, &sealed).unwrap();
         assert_eq!(opened, keyring.portable_key().unwrap().to_bytes());
         for bad in [String::new(), "{}".to_owned(), r#"{"public_key": "?"}"#.to_owned(), body(&[9; 31])] {
             assert_eq!(sealed_keys(&keyring, bad.as_bytes()).unwrap_err().code, Code::InvalidArgument, "{bad}");

@@ -1,52 +1,15 @@
 use std::sync::Arc;
 
-use cairn_storage_api::status::NodeNews;
-use cairn_storage_base::types::{ClusterId, DiskEntry, Epoch, GroupId, NodeEntry, ReplicaId};
+use cairn_storage_base::types::{DiskEntry, Epoch, GroupId, NodeEntry, ReplicaId};
+use cairn_storage_testing::fixtures::disk;
 
 use super::*;
 
-fn disk(number: u8) -> DiskId {
-    DiskId([number; 16])
-}
-
 /// Two nodes with one disk each. The first disk holds the only voter.
 fn overview() -> Overview {
-    let entry = |number: u8| DiskEntry {
-        id: disk(number),
-        node: NodeId(u64::from(number)),
-        weight: 1,
-        state: DiskState::Active,
-    };
-    let map = ClusterMap {
-        cluster: ClusterId([9; 16]),
-        epoch: Epoch(3),
-        nodes: [1, 2].map(|id| NodeEntry { id: NodeId(id), address: String::new(), rack: String::new() }).into(),
-        disks: vec![entry(1), entry(2)],
-        groups: vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(1), disk(1))])],
-        ..ClusterMap::default()
-    };
-    let news = |number: u8| NodeNews {
-        id: NodeId(u64::from(number)),
-        up: true,
-        version: "1".to_owned(),
-        epoch: Epoch(3),
-        settled_per_minute: 3,
-        disks: vec![DiskNews {
-            id: disk(number),
-            lives: Vec::new(),
-            began: 0,
-            synced: 0,
-            up: true,
-            capacity: 10,
-            free: 4,
-            chunks: 5,
-            misplaced: 0,
-            settled: true,
-            ended: Vec::new(),
-        }],
-    };
-    let leaders = vec![(GroupId(0), ReplicaId(1), disk(1))];
-    Overview { map: Arc::new(map), nodes: vec![news(1), news(2)], leaders, refused: Vec::new() }
+    let mut overview = cairn_storage_testing::fixtures::cluster(2);
+    Arc::make_mut(&mut overview.map).groups = vec![GroupEntry::new(GroupId(0), vec![(ReplicaId(1), disk(1))])];
+    Overview { leaders: vec![(GroupId(0), ReplicaId(1), disk(1))], ..overview }
 }
 
 fn refused(overview: &Overview, target: Target, change: Change) -> Code {

@@ -7,9 +7,9 @@ mod removal;
 use cairn_gateway_admin_types::status::{Health, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_api::status::{DiskNews, Overview};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, NodeId};
 use futures::future::BoxFuture;
@@ -47,20 +47,18 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
     // The disks as they were checked, with the result. The placement tables may change faster than a check runs.
     let mut checked = None;
     for () in config::attempts() {
-        let Answer::Map(Some(map)) = gateway.root_query(pass, Query::Map).await.map_err(explain_outage)? else {
-            return Err(unexpected("Map"));
-        };
+        let map = config::newest(client).await.map_err(explain_outage)?;
         let mut new = changed(&map, &client.overview().await?, target, change)?;
         cairn_storage_balance::refill_returned(&map, &mut new);
-        if new == *map {
+        if new == map {
             return status(gateway, pass).await;
         }
         let loss = match checked.take() {
             Some((disks, loss)) if disks == map.disks => loss,
             _ => check(client, &map, &new, change).await?,
         };
-        match gateway.root_command(pass, RootCommand::ReplaceMap { expected: map.epoch, map: new }).await? {
-            Ok(Outcome::Map(new)) => {
+        match gateway.submit_to_root(pass, commands::ReplaceMap { expected: map.epoch, map: new }).await? {
+            Ok(new) => {
                 let target = match target {
                     Target::Node(node) => format!("node {}", node.0),
                     Target::Disk(disk) => format!("disk {disk}"),
@@ -81,7 +79,7 @@ pub async fn change(gateway: &Gateway, pass: Pass, target: Target, change: Chang
                 return Ok(status);
             }
             Err(Rejection::MapChanged) => checked = Some((map.disks, loss)),
-            _ => return Err(unexpected("ReplaceMap")),
+            Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
     Err(config::too_many_conflicts())

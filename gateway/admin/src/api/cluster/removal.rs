@@ -3,13 +3,14 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_admin_types::chunks::PieceState;
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::tolerance;
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId};
 
-use crate::api::copies::{self, Copies, Copy};
+use crate::api::copies::{self, Copies};
 use crate::api::health::{self, Observation};
 
 /// How long the search for lost chunks may take.
@@ -102,7 +103,7 @@ impl Loss {
         {
             let command =
                 Command::QueueRepair { hashes: chunks.iter().map(|chunk| chunk.hash).collect(), known: Vec::new() };
-            if let Err(error) = client.command(chunks[0].group, command).await {
+            if let Err(error) = client.submit(chunks[0].group, command).await {
                 tracing::warn!(%error, "failed to queue the chunks that a removal has lost");
                 return;
             }
@@ -125,9 +126,7 @@ impl Search<'_> {
         let holds = |disk| seen.is_up(disk) && !self.removed.contains(&disk) && !with_gaps.contains(&disk);
         let is_covered = tolerance::covers_all_chunks(self.map, holds) && seen.why_unchecked().is_none();
         for group in self.map.metadata_groups() {
-            let Answer::Repairs(queue) = self.client.query(group, Query::Repairs { limit: MAX_QUEUE }).await? else {
-                return Err(unexpected("Repairs"));
-            };
+            let queue = self.client.read(group, queries::Repairs { limit: MAX_QUEUE }).await?;
             if is_covered && queue.len() < MAX_QUEUE as usize {
                 let mut chunks: BTreeSet<ChunkId> = seen.named_chunks(group);
                 chunks.extend(queue.iter().map(|entry| ChunkId { group, hash: entry.hash }));
@@ -138,10 +137,8 @@ impl Search<'_> {
             }
             let mut after = None;
             while lost.len() < MAX_LOST {
-                let query = Query::References { after, limit: PAGE as u32 };
-                let Answer::References(hashes) = self.client.query(group, query).await? else {
-                    return Err(unexpected("References"));
-                };
+                let query = queries::References { after, limit: PAGE as u32 };
+                let hashes = self.client.read(group, query).await?;
                 let Some(last) = hashes.last() else { break };
                 after = Some(*last);
                 lost.extend(
@@ -166,7 +163,8 @@ impl Search<'_> {
 
     fn is_in_doubt(&self, copies: &Copies) -> bool {
         let mut pieces = copies.homes.iter().chain(&copies.elsewhere);
-        !copies.is_recoverable() && pieces.any(|piece| piece.state == Copy::Unreachable && self.seen.is_up(piece.disk))
+        !copies.is_recoverable()
+            && pieces.any(|piece| piece.state == PieceState::Unreachable && self.seen.is_up(piece.disk))
     }
 
     async fn lost_among(&self, group: GroupId, mut chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, S3Error> {
@@ -179,8 +177,8 @@ impl Search<'_> {
         let found = copies::locate_once(self.client, self.map, &chunks, false).await;
         let depending = found.iter().filter(|copies| {
             let mut pieces = copies.homes.iter().chain(&copies.elsewhere);
-            (copies.is_recoverable() || copies.has(Copy::Unreachable))
-                && pieces.any(|piece| self.removed.contains(&piece.disk) && piece.state != Copy::Missing)
+            (copies.is_recoverable() || copies.has(PieceState::Unreachable))
+                && pieces.any(|piece| self.removed.contains(&piece.disk) && piece.state != PieceState::Missing)
         });
         let chunks: Vec<ChunkId> = depending.map(|copies| copies.chunk).collect();
         let needed = self.client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await?;

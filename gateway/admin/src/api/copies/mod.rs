@@ -5,6 +5,7 @@ mod state;
 
 use std::collections::{HashMap, HashSet};
 
+use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form};
@@ -12,7 +13,7 @@ use futures::{StreamExt, stream};
 
 #[cfg(test)]
 pub use self::state::tests::found;
-pub use self::state::{Copies, Copy, Piece};
+pub use self::state::{Copies, Piece};
 
 /// The number of pieces read concurrently.
 const READS_AT_A_TIME: usize = 8;
@@ -53,7 +54,7 @@ pub async fn locate_once(client: &Client, map: &ClusterMap, chunks: &[ChunkId], 
     let piece = |&(disk, id): &(DiskId, ChunkId)| Piece {
         disk,
         id,
-        state: found.get(&(disk, id)).copied().unwrap_or(Copy::Missing),
+        state: found.get(&(disk, id)).copied().unwrap_or(PieceState::Missing),
     };
     let pieces: Vec<Vec<Piece>> = places.iter().map(|places| places.iter().map(piece).collect()).collect();
     let evaluate = |at: usize, other: &[Piece], bad_blocks: &BadBlocks| {
@@ -103,15 +104,15 @@ async fn query_copies(
     pairs: Vec<(DiskId, ChunkId)>,
     verify: bool,
     bad_blocks: &mut BadBlocks,
-) -> HashMap<(DiskId, ChunkId), Copy> {
+) -> HashMap<(DiskId, ChunkId), PieceState> {
     let mut found = survey(client, pairs).await;
     if verify {
-        let is_there = |copy: &Copy| matches!(copy, Copy::Whole | Copy::Corrupt);
+        let is_there = |copy: &PieceState| matches!(copy, PieceState::Whole | PieceState::Corrupt);
         let there: Vec<_> = found.iter().filter(|(_, (copy, _))| is_there(copy)).map(|(place, _)| *place).collect();
         let reads = stream::iter(there.into_iter().map(|place| async move { (place, read(client, place).await) }));
         let read: Vec<_> = reads.buffer_unordered(READS_AT_A_TIME).collect().await;
         // The disks now know which blocks are bad.
-        let corrupt = read.iter().filter(|(_, copy)| *copy == Copy::Corrupt).map(|(place, _)| *place).collect();
+        let corrupt = read.iter().filter(|(_, copy)| *copy == PieceState::Corrupt).map(|(place, _)| *place).collect();
         let masks = survey(client, corrupt).await;
         for (place, copy) in read {
             found.insert(place, (copy, masks.get(&place).and_then(|(_, mask)| *mask)));
@@ -126,7 +127,10 @@ async fn query_copies(
 }
 
 /// Queries the disks for each copy's recorded state and, if the copy is corrupt, its bad blocks. Reads no chunk data.
-async fn survey(client: &Client, pairs: Vec<(DiskId, ChunkId)>) -> HashMap<(DiskId, ChunkId), (Copy, Option<u128>)> {
+async fn survey(
+    client: &Client,
+    pairs: Vec<(DiskId, ChunkId)>,
+) -> HashMap<(DiskId, ChunkId), (PieceState, Option<u128>)> {
     let mut by_disk: HashMap<DiskId, Vec<ChunkId>> = HashMap::new();
     for (disk, chunk) in pairs {
         by_disk.entry(disk).or_default().push(chunk);
@@ -137,32 +141,32 @@ async fn survey(client: &Client, pairs: Vec<(DiskId, ChunkId)>) -> HashMap<(Disk
             let Some(more) = survey_disk(client, disk, batch).await else { break };
             states.extend(more);
         }
-        states.resize(chunks.len(), (Copy::Unreachable, None));
+        states.resize(chunks.len(), (PieceState::Unreachable, None));
         chunks.into_iter().map(|chunk| (disk, chunk)).zip(states).collect::<Vec<_>>()
     });
     futures::future::join_all(disks).await.into_iter().flatten().collect()
 }
 
-async fn survey_disk(client: &Client, disk: DiskId, chunks: &[ChunkId]) -> Option<Vec<(Copy, Option<u128>)>> {
+async fn survey_disk(client: &Client, disk: DiskId, chunks: &[ChunkId]) -> Option<Vec<(PieceState, Option<u128>)>> {
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk))?;
     // In this order a copy that is repaired meanwhile appears in at least one of the two responses.
     let damaged = service.damaged(chunks.to_vec()).await.ok().filter(|all| all.len() == chunks.len())?;
     let stats = service.stat(chunks.to_vec()).await.ok().filter(|all| all.len() == chunks.len())?;
     let states = stats.into_iter().zip(damaged).map(|found| match found {
-        (Some(_), _) => (Copy::Whole, None),
-        (None, Some(damaged)) => (Copy::Corrupt, Some(damaged.bad_blocks)),
-        (None, None) => (Copy::Missing, None),
+        (Some(_), _) => (PieceState::Whole, None),
+        (None, Some(damaged)) => (PieceState::Corrupt, Some(damaged.bad_blocks)),
+        (None, None) => (PieceState::Missing, None),
     });
     Some(states.collect())
 }
 
-async fn read(client: &Client, (disk, chunk): (DiskId, ChunkId)) -> Copy {
-    let Some(service) = client.repair_disk(disk) else { return Copy::Unreachable };
+async fn read(client: &Client, (disk, chunk): (DiskId, ChunkId)) -> PieceState {
+    let Some(service) = client.repair_disk(disk) else { return PieceState::Unreachable };
     match service.verify(chunk).await {
-        Ok(()) => Copy::Whole,
-        Err(DiskError::NotFound) => Copy::Missing,
-        Err(DiskError::Corrupt) => Copy::Corrupt,
-        Err(DiskError::Unreadable(_)) => Copy::Unreadable,
-        Err(_) => Copy::Unreachable,
+        Ok(()) => PieceState::Whole,
+        Err(DiskError::NotFound) => PieceState::Missing,
+        Err(DiskError::Corrupt) => PieceState::Corrupt,
+        Err(DiskError::Unreadable(_)) => PieceState::Unreadable,
+        Err(_) => PieceState::Unreachable,
     }
 }

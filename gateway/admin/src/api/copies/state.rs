@@ -2,46 +2,23 @@
 
 use std::collections::HashSet;
 
+use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::blocks::can_rebuild;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
-
-/// The state of a copy or shard on one disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Copy {
-    /// The piece exists and, if it was verified, is intact.
-    Whole,
-    Missing,
-    /// The piece is damaged. The disk keeps it, and serves its good blocks, until it is replaced.
-    Corrupt,
-    /// Reading the piece gave an I/O error. The disk keeps it until it is replaced.
-    Unreadable,
-    /// The disk does not respond.
-    Unreachable,
-}
-
-impl Copy {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Whole => "whole",
-            Self::Missing => "missing",
-            Self::Corrupt => "corrupt",
-            Self::Unreadable => "unreadable",
-            Self::Unreachable => "unreachable",
-        }
-    }
-
-    fn exists(self) -> bool {
-        !matches!(self, Self::Missing | Self::Unreachable)
-    }
-}
 
 /// A copy or shard that was looked for on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Piece {
     pub disk: DiskId,
     pub id: ChunkId,
-    pub state: Copy,
+    pub state: PieceState,
+}
+
+impl Piece {
+    fn exists(&self) -> bool {
+        !matches!(self.state, PieceState::Missing | PieceState::Unreachable)
+    }
 }
 
 /// The pieces found of a chunk.
@@ -66,8 +43,9 @@ impl Copies {
             let spare = spare(*form, all());
             let is_recoverable = spare.is_some() || has_every_block(*form, all(), &bad_blocks);
             let mut own = assigned.iter().filter(|piece| piece.id.form() == *form);
-            let is_complete = is_recoverable && own.all(|piece| matches!(piece.state, Copy::Whole | Copy::Unreachable));
-            let exists = all().any(|piece| piece.id.form() == *form && piece.state.exists());
+            let is_complete =
+                is_recoverable && own.all(|piece| matches!(piece.state, PieceState::Whole | PieceState::Unreachable));
+            let exists = all().any(|piece| piece.id.form() == *form && piece.exists());
             (is_recoverable, is_complete, spare, exists, !exists && *form == Form::Copies)
         };
         let mut forms: Vec<Form> = assigned.iter().map(|piece| piece.id.form()).chain([Form::Copies]).collect();
@@ -78,10 +56,10 @@ impl Copies {
 
         let (homes, rest): (Vec<Piece>, Vec<Piece>) = assigned.iter().partition(|piece| piece.id.form() == form);
         let mut listed: HashSet<DiskId> =
-            homes.iter().filter(|piece| piece.state == Copy::Unreachable).map(|piece| piece.disk).collect();
+            homes.iter().filter(|piece| piece.state == PieceState::Unreachable).map(|piece| piece.disk).collect();
         let elsewhere = rest.iter().chain(other).filter(|piece| match piece.state {
-            Copy::Unreachable => !is_recoverable && listed.insert(piece.disk),
-            state => state.exists(),
+            PieceState::Unreachable => !is_recoverable && listed.insert(piece.disk),
+            _ => piece.exists(),
         });
         let elsewhere = elsewhere.copied().collect();
         Self { chunk, form, homes, elsewhere, bad_blocks }
@@ -92,13 +70,13 @@ impl Copies {
     }
 
     /// Whether a piece has this state. Pieces of other forms count only if the chunk cannot be recovered without them.
-    pub fn has(&self, state: Copy) -> bool {
+    pub fn has(&self, state: PieceState) -> bool {
         self.all().any(|piece| piece.state == state && (piece.id.form() == self.form || !self.is_recoverable()))
     }
 
     /// Whether a piece was read and found bad.
     pub fn is_damaged(&self) -> bool {
-        self.has(Copy::Corrupt) || self.has(Copy::Unreadable)
+        self.has(PieceState::Corrupt) || self.has(PieceState::Unreadable)
     }
 
     /// Whether there is an intact copy, or enough intact shards of one scheme.
@@ -125,7 +103,7 @@ impl Copies {
         let of_form = |form: Form| {
             // Two shards on one disk, or one shard on two disks, count once.
             let (mut disks, mut ids) = (Vec::new(), HashSet::new());
-            for piece in self.all().filter(|piece| piece.state == Copy::Whole && piece.id.form() == form) {
+            for piece in self.all().filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form) {
                 if !disks.contains(&piece.disk) && (form == Form::Copies || ids.insert(piece.id)) {
                     disks.push(piece.disk);
                 }
@@ -137,13 +115,13 @@ impl Copies {
 
     /// The disks that have an intact piece.
     pub fn holders(&self) -> impl Iterator<Item = DiskId> {
-        self.all().filter(|piece| piece.state == Copy::Whole).map(|piece| piece.disk)
+        self.all().filter(|piece| piece.state == PieceState::Whole).map(|piece| piece.disk)
     }
 }
 
 /// Returns how many intact pieces of `form` there are beyond those that a read needs; `None` if there are too few.
 fn spare<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>) -> Option<usize> {
-    let intact = pieces.filter(|piece| piece.state == Copy::Whole && piece.id.form() == form);
+    let intact = pieces.filter(|piece| piece.state == PieceState::Whole && piece.id.form() == form);
     match form {
         Form::Copies => intact.count().checked_sub(1),
         Form::Shards(scheme) => intact.map(|piece| piece.id).collect::<HashSet<_>>().len().checked_sub(scheme.data()),
@@ -152,7 +130,7 @@ fn spare<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>) -> Option<usiz
 
 /// Whether every block is good in one copy, or in as many distinct shards as a read of `form` needs.
 fn has_every_block<'a>(form: Form, pieces: impl Iterator<Item = &'a Piece>, bad_blocks: &[(ChunkId, u128)]) -> bool {
-    let intact = pieces.filter(|piece| piece.state == Copy::Whole).map(|piece| (piece.id, 0));
+    let intact = pieces.filter(|piece| piece.state == PieceState::Whole).map(|piece| (piece.id, 0));
     let masks: Vec<_> = intact.chain(bad_blocks.iter().copied()).filter(|(id, _)| id.form() == form).collect();
     let Form::Shards(scheme) = form else { return can_rebuild(masks.iter().map(|(_, mask)| *mask)) };
     (0..u128::BITS).all(|block| {
@@ -177,11 +155,11 @@ pub mod tests {
                 disk: DiskId([at; 16]),
                 id: CHUNK.piece(form.parse().unwrap(), at.into()).unwrap(),
                 state: match letter {
-                    'w' => Copy::Whole,
-                    'm' => Copy::Missing,
-                    'c' => Copy::Corrupt,
-                    'u' => Copy::Unreadable,
-                    _ => Copy::Unreachable,
+                    'w' => PieceState::Whole,
+                    'm' => PieceState::Missing,
+                    'c' => PieceState::Corrupt,
+                    'u' => PieceState::Unreadable,
+                    _ => PieceState::Unreachable,
                 },
             };
             states.chars().zip(0..).map(piece).collect::<Vec<_>>()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::status::EventQueue;
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -12,10 +12,10 @@ use super::GROUP_TIMEOUT;
 
 pub async fn waiting(client: &Client) -> Vec<EventQueue> {
     let map = client.map();
-    let queries = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.query(group, Query::EventQueues)));
+    let reads = map.metadata_groups().map(|group| timeout(GROUP_TIMEOUT, client.read(group, queries::EventQueues {})));
     let mut targets: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for response in join_all(queries).await {
-        let Ok(Ok(Answer::EventQueues(queues))) = response else { continue };
+    for response in join_all(reads).await {
+        let Ok(Ok(queues)) = response else { continue };
         for (target, queue) in queues {
             let (waiting, lost) = targets.entry(target).or_default();
             *waiting += queue.waiting();

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
 
@@ -14,7 +15,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::{DISK_TIMEOUT, GROUP_TIMEOUT, Observation};
-use crate::api::copies::{self, Copies, Copy};
+use crate::api::copies::{self, Copies};
 
 /// The most entries of a group's repair queue that are looked up. The same limit applies to its corrupt chunks.
 const MAX_EXAMINED: usize = 1000;
@@ -124,8 +125,8 @@ async fn examine_group(
     let skipped = named.len().saturating_sub(MAX_EXAMINED) as u64 + queued.saturating_sub(MAX_EXAMINED as u64);
     let (mut chunks, mut reported): (BTreeSet<_>, _) = (named.into_iter().take(MAX_EXAMINED).collect(), HashSet::new());
     if queued > 0 {
-        let query = Query::Repairs { limit: MAX_EXAMINED as u32 };
-        let Answer::Repairs(entries) = client.query(group, query).await.ok()? else { return None };
+        let query = queries::Repairs { limit: MAX_EXAMINED as u32 };
+        let entries = client.read(group, query).await.ok()?;
         chunks.extend(entries.iter().map(|entry| ChunkId { group, hash: entry.hash }));
         reported.extend(entries.iter().filter(|entry| entry.known.is_empty()).map(|entry| entry.hash));
     }
@@ -134,8 +135,8 @@ async fn examine_group(
     let needed = client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
     let needed = found.into_iter().zip(needed).filter_map(|(copies, is_needed)| is_needed.then_some(copies));
     let is_suspect = |copies: &Copies| {
-        let looks_intact = copies.homes.iter().all(|piece| piece.state == Copy::Whole);
-        looks_intact && !copies.has(Copy::Unreachable) && reported.contains(&copies.chunk.hash)
+        let looks_intact = copies.homes.iter().all(|piece| piece.state == PieceState::Whole);
+        looks_intact && !copies.has(PieceState::Unreachable) && reported.contains(&copies.chunk.hash)
     };
     // A piece that gives I/O errors is still listed, and a repaired chunk stays queued until its batch is done.
     let (suspects, mut found): (Vec<_>, Vec<_>) = needed.partition(is_suspect);
@@ -148,12 +149,12 @@ async fn examine_group(
         unexplained = 0;
     }
     let each = found.iter().map(|copies| {
-        let (is_recoverable, may_be_elsewhere) = (copies.is_recoverable(), copies.has(Copy::Unreachable));
+        let (is_recoverable, may_be_elsewhere) = (copies.is_recoverable(), copies.has(PieceState::Unreachable));
         Examined {
             lost: (!is_recoverable && !may_be_elsewhere).into(),
             unreachable: (!is_recoverable && may_be_elsewhere).into(),
             corrupt: (is_recoverable
-                && (!copies.is_readable() || copies.has(Copy::Corrupt) || copies.has(Copy::Unreadable)))
+                && (!copies.is_readable() || copies.has(PieceState::Corrupt) || copies.has(PieceState::Unreadable)))
             .into(),
             weakest: Some(copies.tolerance(map).unwrap_or_default()),
             ..Examined::default()

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::RepairEntry;
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, GroupId, now_ms};
@@ -33,7 +33,7 @@ pub async fn are_only_in_flight(client: &Client, map: &ClusterMap) -> bool {
 }
 
 async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
-    let Ok(Answer::Repairs(entries)) = client.query(group, Query::Repairs { limit: BACKLOG }).await else {
+    let Ok(entries) = client.read(group, queries::Repairs { limit: BACKLOG }).await else {
         return false;
     };
     let is_stuck = entries.first().is_some_and(|oldest| now_ms().saturating_sub(oldest.queued_ms) > STUCK_MS);

@@ -96,7 +96,7 @@ pub(super) fn disks(seen: &Observation, facts: &Facts<'_>, spaces: &Spaces) -> V
             weight: entry.weight,
             capacity: news.map(|news| news.capacity),
             used: news.map(|news| news.capacity.saturating_sub(news.free)),
-            nearly_full: spaces.is_nearly_full(entry.id),
+            nearly_full: Some(spaces.is_nearly_full(entry.id)),
             chunks: news.map(|news| news.chunks),
             misplaced: news.map(|news| news.misplaced),
             checked: news.map(|news| news.settled),

@@ -24,8 +24,8 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::{Client, backup};
 use cairn_storage_api::cluster::diagnosis::Problem;
 use cairn_storage_api::cluster::report::NodeReport;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
-use cairn_storage_api::meta::{Answer, Query};
 use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
 use futures::future::{BoxFuture, join_all};
@@ -76,7 +76,7 @@ async fn report(gateway: &Gateway, client: &Client) -> Result<Status, S3Error> {
     let (observation, events, (replication, _), backup) = tokio::join!(
         observe(client),
         events::waiting(client),
-        replication::backlogs(gateway, client),
+        replication::backlogs(client, &gateway.settings().replication),
         timeout(GROUP_TIMEOUT, backup::status(client)),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
@@ -98,19 +98,16 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
     let overview = client.overview().await?;
     let map = overview.map.clone();
     let statistics = join_all(map.groups.iter().map(|group| async {
-        match timeout(GROUP_TIMEOUT, client.query(group.id, Query::Statistics)).await {
-            Ok(Ok(Answer::Statistics(statistics))) => Some((group.id, statistics)),
-            _ => None,
-        }
+        Some((group.id, timeout(GROUP_TIMEOUT, client.read(group.id, queries::Statistics {})).await.ok()?.ok()?))
     }));
-    let newest = timeout(GROUP_TIMEOUT, client.query(ROOT_GROUP, Query::Map));
+    let newest = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
     let (statistics, newest, reports, conditions, physical_bytes) =
         tokio::join!(statistics, newest, client.reports(), conditions(client, &map), physical_bytes(client, &map));
     let statistics: HashMap<_, _> = statistics.into_iter().flatten().collect();
     // By now the nodes may have detected which node failed.
     let overview =
         if statistics.len() == map.groups.len() { overview } else { client.overview().await.unwrap_or(overview) };
-    let newest_epoch = if let Ok(Ok(Answer::Map(Some(map)))) = newest { Some(map.epoch) } else { None };
+    let newest_epoch = if let Ok(Ok(Some(map))) = newest { Some(map.epoch) } else { None };
     let level = client.level();
     Ok(Observation {
         reports,

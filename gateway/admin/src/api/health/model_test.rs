@@ -21,19 +21,7 @@ fn healthy() -> Observation {
     let (capacity, free) = (100 * GIB, 50 * GIB);
     let news = |at| {
         let (lives, ended) = (Vec::new(), Vec::new());
-        DiskNews {
-            id: disk(at),
-            lives,
-            began: 0,
-            synced: 0,
-            up: true,
-            capacity,
-            free,
-            chunks: 5,
-            misplaced: 0,
-            settled: true,
-            ended,
-        }
+        DiskNews { lives, ended, ..cairn_storage_testing::fixtures::disk_news(disk(at), capacity, free) }
     };
     let (id, version, disks) = (NodeId(1), String::new(), (0..6).map(news).collect());
     let node = NodeNews { id, up: true, version, epoch: map.epoch, settled_per_minute: 0, disks };

@@ -103,7 +103,7 @@ async fn current_caller(gateway: &Gateway, request: &Request, table: Option<&Use
     let caller = if let Some(table) = table.filter(|_| signer.token.is_none()) {
         iam::current_identity(table, &request.caller, &signer.access_key).map(Caller::new)
     } else {
-        gateway.forget_users().await;
+        gateway.refresh_users().await;
         Some(resolve_signer(signer, gateway).await?.caller.clone())
     };
     // Another user may have taken the name of a removed access key.

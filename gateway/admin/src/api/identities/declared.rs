@@ -1,10 +1,6 @@
-//! Routes for declared state, below `/_cairn/admin/v1/`. They have no `admin:` action, so only root may use them.
-//!
-//! - `PUT users/NAME` creates a user who has no access key, and no permissions but those that policies give.
-//! - `PUT keys/KEY` with `{"user", "secret_key"}` creates this access key, or replaces its secret if the user has it.
-//! - `POST keys/KEY/verify` with `{"salt", "sha256"}` changes nothing, and returns `{"user", "matches"}`: the key's
-//!   user, or null if there is no such key, and whether `sha256` is the hex digest of the salt followed by the secret.
+//! The routes that only `cairn apply` needs. They have no `admin:` action, so only root may use them.
 
+use cairn_gateway_admin_types::identities::{DeclaredKey, NewUser, Proof, Secret, Verified};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner};
@@ -13,15 +9,13 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{AccessKey, MAX_IDENTITY_NAME_LEN};
 use cairn_storage_base::types::now_ms;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::api::json_response;
 use crate::identities::table;
-use crate::new_user::{NewUser, new_user};
+use crate::new_user::new_user;
+use crate::response::json_response;
 
 /// Returns the command for `PUT users/NAME`.
 pub(super) fn add_user(name: &str) -> Result<RootCommand, S3Error> {
@@ -37,13 +31,8 @@ pub(super) async fn put_key(
     request: &mut Request,
     access_key: &str,
 ) -> Result<RootCommand, S3Error> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct PutKey {
-        user: String,
-        secret_key: String,
-    }
-    let PutKey { user, secret_key } = read_json(gateway, request, "\"user\" and \"secret_key\"").await?;
+    let DeclaredKey { user, secret_key: Secret(secret_key) } =
+        read_json(gateway, request, "\"user\" and \"secret_key\"").await?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);
     if !(3..=MAX_IDENTITY_NAME_LEN).contains(&access_key.len()) || !access_key.bytes().all(is_allowed) {
         let rule = "An access key must consist of 3 to 128 letters, digits and -_.@+= characters.";
@@ -59,29 +48,12 @@ pub(super) async fn put_key(
     match key_owner(&table, &access_key).map(|owner| owner.id) {
         Some(owner) if owner == user => Ok(RootCommand::SetSecret { access_key, secret_key }),
         Some(_) => Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
-        None => Ok(RootCommand::AddKey {
-            key: AccessKey {
-                access_key,
-                secret_key,
-                user,
-                description: String::new(),
-                created_ms: now_ms(),
-                disabled: false,
-                expires_ms: None,
-                policy: None,
-            },
-        }),
+        None => Ok(RootCommand::AddKey { key: AccessKey::new(user, access_key, secret_key, now_ms()) }),
     }
 }
 
 /// Handles `POST keys/KEY/verify`. A secret that this gateway cannot decrypt does not match.
 pub(super) async fn verify_secret(gateway: &Gateway, pass: Pass, request: &mut Request, access_key: &str) -> Reply {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Proof {
-        salt: String,
-        sha256: String,
-    }
     let proof: Proof = read_json(gateway, request, "\"salt\" and \"sha256\"").await?;
     let table = table(gateway, pass).await?;
     request.trail.existing_key(&table, access_key);
@@ -93,8 +65,8 @@ pub(super) async fn verify_secret(gateway: &Gateway, pass: Pass, request: &mut R
         let digest = Sha256::new().chain_update(proof.salt.as_bytes()).chain_update(secret.as_bytes()).finalize();
         hex::encode(digest).as_bytes().ct_eq(proof.sha256.as_bytes()).into()
     });
-    let user = key_owner(&table, access_key).map(|user| &user.name);
-    Ok(json_response(json!({ "user": user, "matches": matches })))
+    let user = key_owner(&table, access_key).map(|user| user.name.clone());
+    Ok(json_response(Verified { user, matches }))
 }
 
 /// Parses the request body. The parser's message is not passed on, because it may quote a secret.

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::bucket_name;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_sse::{InheritError, inherit_keys};
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
-use cairn_storage_api::meta::{Command, Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 
@@ -75,17 +75,16 @@ async fn create(gateway: &Gateway, pass: Pass, name: &str, owner: UserId, wanted
     // Find every reason to refuse before the name is reserved.
     settings(&wanted, (&opening, own_keys), wanted.id)?;
     let group = choose_group(gateway, pass, wanted.group)?;
-    let reserve = RootCommand::ReserveBucket { name: name.to_owned(), owner, region: wanted.region.clone(), group };
-    let entry = match gateway.root_command(pass, reserve).await? {
-        Ok(Outcome::Directory(entry)) => entry,
+    let reserve = commands::ReserveBucket { name: name.to_owned(), owner, region: wanted.region.clone(), group };
+    let entry = match gateway.submit_to_root(pass, reserve).await? {
+        Ok(entry) => entry,
         Err(Rejection::BucketTaken(_)) => return Err(exists(name)),
         Err(rejection) => return Err(rejected(rejection)),
-        Ok(_) => return Err(unexpected("ReserveBucket")),
     };
     let DirectoryEntry { id, created_ms, .. } = entry;
     let settings = settings(&wanted, (&opening, own_keys), id)?;
     let bucket = BucketRecord { id, name: name.to_owned(), owner, region: wanted.region, created_ms, sealed: false };
-    gateway.client(pass).command(group, Command::CreateBucketWith { bucket, settings }).await?.map_err(rejected)?;
+    gateway.client(pass).submit(group, Command::CreateBucketWith { bucket, settings }).await?.map_err(rejected)?;
     // A CreateBucket of the same owner may have completed the reservation first, without the settings.
     let Found::Restoring(_) = Target::load(gateway, pass, entry.clone()).await? else { return Err(exists(name)) };
     activate(gateway, pass, &entry).await?;
@@ -122,7 +121,7 @@ fn locked(error: InheritError) -> S3Error {
 }
 
 async fn owner(gateway: &Gateway, owner: &Owner, root: UserId) -> Result<UserId, S3Error> {
-    gateway.forget_users().await;
+    gateway.refresh_users().await;
     let problem = match owner {
         Owner::Original { is_root: true, .. } => return Ok(root),
         Owner::Original { id, name, .. } => match gateway.user_by_id(*id).await? {
@@ -150,12 +149,12 @@ async fn free_name(gateway: &Gateway, pass: Pass, entry: DirectoryEntry) -> Resu
         DirectoryState::Active => RootCommand::FreeBucket { name, bucket },
         DirectoryState::Creating => RootCommand::GiveUpBucket { name, bucket },
     };
-    gateway.root_command(pass, command).await?.map(drop).map_err(|_| exists(&entry.name))
+    gateway.submit_to_root(pass, command).await?.map(drop).map_err(|_| exists(&entry.name))
 }
 
 async fn activate(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
     let command = RootCommand::ActivateBucket { name: entry.name.clone(), bucket: entry.id };
-    gateway.root_command(pass, command).await?.map_err(|_| exists(&entry.name))?;
+    gateway.submit_to_root(pass, command).await?.map_err(|_| exists(&entry.name))?;
     gateway.forget_bucket(&entry.name);
     Ok(())
 }

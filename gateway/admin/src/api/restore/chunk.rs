@@ -4,7 +4,7 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::body::body_read_error;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, GroupId};
 use futures::TryStreamExt;
@@ -24,7 +24,7 @@ pub async fn put(gateway: &Gateway, pass: Pass, request: Request, group: &str, h
     let bytes = request.body.into_body().into_data_stream().map_err(|error| body_read_error(&error));
     if !gateway.data().restore_chunk(id, len, bytes).await? {
         let repair = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
-        client.command(group, repair).await?.map_err(|_| unexpected("QueueRepair"))?;
+        client.submit(group, repair).await?.map_err(unexpected_rejection)?;
     }
     Ok(())
 }

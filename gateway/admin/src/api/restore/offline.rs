@@ -1,15 +1,15 @@
 //! The parts of `cairn key rotate` and `cairn fsck` that the restore of a whole cluster runs on its own node.
 
-use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_admin_types::chunks::PieceState;
+use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ChunkId, GroupId};
 use futures::future::BoxFuture;
 use http::StatusCode;
 
-use super::super::copies::{self, Copy};
-use super::super::{fsck, rotate};
+use super::super::{copies, fsck, rotate};
 
 /// The number of chunks that [`check_chunks`] examines.
 const PAGE: u32 = 1_000;
@@ -64,15 +64,13 @@ pub fn check_chunks(
 }
 
 async fn check_chunks_unboxed(client: &Client, group: GroupId, after: Option<[u8; 32]>) -> Result<ChunkPage, S3Error> {
-    let Answer::References(hashes) = client.query(group, Query::References { after, limit: PAGE }).await? else {
-        return Err(unexpected("References"));
-    };
+    let hashes = client.read(group, queries::References { after, limit: PAGE }).await?;
     let next = hashes.last().copied().filter(|_| hashes.len() == PAGE as usize);
     let needed = client.needed(group, hashes.clone()).await?;
     let needed = hashes.into_iter().zip(needed).filter_map(|(hash, needed)| needed.then_some(ChunkId { group, hash }));
     let needed: Vec<ChunkId> = needed.collect();
     let mut found = copies::locate(client, &client.map(), &needed, false).await;
-    found.retain(|copies| fsck::problem(copies).is_some() || copies.has(Copy::Unreachable));
+    found.retain(|copies| fsck::problem(copies).is_some() || copies.has(PieceState::Unreachable));
     let incomplete: Vec<ChunkId> = found.iter().map(|copies| copies.chunk).collect();
     Ok(ChunkPage { complete: needed.len().saturating_sub(incomplete.len()), incomplete, next })
 }

@@ -1,21 +1,23 @@
 //! `POST restore/buckets/NAME/steps`: writes the versions of a bucket that is being restored.
 
 use bytes::Bytes;
+use cairn_gateway_core::request::Reply;
 use cairn_gateway_data::{Since, aged};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::command::{
     DeleteTarget, Deletion, NamedPart, NewBody, NewContent, SetAnnotation, WriteCondition,
 };
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, ObjectPart, VersionEntry};
 use cairn_storage_api::meta::record::{Attributes, Label, Quota, Setting, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, commands, queries};
 use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms};
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
 
 use super::target::{Target, rejected};
 use super::wire::{Content, Data, Existing, MAX_KEYS, Restored, Step};
+use crate::response::json_response;
 
 /// The number of keys whose versions are counted concurrently.
 const CONCURRENT_COUNTS: usize = 32;
@@ -24,23 +26,23 @@ const MAX_KEY_LEN: usize = 1024;
 /// How far a restored version's time may be ahead of this gateway's clock, in milliseconds.
 const MAX_AHEAD_MS: u64 = 60 * 1000;
 
-pub async fn apply(mut target: Target<'_>, step: Step) -> Result<Value, S3Error> {
+pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
     match step {
         Step::Count { keys } if keys.len() <= MAX_KEYS => {
             let counts = stream::iter(keys).map(|key| count(&target, key)).buffered(CONCURRENT_COUNTS);
-            return Ok(json!(counts.try_collect::<Vec<_>>().await?));
+            return Ok(json_response(counts.try_collect::<Vec<_>>().await?));
         }
         Step::Put { key, record, content } => {
             let modified_ms = record.modified_ms;
             let version = put(&target, &key, *record, content).await?;
             set_modified(&target, &key, version, modified_ms).await?;
-            return Ok(json!(version));
+            return Ok(json_response(version));
         }
         Step::CreateUpload { key, owner, attributes } => {
-            return Ok(json!(create_upload(&target, &key, owner, *attributes).await?));
+            return Ok(json_response(create_upload(&target, &key, owner, *attributes).await?));
         }
         Step::PutPart { key, upload, part, data } => {
-            return Ok(json!(put_part(&target, &key, upload, part, data).await?));
+            return Ok(json_response(put_part(&target, &key, upload, part, data).await?));
         }
         Step::Annotate { key, version, name, record, data } => {
             annotate(&target, (&key, version), &name, *record, data).await?
@@ -55,9 +57,9 @@ pub async fn apply(mut target: Target<'_>, step: Step) -> Result<Value, S3Error>
             target.save_progress().await?;
         }
         Step::Finish { settings, quota } => finish(target, settings, quota).await?,
-        Step::Count { .. } | Step::Checkpoint { .. } => return Err(invalid("The step exceeds a limit.")),
+        Step::Count { .. } | Step::Checkpoint { .. } => return Err(invalid_argument("The step exceeds a limit.")),
     }
-    Ok(Value::Null)
+    Ok(json_response(()))
 }
 
 async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
@@ -65,10 +67,8 @@ async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
     loop {
         let from = after.map_or(ListFrom::Start, |_| ListFrom::AfterKey(key.clone()));
         let query =
-            Query::Versions { bucket: target.entry.id, prefix: key.clone(), delimiter: None, from, after, limit };
-        let Answer::Versions { entries, more, .. } = target.query(query).await? else {
-            return Err(unexpected("Versions"));
-        };
+            queries::Versions { bucket: target.entry.id, prefix: key.clone(), delimiter: None, from, after, limit };
+        let Page { entries, more } = target.query(query).await?;
         for entry in &entries {
             match entry {
                 VersionEntry::Version { key: listed, record, .. } if *listed == key => {
@@ -89,11 +89,11 @@ async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
 async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Content) -> Result<VersionId, S3Error> {
     let VersionRecord { size, etag, checksum, owner, attributes, .. } = record;
     let bucket = target.entry.id;
-    let outcome = match content {
+    let written = match content {
         Content::DeleteMarker => return put_marker(target, key, owner).await,
         Content::Whole(data) => {
             let (attributes, (body, since)) = (portable(attributes), body(target, data).await?);
-            let command = || Command::PutObject {
+            let command = || commands::PutObject {
                 bucket,
                 key: key.to_owned(),
                 condition: WriteCondition::Always,
@@ -107,7 +107,7 @@ async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Con
             target.send(command).await?
         }
         Content::Parts { upload, parts } => {
-            let command = || Command::CompleteUpload {
+            let command = || commands::CompleteUpload {
                 bucket,
                 key: key.to_owned(),
                 upload,
@@ -123,7 +123,7 @@ async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Con
             target.send(command).await?
         }
     };
-    let Outcome::Version(written) = outcome else { return Err(unexpected("PutObject")) };
+
     Ok(written.version)
 }
 
@@ -132,13 +132,12 @@ async fn put_marker(target: &Target<'_>, key: &str, owner: UserId) -> Result<Ver
         let delete =
             DeleteTarget { key: key.to_owned(), condition: WriteCondition::Always, modified_ms: None, size: None };
         let targets = vec![(delete, VersionSelector::Current)];
-        Command::DeleteVersions { bucket: target.entry.id, owner, targets, bypass: false }
+        commands::DeleteVersions { bucket: target.entry.id, owner, targets, bypass: false }
     };
-    let Outcome::Deletions(mut results) = target.send(command).await? else { return Err(unexpected("DeleteVersions")) };
-    match results.pop() {
+    match target.send(command).await?.pop() {
         Some(Ok(Deletion::Marked { version, .. })) => Ok(version),
         Some(Err(rejection)) => Err(rejected(rejection)),
-        _ => Err(invalid("A bucket without versioning has no delete markers.")),
+        _ => Err(invalid_argument("A bucket without versioning has no delete markers.")),
     }
 }
 
@@ -195,7 +194,7 @@ async fn annotate(
     let (body, since) = body(target, data).await?;
     let command = || {
         let (checksum, attributes, body) = (checksum.clone(), attributes.clone(), aged(&body, &since));
-        Command::SetAnnotation(Box::new(SetAnnotation {
+        SetAnnotation {
             bucket: target.entry.id,
             key: key.to_owned(),
             version,
@@ -203,7 +202,7 @@ async fn annotate(
             name: name.to_owned(),
             content: Some(NewContent { size, etag, checksum, attributes, body }),
             bypass: false,
-        }))
+        }
     };
     match target.try_send(command).await? {
         // A lock forbids only replacing an annotation, so an earlier run has written this one.
@@ -214,7 +213,7 @@ async fn annotate(
 
 async fn finish(mut target: Target<'_>, settings: Vec<(Setting, Bytes)>, quota: Option<Quota>) -> Result<(), S3Error> {
     if settings.iter().any(|(setting, _)| Restored::of(*setting) != Restored::AtFinish) {
-        return Err(invalid("A restore cannot finish with one of the settings."));
+        return Err(invalid_argument("A restore cannot finish with one of the settings."));
     }
     let (bucket, name) = (target.entry.id, target.entry.name.clone());
     if quota.is_some() {
@@ -236,7 +235,7 @@ async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Err
         Data::Empty => NewBody::Empty,
         Data::Inline(bytes) => NewBody::Inline { id, bytes },
         Data::Chunks(chunks) if chunks.len() > MAX_CHUNKS_PER_BODY => {
-            return Err(invalid("The body has too many chunks."));
+            return Err(invalid_argument("The body has too many chunks."));
         }
         Data::Chunks(chunks) => {
             let (disks, acknowledged, homes) = Default::default();
@@ -252,8 +251,4 @@ fn portable(mut attributes: Attributes) -> Attributes {
     attributes.set_label(Label::Annotations, None);
     attributes.set_label(Label::Replication, None);
     attributes
-}
-
-fn invalid(problem: &str) -> S3Error {
-    S3Error::with(Code::InvalidArgument, problem)
 }

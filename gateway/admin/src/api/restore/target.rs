@@ -8,11 +8,12 @@ use bytes::Bytes;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::shares;
-use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry};
-use cairn_storage_api::meta::record::{DirectoryEntry, Setting};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_api::meta::record::{Amount, DirectoryEntry, Setting};
+use cairn_storage_api::meta::{Command, Rejection, TypedCommand, TypedQuery, commands, queries};
 use serde::{Deserialize, Serialize};
 
 /// The start of an encoded [`Progress`]: a byte that tells it from the progress of a fork, and the format version.
@@ -73,11 +74,9 @@ impl<'a> Target<'a> {
 
     pub async fn load(gateway: &'a Gateway, pass: Pass, entry: DirectoryEntry) -> Result<Found<'a>, S3Error> {
         let client = gateway.client(pass);
-        let answer = client.query(entry.group, Query::BucketSettings { bucket: entry.id }).await?;
-        let Answer::BucketSettings { settings, values } = answer else { return Err(unexpected("BucketSettings")) };
-        let Some(epoch) = settings else { return Ok(Found::Absent) };
-        let progress = values.iter().find(|(setting, _)| *setting == Setting::Fork);
-        Ok(match progress.and_then(|(_, value)| Progress::decode(value)) {
+        let settings = client.read(entry.group, queries::BucketSettings { bucket: entry.id }).await?;
+        let Some(epoch) = settings.epoch else { return Ok(Found::Absent) };
+        Ok(match settings.get(Setting::Fork).and_then(|value| Progress::decode(value)) {
             Some(progress) => Found::Restoring(Box::new(Self { gateway, entry, progress, client, epoch })),
             None => Found::Other,
         })
@@ -89,16 +88,19 @@ impl<'a> Target<'a> {
         if self.progress.run == run { Ok(self) } else { Err(S3Error::with(Code::InvalidBucketState, problem)) }
     }
 
-    pub async fn query(&self, query: Query) -> Result<Answer, S3Error> {
-        Ok(self.client.query(self.entry.group, query).await?)
+    pub async fn query<Q: TypedQuery>(&self, query: Q) -> Result<Q::Response, S3Error> {
+        Ok(self.client.read(self.entry.group, query).await?)
     }
 
     /// Sends a command, and enlarges the group's share of the owner's quota if the command needs that.
-    pub async fn try_send(&self, command: impl Fn() -> Command) -> Result<Result<Outcome, Rejection>, S3Error> {
+    pub async fn try_send<C: TypedCommand>(
+        &self,
+        command: impl Fn() -> C,
+    ) -> Result<Result<C::Response, Rejection>, S3Error> {
         let DirectoryEntry { id, group, owner, .. } = self.entry;
         for attempt in 0..MAX_QUOTA_ATTEMPTS {
-            let growth = match self.client.command_judged_by(vec![(id, self.epoch)], group, command()).await? {
-                Err(Rejection::ShareExceeded(objects, bytes)) => (objects, bytes),
+            let growth = match self.client.submit_as(None, vec![(id, self.epoch)], group, command()).await? {
+                Err(Rejection::ShareExceeded(objects, bytes)) => Amount { objects, bytes },
                 result => return Ok(result),
             };
             if !Box::pin(shares::widen(self.client, owner, group, growth, attempt == 0)).await? {
@@ -109,15 +111,13 @@ impl<'a> Target<'a> {
     }
 
     /// Like [`Self::try_send`], for a command whose rejection is an error.
-    pub async fn send(&self, command: impl Fn() -> Command) -> Result<Outcome, S3Error> {
+    pub async fn send<C: TypedCommand>(&self, command: impl Fn() -> C) -> Result<C::Response, S3Error> {
         self.try_send(command).await?.map_err(rejected)
     }
 
     pub async fn set(&mut self, setting: Setting, value: Option<Bytes>) -> Result<(), S3Error> {
         let bucket = self.entry.id;
-        let outcome = self.send(|| Command::SetBucketSetting { bucket, setting, value: value.clone() }).await?;
-        let Outcome::Settings(epoch) = outcome else { return Err(unexpected("SetBucketSetting")) };
-        self.epoch = epoch;
+        self.epoch = self.send(|| commands::SetBucketSetting { bucket, setting, value: value.clone() }).await?;
         Ok(())
     }
 
@@ -130,10 +130,8 @@ impl<'a> Target<'a> {
         let bucket = self.entry.id;
         loop {
             let (prefix, from) = (String::new(), ListFrom::Start);
-            let query = Query::Uploads { bucket, prefix, delimiter: None, from, after_upload: None, limit: 1_000 };
-            let Answer::Uploads { entries, more, .. } = self.query(query).await? else {
-                return Err(unexpected("Uploads"));
-            };
+            let query = queries::Uploads { bucket, prefix, delimiter: None, from, after_upload: None, limit: 1_000 };
+            let Page { entries, more } = self.query(query).await?;
             for entry in entries {
                 let UploadEntry::Upload(open) = entry else { continue };
                 self.send(|| Command::AbortUpload { bucket, key: open.key.clone(), upload: open.id }).await?;

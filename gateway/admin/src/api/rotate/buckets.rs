@@ -2,11 +2,11 @@
 //! key other than this gateway's first (current) one.
 
 use bytes::Bytes;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_gateway_sse::{Resealed, reseal};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::meta::{Answer, Command, Query, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, GroupId};
 use futures::{StreamExt, TryStreamExt};
@@ -32,8 +32,8 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
     let groups: Vec<GroupId> = client.map().metadata_groups().collect();
     let mut rotated = Rotated::default();
     for group in groups {
-        let with_key = client.query(group, Query::BucketsWith { setting: Setting::Keys }).await?;
-        let Answer::Buckets(buckets) = with_key else { return Err(unexpected("BucketsWith")) };
+        let buckets = client.read(group, queries::BucketsWith { setting: Setting::Keys }).await?;
+
         let kept = futures::stream::iter(buckets).map(|bucket| key_of(client, group, bucket));
         let mut kept = kept.buffered(CONCURRENT_QUERIES);
         while let Some((bucket, key)) = kept.try_next().await? {
@@ -52,11 +52,11 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
                 return Ok(rotated);
             }
             let command = Command::SetBucketSetting { bucket, setting: Setting::Keys, value };
-            match client.command_judged_by(vec![(bucket, epoch)], group, command).await? {
+            match client.submit_as(None, vec![(bucket, epoch)], group, command).await? {
                 Ok(_) => rotated.sealed += 1,
                 Err(Rejection::SettingsChanged) => rotated.more = true,
                 Err(Rejection::UnknownBucket) => {}
-                Err(_) => return Err(unexpected("SetBucketSetting")),
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         }
     }
@@ -70,8 +70,6 @@ async fn key_of(
     group: GroupId,
     bucket: BucketId,
 ) -> Result<(BucketId, Option<(u64, Bytes)>), S3Error> {
-    let answer = client.query(group, Query::BucketSettings { bucket }).await?;
-    let Answer::BucketSettings { settings, values } = answer else { return Err(unexpected("BucketSettings")) };
-    let key = values.into_iter().find(|(setting, _)| *setting == Setting::Keys).map(|(_, key)| key);
-    Ok((bucket, settings.zip(key)))
+    let settings = client.read(group, queries::BucketSettings { bucket }).await?;
+    Ok((bucket, settings.epoch.zip(settings.get(Setting::Keys).cloned())))
 }

@@ -1,24 +1,18 @@
-//! Master key rotation: `POST /_cairn/admin/v1/keys/rotate` reseals (re-encrypts) users' secret keys and bucket keys
-//! that are in plaintext, or sealed under a master key other than this gateway's first (current) one.
-//!
-//! Each request handles one batch of keys and returns `{"sealed", "more", "locked", "locked_keys"}`: how many keys it
-//! sealed, whether to call again, how many keys this gateway cannot decrypt, and the first few of their names.
-//! `"warning"` is added while a master key that release 0.1.0 misread is in use, which lasts until the cluster reaches
-//! level 2. With `?replace-lost`, buckets whose keys cannot be decrypted get new ones. Progress is durable, and the
-//! operation is idempotent.
+//! Master key rotation: reseals (re-encrypts) users' secret keys and bucket keys that are in plaintext, or sealed under a
+//! master key other than this gateway's first (current) one. Each request handles one batch of keys.
 
 mod buckets;
 
+use cairn_gateway_admin_types::identities::Rotation;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::ResealedSecret;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
 use cairn_storage_base::types::ROOT_GROUP;
-use serde_json::{Value, json};
 
 pub use self::buckets::Rotated;
 
@@ -57,7 +51,7 @@ impl Plan {
     }
 }
 
-pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Result<Value, S3Error> {
+pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Result<Rotation, S3Error> {
     // Read the warning first, because if the cluster level rises during the request, some secrets may already have been
     // skipped.
     let warning = gateway.settings().keyring.warning();
@@ -71,25 +65,17 @@ pub async fn rotate(gateway: &Gateway, pass: Pass, replaces_lost: bool) -> Resul
     }
     let rotated = reseal_batch(gateway.client(pass), &gateway.settings().keyring, replaces_lost).await;
     if !matches!(rotated, Ok(Rotated { sealed: 0, .. })) {
-        gateway.forget_users().await;
+        gateway.refresh_users().await;
     }
     let Rotated { sealed, more, locked } = rotated?;
-    let mut report = json!({
-        "sealed": sealed,
-        "more": more,
-        "locked": locked.len(),
-        "locked_keys": locked.iter().take(MAX_REPORTED_KEYS).collect::<Vec<_>>(),
-    });
-    if let Some(warning) = warning {
-        report["warning"] = warning.into();
-    }
-    Ok(report)
+    let locked_keys = locked.iter().take(MAX_REPORTED_KEYS).cloned().collect();
+    Ok(Rotation { sealed: sealed as u64, more, locked: locked.len() as u64, locked_keys, warning })
 }
 
 /// Re-encrypts one batch of users' secret keys and of bucket keys under the first master key of `keyring`.
 pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: bool) -> Result<Rotated, S3Error> {
-    let users = client.query(ROOT_GROUP, Query::UserTable { known: u64::MAX }).await?;
-    let Answer::UserTable { table: Some(table), .. } = users else { return Err(unexpected("UserTable")) };
+    let users = client.read(ROOT_GROUP, queries::UserTable { known: u64::MAX }).await?;
+    let (_, table) = users.ok_or_else(|| unexpected("UserTable"))?;
     let master_keys = keyring.clone();
     let planned = tokio::task::spawn_blocking(move || Plan::new(*table, &master_keys)).await;
     let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
@@ -98,10 +84,10 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
     })?;
     let (wanted, mut sealed) = (resealed.len(), 0);
     for part in resealed.chunks(KEYS_PER_COMMAND).take(KEYS_PER_REQUEST / KEYS_PER_COMMAND) {
-        match client.command(ROOT_GROUP, Command::Root(RootCommand::SealAnew { secret_keys: part.to_vec() })).await? {
-            Ok(Outcome::Progress { taken, .. }) => sealed += taken as usize,
+        match client.submit(ROOT_GROUP, commands::SealAnew { secret_keys: part.to_vec() }).await? {
+            Ok(taken) => sealed += taken as usize,
             Err(Rejection::LimitExceeded) => return Err(Code::LimitExceeded.into()),
-            _ => return Err(unexpected("SealAnew")),
+            Err(rejection) => return Err(unexpected_rejection(rejection)),
         }
     }
     if sealed > 0 {
@@ -118,10 +104,11 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
 
 #[cfg(test)]
 mod tests {
-
     use cairn_gateway_core::settings::Settings;
     use cairn_gateway_data::{DataPath, DataSettings};
     use cairn_gateway_testing::{Cluster, test_pass};
+    use cairn_storage_api::meta::Outcome;
+    use cairn_storage_api::meta::RootCommand;
     use cairn_storage_api::meta::record::{AccessKey, UserRecord};
     use cairn_storage_base::types::UserId;
 
@@ -143,11 +130,7 @@ mod tests {
 
     async fn rotation(gateway: &Gateway) -> (u64, bool, u64) {
         let rotation = rotate(gateway, test_pass(), false).await.unwrap();
-        (
-            rotation["sealed"].as_u64().unwrap(),
-            rotation["more"].as_bool().unwrap(),
-            rotation["locked"].as_u64().unwrap(),
-        )
+        (rotation.sealed, rotation.more, rotation.locked)
     }
 
     #[tokio::test]
@@ -163,16 +146,7 @@ mod tests {
         for number in 0..KEYS_PER_COMMAND {
             let made = old.root_command(test_pass(), RootCommand::AddUser { user: user(number) }).await.unwrap();
             let Ok(Outcome::User(made)) = made else { panic!("{made:?}") };
-            let key = AccessKey {
-                access_key: format!("F{number}"),
-                secret_key: "a further one".to_owned(),
-                user: made.id,
-                description: String::new(),
-                created_ms: 0,
-                disabled: false,
-                expires_ms: None,
-                policy: None,
-            };
+            let key = AccessKey::new(made.id, format!("F{number}"), "a further one", 0);
             if number < 2 {
                 old.root_command(test_pass(), RootCommand::AddKey { key }).await.unwrap().unwrap();
             }
@@ -187,7 +161,7 @@ mod tests {
         assert_eq!(rotation(&new).await, (0, false, count), "it can open none");
         assert_eq!(rotation(&both).await, (count, false, 0));
         assert_eq!(rotation(&both).await, (0, false, 0));
-        new.forget_users().await;
+        new.refresh_users().await;
         for (access_key, expected) in [("K1", "secret 1"), ("F1", "a further one"), ("AK", "SK")] {
             assert_eq!(secret(&new, access_key).await.as_deref(), Some(expected));
         }

@@ -1,14 +1,14 @@
-//! Empties and deletes an unfinished fork. A step returns `{"done"}`.
+//! Empties and deletes an unfinished fork.
 
+use cairn_gateway_admin_types::history::AbortStep;
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gate::{Access, history};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_protocol::error::{S3Error, unexpected_rejection};
 use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
 use cairn_storage_api::meta::record::{Setting, VersionSelector};
-use cairn_storage_api::meta::{Command, Outcome};
-use serde_json::{Value, json};
+use cairn_storage_api::meta::{Command, commands};
 
 use super::create::free;
 use super::keys::keys_after;
@@ -16,7 +16,7 @@ use super::state::State;
 use crate::history::snapshots;
 use crate::history::step::{Deadline, rejected};
 
-pub async fn abort(gateway: &Gateway, request: Request) -> Result<Value, S3Error> {
+pub async fn abort(gateway: &Gateway, request: Request) -> Result<AbortStep, S3Error> {
     let access = history::admit_to_abort_fork(gateway, &request).await?;
     let found = access.found();
     // Without an epoch, an interrupted step has already sealed the bucket.
@@ -27,13 +27,13 @@ pub async fn abort(gateway: &Gateway, request: Request) -> Result<Value, S3Error
         let state = State::of(&found)?;
         snapshots::unpin(gateway, access.pass(), (found.entry.group, state.source), &state.pin).await;
         if !Box::pin(empty(&access)).await? {
-            return Ok(json!({ "done": false }));
+            return Ok(AbortStep { done: false });
         }
-        let sealed = Box::pin(access.command(|bucket| Command::SealBucket { bucket })).await?.1;
-        sealed.map_err(|rejection| rejected("SealBucket", rejection))?;
+        let sealed = Box::pin(access.submit(|bucket| Command::SealBucket { bucket })).await?.1;
+        sealed.map_err(rejected)?;
     }
     free(gateway, access.pass(), &found.entry).await?;
-    Ok(json!({ "done": true }))
+    Ok(AbortStep { done: true })
 }
 
 /// Deletes objects until the step is over. Returns whether the bucket is empty.
@@ -50,13 +50,10 @@ async fn empty(access: &Access) -> Result<bool, S3Error> {
         };
         let delete = |bucket| {
             let targets = keys.iter().map(target).collect();
-            Command::DeleteVersions { bucket, owner: access.owner(), targets, bypass: false }
+            commands::DeleteVersions { bucket, owner: access.owner(), targets, bypass: false }
         };
-        match access.command(delete).await?.1 {
-            Ok(Outcome::Deletions(results)) if results.iter().all(Result::is_ok) => {}
-            Ok(_) => return Err(unexpected("DeleteVersions")),
-            Err(rejection) => return Err(rejected("DeleteVersions", rejection)),
-        }
+        let results = access.submit(delete).await?.1.map_err(rejected)?;
+        results.into_iter().try_for_each(|result| result.map(drop)).map_err(unexpected_rejection)?;
     }
     Ok(false)
 }

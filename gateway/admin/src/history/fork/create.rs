@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use cairn_gateway_core::gate::{Access, Pass};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_gateway_sse::inherit_keys;
 use cairn_storage_api::meta::history::{HistoryCommand, Point};
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
-use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
 
 use super::state::State;
 use crate::history::snapshots;
@@ -52,7 +52,7 @@ async fn create(source: &Access, pass: Pass, name: &str, at: &Point) -> Result<(
     if let Ok(Some(entry)) = &prepared {
         // If this times out, the bucket may be active, so the pin must stay.
         let activate = RootCommand::ActivateBucket { name: name.to_owned(), bucket: entry.id };
-        if gateway.root_command(pass, activate).await?.is_ok() {
+        if gateway.submit_to_root(pass, activate).await?.is_ok() {
             gateway.forget_bucket(name);
             return Ok(());
         }
@@ -65,17 +65,17 @@ async fn create(source: &Access, pass: Pass, name: &str, at: &Point) -> Result<(
 /// Reserves the name and creates the bucket in its group. Returns `None` if another request got in between.
 async fn prepare(source: &Access, pass: Pass, name: &str, state: &State) -> Result<Option<DirectoryEntry>, S3Error> {
     let gateway = source.gateway();
-    let reserve = RootCommand::ReserveBucket {
+    let reserve = commands::ReserveBucket {
         name: name.to_owned(),
         owner: source.caller().owner,
         region: gateway.settings().region.clone(),
         group: source.found().entry.group,
     };
-    let entry = match gateway.root_command(pass, reserve).await? {
-        Ok(Outcome::Directory(entry)) => entry,
+    let entry = match gateway.submit_to_root(pass, reserve).await? {
+        Ok(entry) => entry,
         Err(Rejection::BucketTaken(_)) => return Ok(None),
         Err(Rejection::NoSuchUser) => return Err(Code::AccessDenied.into()),
-        _ => return Err(unexpected("ReserveBucket")),
+        Err(rejection) => return Err(unexpected_rejection(rejection)),
     };
     match create_in_group(source, pass, &entry, state).await {
         Ok(is_created) => Ok(is_created.then_some(entry)),
@@ -101,39 +101,35 @@ async fn create_in_group(source: &Access, pass: Pass, entry: &DirectoryEntry, st
         (Setting::Fork, Some(fork.clone())),
     ];
     let settings = settings.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect();
-    let DirectoryEntry { id, name, owner, region, created_ms, group, .. } = entry.clone();
-    let bucket = BucketRecord { id, name, owner, region, created_ms, sealed: false };
+    let (group, bucket) = (entry.group, BucketRecord::from(entry.clone()));
     let client = gateway.client(pass);
-    match client.command(group, Command::CreateBucketWith { bucket, settings }).await? {
+    match client.submit(group, Command::CreateBucketWith { bucket, settings }).await? {
         Ok(_) => {}
         Err(Rejection::UnknownBucket) => return Ok(false),
-        Err(rejection) => return Err(rejected("CreateBucketWith", rejection)),
+        Err(rejection) => return Err(rejected(rejection)),
     }
     if fork_setting(gateway, pass, entry).await? != Some(Some(fork)) {
         return Ok(false);
     }
     // The default window starts when the fork is finished, so that no rewind reaches a half-filled bucket.
-    let no_window = HistoryCommand::SetWindow { bucket: id, window_ms: Some(0) };
-    match client.command(group, Command::History(Box::new(no_window))).await? {
+    let no_window = HistoryCommand::SetWindow { bucket: entry.id, window_ms: Some(0) };
+    match client.submit(group, Command::History(Box::new(no_window))).await? {
         Ok(_) => Ok(true),
         Err(Rejection::UnknownBucket) => Ok(false),
-        Err(rejection) => Err(rejected("SetWindow", rejection)),
+        Err(rejection) => Err(rejected(rejection)),
     }
 }
 
 /// Fetches a bucket's `Setting::Fork`. Returns `None` if the group has no such bucket.
 async fn fork_setting(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<Option<Option<Bytes>>, S3Error> {
-    let query = Query::BucketSettings { bucket: entry.id };
-    let Answer::BucketSettings { settings, values } = gateway.client(pass).query(entry.group, query).await? else {
-        return Err(unexpected("BucketSettings"));
-    };
-    Ok(settings.map(|_| values.into_iter().find(|(setting, _)| *setting == Setting::Fork).map(|(_, value)| value)))
+    let settings = gateway.client(pass).read(entry.group, queries::BucketSettings { bucket: entry.id }).await?;
+    Ok(settings.epoch.map(|_| settings.get(Setting::Fork).cloned()))
 }
 
 /// Cancels the reservation of a name, unless the bucket has become active.
 async fn give_up(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
     let command = RootCommand::GiveUpBucket { name: entry.name.clone(), bucket: entry.id };
-    if gateway.root_command(pass, command).await?.is_ok() {
+    if gateway.submit_to_root(pass, command).await?.is_ok() {
         if let Some(state) = fork_setting(gateway, pass, entry).await?.flatten().and_then(|value| State::decode(&value))
         {
             snapshots::unpin(gateway, pass, (entry.group, state.source), &state.pin).await;
@@ -145,12 +141,12 @@ async fn give_up(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Resul
 
 /// Closes an empty bucket that has lost its name. If this fails, little space leaks.
 async fn seal(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) {
-    drop(gateway.client(pass).command(entry.group, Command::SealBucket { bucket: entry.id }).await);
+    drop(gateway.client(pass).submit(entry.group, Command::SealBucket { bucket: entry.id }).await);
 }
 
 /// Frees the name of a bucket that its group has sealed.
 pub async fn free(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
     gateway.forget_bucket(&entry.name);
     let command = RootCommand::FreeBucket { name: entry.name.clone(), bucket: entry.id };
-    gateway.root_command(pass, command).await?.map(drop).map_err(|_| unexpected("FreeBucket"))
+    gateway.submit_to_root(pass, command).await?.map(drop).map_err(unexpected_rejection)
 }

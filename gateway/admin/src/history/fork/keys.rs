@@ -1,9 +1,9 @@
 //! Lists the keys that an unfinished fork already has.
 
 use cairn_gateway_core::gate::Access;
-use cairn_gateway_protocol::error::{S3Error, unexpected};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom};
-use cairn_storage_api::meta::{Answer, Query};
 
 use crate::history::diff::PAGE_LEN;
 
@@ -11,8 +11,8 @@ use crate::history::diff::PAGE_LEN;
 pub async fn keys_after(fork: &Access, after: Option<&str>) -> Result<Vec<String>, S3Error> {
     let query = |bucket| {
         let from = after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
-        Query::List { bucket, prefix: String::new(), delimiter: None, from, limit: PAGE_LEN }
+        queries::List { bucket, prefix: String::new(), delimiter: None, from, limit: PAGE_LEN }
     };
-    let Answer::List { entries, .. } = Box::pin(fork.query(query)).await?.1 else { return Err(unexpected("List")) };
+    let entries = Box::pin(fork.read(query)).await?.1.entries;
     Ok(entries.into_iter().map(|(ListEntry::Key(key, _) | ListEntry::CommonPrefix(key))| key).collect())
 }

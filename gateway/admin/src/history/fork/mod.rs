@@ -1,5 +1,5 @@
-//! Forks a bucket: fills a new bucket with the source's objects at one moment, sharing their chunks. A step returns
-//! `{"bucket", "copied", "bytes", "failures", "done"}`, and the client repeats the same request until `done`.
+//! Forks a bucket: fills a new bucket with the source's objects at one moment, sharing their chunks. The client
+//! repeats the same request until `done`.
 //!
 //! The new bucket stores the progress, and refuses S3 requests until every key is copied. A key that cannot be copied
 //! stops the fork at that page, so a finished fork is always whole.
@@ -9,6 +9,7 @@ mod create;
 mod keys;
 mod state;
 
+use cairn_gateway_admin_types::history::{Failure, ForkStep, NamedPoint};
 use cairn_gateway_core::audit::{Subject, Trail};
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::gate::Access;
@@ -20,8 +21,6 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::Rejection;
 use cairn_storage_api::meta::history::{Copied, Difference, HistoryCommand, Point};
 use cairn_storage_api::meta::record::Setting;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 pub use self::abort::abort;
 use self::keys::keys_after;
@@ -29,13 +28,6 @@ use self::state::State;
 use super::diff::{self, PAGE_LEN, Page};
 use super::step::{Deadline, MAX_TRIES, failure, rejected, send};
 use super::{input, snapshots};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewFork {
-    name: String,
-    at: Option<String>,
-}
 
 /// One step of a fork.
 struct Fork<'a> {
@@ -45,12 +37,12 @@ struct Fork<'a> {
     state: State,
     copied: u64,
     bytes: u64,
-    failures: Vec<Value>,
+    failures: Vec<Failure>,
 }
 
-pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Error> {
+pub async fn step(gateway: &Gateway, mut request: Request) -> Result<ForkStep, S3Error> {
     // Authorization needs the moment, which is in the body.
-    let NewFork { name, at } = input::body(gateway, &mut request, r#"{"name", "at"}"#).await?;
+    let NamedPoint { name, at } = input::body(gateway, &mut request, r#"{"name", "at"}"#).await?;
     request.trail.subject(Subject::Bucket, &name);
     let at = input::point(&request, "at", at.as_deref().unwrap_or("now"))?;
     if !bucket_name::is_valid(&name) {
@@ -87,7 +79,7 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<Value, S3Er
     if done {
         snapshots::unpin(gateway, pass, (from.group, from.id), &fork.state.pin).await;
     }
-    Ok(json!({ "bucket": name, "copied": fork.copied, "bytes": fork.bytes, "failures": fork.failures, "done": done }))
+    Ok(ForkStep { bucket: name, copied: fork.copied, bytes: fork.bytes, failures: fork.failures, done })
 }
 
 impl Fork<'_> {
@@ -135,7 +127,7 @@ impl Fork<'_> {
                     }
                     Ok(Copied::Deleted(_)) => {}
                     Err(Rejection::SourceChanged) => has_conflicts = true,
-                    Err(rejection) => self.fail(&entry.key, &rejected("Copy", rejection)),
+                    Err(rejection) => self.fail(&entry.key, &rejected(rejection)),
                 }
             }
             if !has_conflicts || !self.failures.is_empty() {
@@ -166,7 +158,7 @@ impl Fork<'_> {
     async fn save(&self, is_done: bool) -> Result<(), S3Error> {
         if is_done {
             let sent = send(self.target, |bucket| HistoryCommand::SetWindow { bucket, window_ms: None }).await?;
-            sent.map_err(|rejection| rejected("SetWindow", rejection))?;
+            sent.map_err(rejected)?;
         }
         let value = |found: &Bucket| {
             let stored = check_not_aborted(found)?;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::meta::record::{DirectoryEntry, Setting};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::{Command, Rejection, TypedCommand};
 use cairn_storage_base::types::BucketId;
 
 use super::{Access, MAX_TRIES};
@@ -13,36 +13,36 @@ use crate::bucket::Bucket;
 use crate::gate::evaluation;
 
 impl Access {
-    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::query`] does. Never
+    /// Sends a command to the bucket's metadata group, handling a stale cached bucket as [`Self::read`] does. Never
     /// returns `Rejection::UnknownBucket` or `Rejection::SettingsChanged`. The operation maps the others to errors.
-    pub async fn command(
+    pub async fn submit<C: TypedCommand>(
         &self,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
+        command: impl Fn(BucketId) -> C,
+    ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
         self.command_for(None, |bucket| Ok(command(bucket.entry.id))).await
     }
 
-    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::command`].
+    /// Sends a command that reads from `source`, another bucket in the same metadata group; see [`Self::submit`].
     /// Returns `Rejection::SourceChanged` if the source's settings have changed since reading it was authorized.
-    pub async fn command_from(
+    pub async fn submit_from<C: TypedCommand>(
         &self,
         source: &Self,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
+        command: impl Fn(BucketId) -> C,
+    ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
         let known = source.found();
         let checked = (known.entry.id, known.epoch.unwrap_or(u64::MAX));
         self.command_for(Some(checked), |bucket| Ok(command(bucket.entry.id))).await
     }
 
     /// Sends a command built from the bucket settings in `found`. If the settings have changed, reauthorizes the
-    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::command`] retries.
-    pub async fn command_as(
+    /// request and returns `Rejection::SettingsChanged`, whereas [`Self::submit`] retries.
+    pub async fn submit_under<C: TypedCommand>(
         &self,
         found: &Bucket,
-        command: impl Fn(BucketId) -> Command,
-    ) -> Result<Result<Outcome, Rejection>, S3Error> {
+        command: impl Fn(BucketId) -> C,
+    ) -> Result<Result<C::Response, Rejection>, S3Error> {
         let entry = &found.entry;
-        let result = self.send_within_quota(found, None, || Ok(command(entry.id))).await?;
+        let result = self.send_within_quota(found, None, || Ok(command(entry.id).encode())).await?;
         match &result {
             Err(Rejection::UnknownBucket) => {
                 self.find_again(found).await?;
@@ -51,19 +51,19 @@ impl Access {
             Err(Rejection::SettingsChanged) => drop(self.reauthorize(found).await?),
             _ => {}
         }
-        Ok(result)
+        Ok(C::decode_applied(result)?)
     }
 
     /// Sends a command that depends on the bucket's settings. Whenever the settings turn out to have changed,
     /// reauthorizes the request and builds the command again.
-    async fn command_for(
+    async fn command_for<C: TypedCommand>(
         &self,
         source: Option<(BucketId, u64)>,
-        command: impl Fn(&Bucket) -> Result<Command, S3Error>,
-    ) -> Result<(Arc<DirectoryEntry>, Result<Outcome, Rejection>), S3Error> {
+        command: impl Fn(&Bucket) -> Result<C, S3Error>,
+    ) -> Result<(Arc<DirectoryEntry>, Result<C::Response, Rejection>), S3Error> {
         for _ in 0..MAX_TRIES {
             let known = self.found();
-            match self.send_within_quota(&known, source, || command(&known)).await? {
+            match self.send_within_quota(&known, source, || command(&known).map(C::encode)).await? {
                 Err(Rejection::UnknownBucket) => self.find_again(&known).await?,
                 Err(Rejection::SettingsChanged) => {
                     let now = self.reauthorize(&known).await?;
@@ -80,7 +80,7 @@ impl Access {
                         return Ok((known.entry.clone(), Err(Rejection::SourceChanged)));
                     }
                 }
-                result => return Ok((known.entry.clone(), result)),
+                result => return Ok((known.entry.clone(), C::decode_applied(result)?)),
             }
         }
         Err(Code::OperationAborted.into())
@@ -111,6 +111,6 @@ impl Access {
         };
         let result = self.command_for(None, command).await?.1;
         self.gateway.forget_bucket(&self.bucket);
-        result.map(drop).map_err(|_| unexpected("SetBucketSetting"))
+        result.map(drop).map_err(unexpected_rejection)
     }
 }

@@ -4,7 +4,7 @@
 use cairn_gateway_policy::key_resource;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
-use cairn_storage_api::meta::Query;
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::VersionRecord;
 
@@ -88,7 +88,7 @@ impl Access {
         if evaluation::is_of_object(&self.caller, &self.found(), action, key) {
             // The decision depends on the object, and `query` evaluates it.
             let (which, wanted) = (version.which()?, Wanted::Nothing);
-            self.query(|bucket| Query::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 }).await?;
+            self.read(|bucket| queries::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 }).await?;
         }
         Ok(())
     }

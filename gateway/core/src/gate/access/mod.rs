@@ -20,7 +20,7 @@ use cairn_gateway_protocol::acl::Asked;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
 use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::meta::{Answer, Query, TypedQuery};
 use cairn_storage_base::types::{BucketId, UserId};
 use http::HeaderValue;
 use parking_lot::Mutex;
@@ -349,12 +349,16 @@ impl Access {
     /// Queries the bucket's metadata group. The cached bucket is only a hint: if the group does not know the bucket's
     /// id, the name is resolved again in the root group and the request is reauthorized. `NoSuchBucket` is returned
     /// only after that.
-    pub async fn query(&self, query: impl Fn(BucketId) -> Query) -> Result<(Arc<DirectoryEntry>, Answer), S3Error> {
+    pub async fn read<Q: TypedQuery>(
+        &self,
+        query: impl Fn(BucketId) -> Q,
+    ) -> Result<(Arc<DirectoryEntry>, Q::Response), S3Error> {
+        let query = move |bucket| query(bucket).encode();
         for _ in 0..MAX_TRIES {
             let known = self.found();
             let Bucket { entry, epoch, .. } = &*known;
             let answer = match self.view() {
-                None => self.gateway.client(self.pass()).query(entry.group, query(entry.id)).await?,
+                None => self.gateway.client(self.pass()).read(entry.group, query(entry.id)).await?,
                 Some(view) => Box::pin(self.query_view(view, entry.group, query(entry.id))).await?,
             };
             match settings(&answer) {
@@ -380,7 +384,7 @@ impl Access {
             {
                 self.authorize_object(&found, key, object)?;
             }
-            return Ok((known.entry.clone(), answer));
+            return Ok((known.entry.clone(), Q::decode(answer)?));
         }
         Err(Code::OperationAborted.into())
     }
@@ -388,7 +392,7 @@ impl Access {
     /// Returns the bucket with its current settings, confirmed by its metadata group.
     pub async fn settings(&self) -> Result<Arc<Bucket>, S3Error> {
         let asked = Instant::now();
-        self.query(|bucket| Query::Bucket { bucket }).await?;
+        self.read(|bucket| Query::Bucket { bucket }).await?;
         let found = self.found();
         found.confirm(asked);
         Ok(found)

@@ -170,7 +170,7 @@ impl Access {
             let mut query = at_point(query)?;
             // The group bounds the keys that it skips for one response, and each response moves the listing on.
             loop {
-                let answer = client.query(group, query.clone()).await?;
+                let answer = client.read(group, query.clone()).await?;
                 if !query.resume(&answer) {
                     return Ok(answer);
                 }
@@ -178,9 +178,9 @@ impl Access {
         };
         // The view exists only if its moment can be read, which a lookup of any key shows.
         let (key, which, wanted) = ("/".to_owned(), VersionSelector::Current, Wanted::Nothing);
-        match client.query(group, at_point(Query::Object { bucket, key, which, wanted, limit: 0 })?).await? {
+        match client.read(group, at_point(Query::Object { bucket, key, which, wanted, limit: 0 })?).await? {
             failed @ Answer::History(_) => Ok(failed),
-            _ => Ok(client.query(group, query).await?),
+            _ => Ok(client.read(group, query).await?),
         }
     }
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, OnceLock};
 
 use cairn_gateway_policy::{Context, key_resource};
 use cairn_gateway_protocol::acl::{Acl, Canned};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected};
+use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_response};
 use cairn_gateway_protocol::operation::Version;
-use cairn_storage_api::meta::history::{Copied, CopyKey, Difference, HistoryCommand, HistoryOutcome, Point};
-use cairn_storage_api::meta::record::{Label, VersionRecord};
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use cairn_storage_api::meta::history::{Copied, CopyKey, Difference, Point};
+use cairn_storage_api::meta::record::{Amount, Label, VersionRecord};
+use cairn_storage_api::meta::{Rejection, Request as _, TypedCommand as _, commands};
 
 use crate::audit::Trail;
 use crate::bucket::Bucket;
@@ -172,9 +172,7 @@ impl<'a> Transfer<'a> {
         for attempt in 0..MAX_TRIES {
             let growths: Vec<_> = results.iter().filter_map(missing_share).collect();
             let Some(&first) = growths.first() else { break };
-            let all = growths
-                .iter()
-                .fold((0_u64, 0_u64), |sum, growth| (sum.0.saturating_add(growth.0), sum.1.saturating_add(growth.1)));
+            let all = growths.iter().fold(Amount::default(), |sum, growth| sum.zip(*growth, u64::saturating_add));
             let widen = |growth| Box::pin(self.target.widen_share(&self.to, growth, attempt == 0));
             if !widen(all).await? && !widen(first).await? {
                 break;
@@ -197,26 +195,22 @@ impl<'a> Transfer<'a> {
         }
         let (source, bucket) = (self.from.entry.id, self.to.entry.id);
         let owner = self.to.new_object_owner_and_acl(self.target.caller().owner, &Default::default()).0;
-        let command = || {
-            let copy = HistoryCommand::Copy { source, at: at.clone(), bucket, owner, keys: keys.to_vec() };
-            Ok(Command::History(Box::new(copy)))
-        };
+        let command = || Ok(commands::Copy { source, at: at.clone(), bucket, owner, keys: keys.to_vec() }.encode());
         // If the group did not know the source, use a value that matches no epoch.
         let judged = self.is_fork().then(|| (source, self.from.epoch.unwrap_or(u64::MAX)));
-        let rejection = match self.target.send_within_quota(&self.to, judged, command).await? {
-            Ok(Outcome::History(outcome)) => match *outcome {
-                HistoryOutcome::Copied(results) if results.len() == keys.len() => return Ok(results),
-                _ => return Err(unexpected("Copy")),
-            },
-            Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => {
-                self.source.settings().await?;
-                self.target.settings().await?;
-                Rejection::SourceChanged
-            }
-            Err(Rejection::QuotaExceeded) => Rejection::QuotaExceeded,
-            Err(Rejection::History(error)) => return Err(super::error(error)),
-            Ok(_) | Err(_) => return Err(unexpected("Copy")),
-        };
+        let rejection =
+            match commands::Copy::decode_applied(self.target.send_within_quota(&self.to, judged, command).await?)? {
+                Ok(results) if results.len() == keys.len() => return Ok(results),
+                Ok(results) => return Err(unexpected_response(&results.len())),
+                Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => {
+                    self.source.settings().await?;
+                    self.target.settings().await?;
+                    Rejection::SourceChanged
+                }
+                Err(Rejection::QuotaExceeded) => Rejection::QuotaExceeded,
+                Err(Rejection::History(error)) => return Err(super::error(error)),
+                Err(rejection) => return Err(unexpected_rejection(rejection)),
+            };
         Ok(vec![Err(rejection); keys.len()])
     }
 }
@@ -226,9 +220,9 @@ fn guarded_labels(record: &VersionRecord) -> impl Iterator<Item = (Label, &'stat
 }
 
 /// Returns the objects and bytes that a key needs, if the group's share of the owner's quota was too small for it.
-fn missing_share(result: &Result<Copied, Rejection>) -> Option<(u64, u64)> {
+fn missing_share(result: &Result<Copied, Rejection>) -> Option<Amount> {
     match result {
-        Err(Rejection::ShareExceeded(objects, bytes)) => Some((*objects, *bytes)),
+        Err(Rejection::ShareExceeded(objects, bytes)) => Some(Amount { objects: *objects, bytes: *bytes }),
         _ => None,
     }
 }

@@ -4,8 +4,9 @@
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_data::{Since, aged};
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::params::has_directive;
 use cairn_gateway_sse::{Annotated, Opened, Sealing};
 use cairn_storage_api::meta::command::{NewBody, NewContent};
 use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord};
@@ -25,13 +26,7 @@ const MAX_INLINE_LEN: u64 = 32 << 10;
 /// # Errors
 /// `InvalidArgument` for a directive that is neither `COPY` nor `EXCLUDE`.
 pub fn are_wanted(headers: &HeaderMap) -> Result<bool, S3Error> {
-    match headers.get(DIRECTIVE).map(|value| value.as_bytes()) {
-        None | Some(b"COPY") => Ok(true),
-        Some(b"EXCLUDE") => Ok(false),
-        Some(other) => Err(S3Error::with(Code::InvalidArgument, "Unknown annotation directive.")
-            .detail("ArgumentName", DIRECTIVE)
-            .detail("ArgumentValue", String::from_utf8_lossy(other))),
-    }
+    Ok(!has_directive(headers, DIRECTIVE, "annotation", "EXCLUDE")?)
 }
 
 /// Authorizes copying annotations from `source` to `target`. Conditions on the source's tags are evaluated on the next

@@ -2,8 +2,8 @@
 
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
-use cairn_gateway_protocol::error::{self, Code};
-use cairn_storage_api::meta::{Outcome, Rejection};
+use cairn_gateway_protocol::error::Code;
+use cairn_storage_api::meta::Rejection;
 
 use super::{ATTEMPTS, Change, insert_version};
 use crate::no_content;
@@ -14,14 +14,13 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let change = Change::admit(&access, &request).await?;
     for _ in 0..ATTEMPTS {
         let object = change.object().await?;
-        match access.command_as(&access.found(), |bucket| change.command(bucket, &object, None)).await? {
-            Ok(Outcome::Version(object)) => {
+        match access.submit_under(&access.found(), |bucket| change.command(bucket, &object, None)).await? {
+            Ok(object) => {
                 let mut response = no_content();
                 insert_version(response.headers_mut(), &access, &object);
                 return Ok(response);
             }
             Err(Rejection::SourceChanged | Rejection::SettingsChanged) => {}
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
             Err(rejection) => return Err(group::rejected(rejection, access.key())),
         }
     }

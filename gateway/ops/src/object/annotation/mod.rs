@@ -14,16 +14,16 @@ use bytes::Bytes;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::checksum::RequestedChecksum;
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::lock::wants_bypass;
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::command::{NewContent, SetAnnotation};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ObjectAnswer, Wanted};
 use cairn_storage_api::meta::record::{
     Attributes, Checksum, ChecksumAlgorithm, ETag, MAX_ANNOTATION_NAME_LEN, VersionRecord,
 };
-use cairn_storage_api::meta::{Answer, Command, Query};
 use cairn_storage_base::types::{BucketId, GroupId};
 use futures::stream::BoxStream;
 use http::{HeaderMap, HeaderName};
@@ -52,14 +52,13 @@ impl Page {
         let which = access.version().which()?;
         let query = |bucket| {
             let (key, prefix, after) = (access.key().to_owned(), prefix.to_owned(), after.to_owned());
-            Query::Annotations { bucket, key, which, prefix, after, limit, with_bytes }
+            queries::Annotations { bucket, key, which, prefix, after, limit, with_bytes }
         };
-        match access.query(query).await? {
-            (entry, Answer::Annotations { record: Some(object), entries, more, .. }) => {
+        match access.read(query).await? {
+            (entry, Ok((object, queries::Page { entries, more }))) => {
                 Ok(Self { group: entry.group, object: *object, entries, more })
             }
-            (_, Answer::Annotations { marker, .. }) => Err(version::missing(access, marker).await),
-            (_, answer) => Err(error::unexpected_response(&answer)),
+            (_, Err(marker)) => Err(version::missing(access, marker).await),
         }
     }
 }
@@ -98,8 +97,8 @@ impl<'a> Change<'a> {
         if holds { Ok(object) } else { Err(Code::PreconditionFailed.into()) }
     }
 
-    fn command(&self, bucket: BucketId, object: &VersionRecord, content: Option<NewContent>) -> Command {
-        Command::SetAnnotation(Box::new(SetAnnotation {
+    fn command(&self, bucket: BucketId, object: &VersionRecord, content: Option<NewContent>) -> SetAnnotation {
+        SetAnnotation {
             bucket,
             key: self.access.key().to_owned(),
             version: object.version,
@@ -107,7 +106,7 @@ impl<'a> Change<'a> {
             name: self.name.clone(),
             content,
             bypass: self.bypass,
-        }))
+        }
     }
 }
 

@@ -5,11 +5,11 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_data::Since;
 use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
-use cairn_gateway_protocol::error::{self, Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_sse::{self as sse, Annotated};
+use cairn_storage_api::meta::Rejection;
 use cairn_storage_api::meta::command::NewContent;
-use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use futures::{StreamExt, future, stream};
 
 use super::{ATTEMPTS, Change, Text, insert_version};
@@ -36,12 +36,13 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let (bytes, len) = (stream::once(future::ok(text.clone())).boxed(), text.len() as u64);
         let since = Since::now();
         let (content, checksum) = Text { bytes, len, algorithm, may_inline: true }.store(&access, &sealing).await?;
-        let command = |bucket, body| match sealing.holds(&access) {
-            true => change.command(bucket, &object, Some(NewContent { body, ..content.clone() })),
-            false => Command::Nothing,
+        let command = |bucket, body| {
+            sealing
+                .holds(&access)
+                .then(|| change.command(bucket, &object, Some(NewContent { body, ..content.clone() })))
         };
         match group::publish(&access, access.entry(), content.body.clone(), since, command).await? {
-            Ok(Outcome::Version(object)) => {
+            Ok(Some(object)) => {
                 let mut document = Document::new("PutObjectAnnotationOutput");
                 document.text("Key", access.key()).text("AnnotationName", &change.name);
                 let mut response = document.reply();
@@ -52,8 +53,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
                 sse::insert_of_annotation(headers, &object);
                 return Ok(response);
             }
-            Ok(Outcome::Done) | Err(Rejection::SourceChanged) => {}
-            Ok(outcome) => return Err(error::unexpected_response(&outcome)),
+            Ok(None) | Err(Rejection::SourceChanged) => {}
             Err(Rejection::LimitExceeded) => return Err(Code::AnnotationLimitExceeded.into()),
             Err(rejection) => return Err(group::rejected(rejection, access.key())),
         }

@@ -46,7 +46,7 @@ impl Bucket {
             bail!("set CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY to the keys of the store at {url}");
         };
         let connection = ConnectOptions { ca: options.s3_ca.clone(), timeout: None };
-        let store = Store::new(url, &connection, credentials, options.s3_region.clone())?;
+        let store = cairn_cli_tools::store::connect(url, &connection, credentials, options.s3_region.clone())?;
         Ok(Self { store: store.with_session_token(variable("CAIRN_BACKUP_SESSION_TOKEN")), bucket, prefix })
     }
 

@@ -27,7 +27,7 @@ pub use self::lock::{DefaultRetention, Lock, LockMode, ObjectLock, Period, Reten
 pub use self::provider::{
     MAX_CLIENT_IDS, MAX_PROVIDER_TEXT_LEN, MAX_PROVIDERS, MAX_THUMBPRINTS, OidcProvider, ProviderChange,
 };
-pub use self::quota::{Quota, Share, ShareChange, Usage, growth};
+pub use self::quota::{Amount, Quota, Share, ShareChange, Usage, growth};
 pub use self::setting::{MAX_SETTING_LEN, Setting};
 use super::query::MAX_TABLE_LEN;
 
@@ -343,6 +343,14 @@ pub struct UserRecord {
     pub created_ms: UnixMillis,
 }
 
+impl UserRecord {
+    /// Returns a user other than root, who is displayed by name and has no creation time.
+    pub fn new(id: UserId, name: &str, access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
+        let (name, access_key, secret_key) = (name.to_owned(), access_key.into(), secret_key.into());
+        Self { id, display_name: name.clone(), name, access_key, secret_key, root: false, created_ms: 0 }
+    }
+}
+
 impl std::fmt::Debug for UserRecord {
     /// Omits the secret key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -410,6 +418,19 @@ pub struct AccessKey {
     pub expires_ms: Option<UnixMillis>,
     /// The text of a policy that narrows what the key may do.
     pub policy: Option<String>,
+}
+
+impl AccessKey {
+    /// Returns an enabled key without a description, an expiry or a policy.
+    pub fn new(
+        user: UserId,
+        access_key: impl Into<String>,
+        secret_key: impl Into<String>,
+        created_ms: UnixMillis,
+    ) -> Self {
+        let (access_key, secret_key, description) = (access_key.into(), secret_key.into(), String::new());
+        Self { access_key, secret_key, user, description, created_ms, disabled: false, expires_ms: None, policy: None }
+    }
 }
 
 impl std::fmt::Debug for AccessKey {
@@ -510,4 +531,17 @@ pub struct RepairEntry {
     pub queued_ms: UnixMillis,
     /// The disks known to have had the chunk. Empty after a report of damage, which puts every copy in doubt.
     pub known: Vec<DiskId>,
+}
+
+impl BucketRecord {
+    /// Returns an open bucket in the default region, without a creation time.
+    pub fn new(id: BucketId, name: impl Into<String>, owner: UserId) -> Self {
+        Self { id, name: name.into(), owner, region: "us-east-1".to_owned(), created_ms: 0, sealed: false }
+    }
+}
+
+impl From<DirectoryEntry> for BucketRecord {
+    fn from(DirectoryEntry { id, name, owner, region, created_ms, .. }: DirectoryEntry) -> Self {
+        Self { id, name, owner, region, created_ms, sealed: false }
+    }
 }

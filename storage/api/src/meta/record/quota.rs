@@ -10,20 +10,64 @@ pub struct Quota {
     pub objects: Option<u64>,
 }
 
-impl Quota {
-    /// Whether the usage `held` stays within the quota if it grows by `growth`, both as (objects, bytes). Zero growth
-    /// always fits.
-    pub fn has_room(&self, held: (u64, u64), growth: (u64, u64)) -> bool {
-        let fits = |quota: Option<u64>, held: u64, growth: u64| {
-            growth == 0 || quota.is_none_or(|quota| held.saturating_add(growth) <= quota)
-        };
-        fits(self.objects, held.0, growth.0) && fits(self.bytes, held.1, growth.1)
+/// A number of objects and of bytes. Stored records and commands hold it as the pair (objects, bytes).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Amount {
+    pub objects: u64,
+    pub bytes: u64,
+}
+
+impl Amount {
+    pub fn object(bytes: u64) -> Self {
+        Self { objects: 1, bytes }
+    }
+
+    pub fn bytes(bytes: u64) -> Self {
+        Self { objects: 0, bytes }
+    }
+
+    /// Combines the objects, and the bytes, of two amounts.
+    pub fn zip(self, other: impl Into<Self>, combine: impl Fn(u64, u64) -> u64) -> Self {
+        let other = other.into();
+        Self { objects: combine(self.objects, other.objects), bytes: combine(self.bytes, other.bytes) }
+    }
+
+    /// Returns what exceeds `other`.
+    pub fn minus(self, other: impl Into<Self>) -> Self {
+        self.zip(other, u64::saturating_sub)
     }
 }
 
-/// Returns the net growth in (objects, bytes) when `comes` replaces `goes`, or zero where it shrinks.
+impl From<(u64, u64)> for Amount {
+    fn from((objects, bytes): (u64, u64)) -> Self {
+        Self { objects, bytes }
+    }
+}
+
+impl From<Amount> for (u64, u64) {
+    fn from(amount: Amount) -> Self {
+        (amount.objects, amount.bytes)
+    }
+}
+
+impl Quota {
+    /// Whether the usage `held` stays within the quota if it grows by `growth`. Zero growth always fits.
+    pub fn allows(&self, held: Amount, growth: Amount) -> bool {
+        let fits = |quota: Option<u64>, held: u64, growth: u64| {
+            growth == 0 || quota.is_none_or(|quota| held.saturating_add(growth) <= quota)
+        };
+        fits(self.objects, held.objects, growth.objects) && fits(self.bytes, held.bytes, growth.bytes)
+    }
+
+    #[deprecated(note = "use `allows`, which takes an `Amount`")]
+    pub fn has_room(&self, held: (u64, u64), growth: (u64, u64)) -> bool {
+        self.allows(held.into(), growth.into())
+    }
+}
+
+/// [`Amount::minus`] for pairs.
 pub fn growth(comes: (u64, u64), goes: (u64, u64)) -> (u64, u64) {
-    (comes.0.saturating_sub(goes.0), comes.1.saturating_sub(goes.1))
+    Amount::from(comes).minus(goes).into()
 }
 
 /// The usage of a bucket. Tracked only if the bucket or its owner has a quota.
@@ -40,10 +84,15 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Whether the bucket stays within its quota if `comes` is added and `goes` is removed, both as (objects, bytes). A
-    /// change that does not grow the bucket is always allowed, even over quota.
-    pub fn has_room(&self, comes: (u64, u64), goes: (u64, u64)) -> bool {
-        self.counts_from.is_some() || self.quota.has_room((self.objects, self.bytes), growth(comes, goes))
+    /// Whether the bucket stays within its quota after a change. One that does not grow it is allowed even over quota.
+    pub fn allows(&self, added: Amount, removed: Amount) -> bool {
+        let held = Amount { objects: self.objects, bytes: self.bytes };
+        self.counts_from.is_some() || self.quota.allows(held, added.minus(removed))
+    }
+
+    #[deprecated(note = "use `allows`, which takes an `Amount`")]
+    pub fn has_room(&self, added: (u64, u64), removed: (u64, u64)) -> bool {
+        self.allows(added.into(), removed.into())
     }
 }
 
@@ -69,13 +118,18 @@ impl Share {
     /// How long `allotted` lasts if it was set before all groups had counted the user's usage, in milliseconds.
     pub const PROVISIONAL_MS: u64 = 2_000;
 
-    /// Whether the buckets may grow by `growth` (objects, bytes) at `now_ms`.
-    pub fn has_room(&self, growth: (u64, u64), now_ms: UnixMillis) -> bool {
+    /// Whether the buckets may grow by `growth` at `now_ms`.
+    pub fn allows(&self, growth: Amount, now_ms: UnixMillis) -> bool {
         // The allotment also lapses if the clock was set back.
         let has_lapsed = |end: UnixMillis| !(1..=Self::PROVISIONAL_MS).contains(&end.saturating_sub(now_ms));
         let (objects, bytes) = if self.lapses_ms.is_some_and(has_lapsed) { (0, 0) } else { self.allotted };
         let part = Quota { objects: self.quota.objects.and(Some(objects)), bytes: self.quota.bytes.and(Some(bytes)) };
-        part.has_room(self.held, growth)
+        part.allows(self.held.into(), growth)
+    }
+
+    #[deprecated(note = "use `allows`, which takes an `Amount`")]
+    pub fn has_room(&self, growth: (u64, u64), now_ms: UnixMillis) -> bool {
+        self.allows(growth.into(), now_ms)
     }
 }
 

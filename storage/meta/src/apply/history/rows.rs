@@ -1,6 +1,7 @@
 //! Saves the state of a key before it changes, and purges a key from history.
 
 use cairn_storage_api::meta::command::Outcome;
+use cairn_storage_api::meta::record::Amount;
 
 use crate::apply::objects::Place;
 use crate::apply::quota::held;
@@ -48,7 +49,7 @@ impl Applier<'_> {
         old: Option<&VersionHead>,
     ) -> Result<u64, MetaError> {
         Ok(match old {
-            Some(old) if self.unsaved(place)?.is_some() => held(old).1,
+            Some(old) if self.unsaved(place)?.is_some() => held(old).bytes,
             _ => 0,
         })
     }
@@ -135,10 +136,10 @@ impl Applier<'_> {
         change: fn(&mut u64, u64),
         head: &VersionHead,
     ) -> Result<(), MetaError> {
-        let (objects, bytes) = held(head);
+        let Amount { objects, bytes } = held(head);
         change(&mut history.objects, objects);
         change(&mut history.bytes, bytes);
-        self.adjust_usage(place, change, (0, bytes))
+        self.adjust_usage(place, change, Amount::bytes(bytes))
     }
 
     /// Applies `HistoryCommand::Purge`. Rows go oldest first, and the last one that a command reaches stays as a row of

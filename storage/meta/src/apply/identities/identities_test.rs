@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::check::check;
-use crate::testing::{Rig, dump};
+use crate::testing::{Rig, dump, user};
 
 #[path = "details_test.rs"]
 mod details;
@@ -146,20 +146,6 @@ impl Drop for Root {
         if !std::thread::panicking() {
             check(&self.rig.store);
         }
-    }
-}
-
-fn user(name: &str) -> UserRecord {
-    let mut id = [0; 16];
-    id[..name.len()].copy_from_slice(name.as_bytes());
-    UserRecord {
-        id: UserId(id),
-        name: name.to_owned(),
-        display_name: name.to_owned(),
-        access_key: format!("AK{name}"),
-        secret_key: "secret".to_owned(),
-        root: false,
-        created_ms: 0,
     }
 }
 

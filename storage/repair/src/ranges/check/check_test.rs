@@ -1,42 +1,39 @@
 //! The task with a real chunk store, and the hints and stripe checks that share its cluster. Garbage collection uses the
 //! wall clock, so these tests run in real time.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use cairn_storage_api::status::Requested;
 use cairn_storage_base::shard::{Trailer, trailer_offset};
-use cairn_storage_base::types::{ChunkId, Form, GroupId, Scheme, ShardTable};
+use cairn_storage_base::types::{ChunkId, DiskId, Form, GroupId, Scheme, ShardTable};
 use cairn_storage_chunk::{Options, Worklist, segment_path};
 use cairn_storage_erasure::stripe;
 use futures::FutureExt;
 
-use super::test_cluster::{Cluster, disk_id, table};
 use super::*;
 use crate::World;
 use crate::collect::collect_step;
-use crate::fake::StoreDirectory;
+use crate::fake::{Disk, Fake, StoreDirectory, disk_id, table};
 use crate::hints::Hints;
 use crate::scrub::has_stripe_mismatch;
 
 struct Rig {
-    cluster: Arc<Cluster>,
+    fake: Arc<Fake>,
     disk: RangeDisk,
     directory: StoreDirectory,
 }
 
 impl Rig {
     fn new() -> Self {
-        Self::open(Cluster::new(), StoreDirectory::new())
+        Self::open(Fake::with_one_row(), StoreDirectory::new())
     }
 
-    fn open(cluster: Arc<Cluster>, directory: StoreDirectory) -> Self {
+    fn open(fake: Arc<Fake>, directory: StoreDirectory) -> Self {
         let options = Options { reserve_bytes: 0, segment_len: 16 << 20, ..Options::default() };
         let store = ChunkStore::open(directory.path(), options).unwrap();
-        let (world, id) = (cluster.clone(), disk_id(1));
-        Self {
-            cluster,
-            disk: RangeDisk { world, id, store, walk: Arc::default(), progress: Arc::default() },
-            directory,
-        }
+        let (world, id) = (fake.clone(), disk_id(1));
+        Self { fake, disk: RangeDisk { world, id, store, walk: Arc::default(), progress: Arc::default() }, directory }
     }
 
     async fn restart(self, meanwhile: impl FnOnce(&std::path::Path)) -> Self {
@@ -45,8 +42,8 @@ impl Rig {
         until(|| Arc::strong_count(&self.disk.store) == 1).await;
         drop(self.disk);
         meanwhile(self.directory.path());
-        *self.cluster.pressure().lock() = Default::default();
-        Self::open(self.cluster, self.directory)
+        *self.fake.pressure().lock() = Default::default();
+        Self::open(self.fake, self.directory)
     }
 
     /// Runs the task for the duration of `test`.
@@ -59,14 +56,14 @@ impl Rig {
 
     /// Stores a piece here and on the disks `others`, without a reference.
     async fn store(&self, id: ChunkId, others: &[u8]) -> ChunkId {
-        self.cluster.state.lock().pieces.extend(others.iter().map(|other| ((disk_id(*other), id), Bytes::new())));
+        others.iter().for_each(|other| self.fake.store(*other, id, Bytes::new()));
         self.disk.store.put(id, vec![Bytes::from(vec![1; 10_000])]).await.unwrap();
         id
     }
 
     /// Stores a piece of a needed chunk here and on the disks `others`.
     async fn put(&self, id: ChunkId, others: &[u8]) -> ChunkId {
-        self.cluster.state.lock().references.insert(id.chunk(), true);
+        self.fake.cluster.referenced.lock().insert(id.hash);
         self.store(id, others).await
     }
 
@@ -79,7 +76,7 @@ impl Rig {
     }
 
     fn is_settled(&self) -> bool {
-        self.disk.progress.check.is_settled(&self.cluster.client().map())
+        self.disk.progress.check.is_settled(&self.fake.client().map())
     }
 
     /// The number of pieces that the current or last full scan since the restart has checked.
@@ -106,10 +103,9 @@ async fn until(condition: impl Fn() -> bool) {
 async fn new_pieces_are_collected_or_checked_for_placement_without_a_scan() {
     let (rig, scheme) = (Rig::new(), Scheme::new(2, 1).unwrap());
     let shard = |number, index| chunk(2, number).piece(Form::Shards(scheme), index).unwrap();
-    Arc::make_mut(&mut rig.cluster.state.lock().map).layout.shards =
-        Some(ShardTable { scheme, table: table(1, &[4, 1, 5], &[]) });
-    rig.cluster.state.lock().down.insert(disk_id(4));
-    rig.cluster.state.lock().pieces.insert((disk_id(5), shard(1, 2)), Bytes::new());
+    rig.fake.change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: table(1, &[4, 1, 5], &[]) }));
+    rig.fake.cluster.down.lock().insert(disk_id(4));
+    rig.fake.store(5, shard(1, 2), Bytes::new());
     rig.with_task(async {
         until(|| rig.is_settled()).await;
         let kept = [rig.put(chunk(1, 1), &[2, 3]).await, rig.put(shard(1, 1), &[]).await];
@@ -133,11 +129,11 @@ async fn a_hinted_piece_stays_listed_until_its_deleted_object_is_collected() {
     let (shared, deleted) = (rig.put(chunk(1, 1), &[2, 3]).await, rig.put(chunk(1, 2), &[2, 3]).await);
     rig.with_task(async {
         until(|| rig.is_settled() && rig.listed(Worklist::New).is_empty()).await;
-        rig.cluster.state.lock().references.insert(deleted, false);
+        rig.fake.cluster.deleted.lock().insert(deleted.hash);
         let hints = vec![(Worklist::Garbage, shared), (Worklist::Garbage, deleted)];
         rig.disk.store.change_work(Vec::new(), hints).await.unwrap();
         until(|| rig.listed(Worklist::Garbage) == [deleted]).await;
-        rig.cluster.state.lock().references.remove(&deleted);
+        rig.fake.cluster.referenced.lock().remove(&deleted.hash);
         until(|| !rig.has(deleted)).await;
         assert!(rig.has(shared));
     })
@@ -156,21 +152,21 @@ async fn a_restart_causes_no_scan_but_pressure_a_request_and_a_new_layout_do() {
         until(|| rig.is_settled() && rig.listed(Worklist::New).is_empty()).await;
         assert_eq!(rig.scanned(), 0);
         // Its hint is lost.
-        rig.cluster.state.lock().references.remove(&chunk(1, 7));
-        rig.cluster.state.lock().pressure.active = true;
-        rig.cluster.pressure().lock().active = true;
+        rig.fake.cluster.referenced.lock().remove(&chunk(1, 7).hash);
+        rig.fake.cluster.pressure.lock().active = true;
+        rig.fake.pressure().lock().active = true;
         until(|| !rig.has(chunk(1, 7))).await;
     })
     .await;
 
     rig = rig.restart(|_| ()).await;
     rig.with_task(async {
-        until(|| rig.is_settled() && rig.cluster.pressure().lock().active).await;
+        until(|| rig.is_settled() && rig.fake.pressure().lock().active).await;
         assert_eq!(rig.scanned(), 0, "the pressure is not new");
         rig.disk.walk.request();
         until(|| rig.disk.walk.status(0).requested == Requested::Done).await;
         assert_eq!((rig.scanned(), rig.listed(Worklist::Placement).len()), (299, 0));
-        rig.cluster.change_map(|map| (map.layout.epoch, map.layout.copies) = (map.epoch, Some(table(2, &[2, 3], &[]))));
+        rig.fake.change_map(|map| (map.layout.epoch, map.layout.copies) = (map.epoch, Some(table(2, &[2, 3], &[]))));
         assert!(!rig.is_settled());
         until(|| rig.is_settled()).await;
         assert_eq!(rig.listed(Worklist::Placement).len(), 299);
@@ -182,11 +178,11 @@ async fn a_restart_causes_no_scan_but_pressure_a_request_and_a_new_layout_do() {
 async fn a_silent_group_delays_the_end_of_a_scan_but_not_the_other_groups() {
     let rig = Rig::new();
     let (silent, other) = (rig.store(chunk(1, 1), &[]).await, rig.store(chunk(2, 1), &[]).await);
-    rig.cluster.state.lock().silent_groups.insert(GroupId(1));
+    rig.fake.cluster.silent_groups.lock().insert(GroupId(1));
     rig.with_task(async {
         until(|| !rig.has(other)).await;
         assert!(rig.has(silent) && !rig.is_settled());
-        rig.cluster.state.lock().silent_groups.clear();
+        rig.fake.cluster.silent_groups.lock().clear();
         until(|| rig.is_settled() && !rig.has(silent)).await;
         assert_eq!(rig.scanned(), 2);
     })
@@ -198,13 +194,13 @@ async fn a_write_under_the_previous_map_is_checked_on_the_new_slot_once_that_is_
     let rig = Rig::new();
     rig.with_task(async {
         until(|| rig.is_settled()).await;
-        rig.cluster.change_map(|map| map.layout.copies = Some(table(2, &[1, 2, 4], &[4])));
+        rig.fake.change_map(|map| map.layout.copies = Some(table(2, &[1, 2, 4], &[4])));
         let (stale, marker) = (rig.put(chunk(1, 1), &[2, 3]).await, chunk(1, 2));
         // Garbage collection goes on meanwhile.
         rig.disk.store.change_work(Vec::new(), vec![(Worklist::Garbage, rig.store(marker, &[]).await)]).await.unwrap();
         until(|| !rig.has(marker)).await;
         assert!(!rig.is_settled() && rig.listed(Worklist::Placement).is_empty());
-        rig.cluster.change_map(|map| map.layout.copies = Some(table(2, &[1, 2, 4], &[])));
+        rig.fake.change_map(|map| map.layout.copies = Some(table(2, &[1, 2, 4], &[])));
         let steady_writes = async {
             for number in 0..u16::MAX {
                 rig.put(chunk(2, number), &[2, 4]).await;
@@ -223,7 +219,7 @@ async fn a_write_under_the_previous_map_is_checked_on_the_new_slot_once_that_is_
 async fn a_segment_truncated_while_stopped_is_queued_and_reported_until_it_is_repaired() {
     let mut rig = Rig::new();
     rig.put(chunk(1, 1), &[2, 3]).await;
-    let lost = rig.put(chunk(2, 1), &[2, 3]).await;
+    let lost = rig.put(chunk(2, 2), &[2, 3]).await;
     rig.with_task(until(|| rig.is_settled() && rig.listed(Worklist::New).is_empty())).await;
     let truncate = |path: &std::path::Path| {
         let file = std::fs::File::options().write(true).open(segment_path(path, 1)).unwrap();
@@ -232,7 +228,7 @@ async fn a_segment_truncated_while_stopped_is_queued_and_reported_until_it_is_re
     rig = rig.restart(truncate).await;
     rig.with_task(async {
         until(|| rig.is_settled()).await;
-        assert_eq!(rig.cluster.state.lock().queued, [lost].into());
+        assert_eq!(rig.fake.cluster.damaged.lock().iter().collect::<HashSet<_>>(), [&lost.hash].into());
         assert_eq!(rig.disk.store.lost_segments().list(9), [1]);
         rig.put(lost, &[]).await;
         until(|| rig.disk.store.lost_segments().list(9).is_empty()).await;
@@ -243,42 +239,46 @@ async fn a_segment_truncated_while_stopped_is_queued_and_reported_until_it_is_re
 
 #[tokio::test(start_paused = true)]
 async fn hints_go_out_before_and_after_a_collection_and_wait_for_a_disk_that_is_down() {
-    let (cluster, hints, scheme, id) = (Cluster::new(), Hints::default(), Scheme::new(2, 1).unwrap(), chunk(1, 1));
+    let (fake, hints, scheme, id) = (Fake::with_one_row(), Hints::default(), Scheme::new(2, 1).unwrap(), chunk(1, 1));
     let shard = |index| id.piece(Form::Shards(scheme), index).unwrap();
-    cluster.change_map(|map| map.layout.retiring.push(ShardTable { scheme, table: table(1, &[3, 4, 5], &[]) }));
-    cluster.state.lock().references.extend([(id, false), (chunk(1, 2), true)]);
-    cluster.state.lock().down.insert(disk_id(3));
-    collect_step(&*cluster, &hints, GroupId(1), 0).await.unwrap().unwrap();
-    cluster.state.lock().down.clear();
-    assert!(tokio::time::timeout(Duration::from_secs(9), hints.retry(&*cluster)).await.is_err());
+    fake.change_map(|map| map.layout.retiring.push(ShardTable { scheme, table: table(1, &[3, 4, 5], &[]) }));
+    fake.cluster.referenced.lock().extend([id.hash, chunk(1, 2).hash]);
+    fake.cluster.deleted.lock().insert(id.hash);
+    fake.cluster.down.lock().insert(disk_id(3));
+    collect_step(&*fake, &hints, GroupId(1), 0).await.unwrap().unwrap();
+    fake.cluster.down.lock().clear();
+    assert!(tokio::time::timeout(Duration::from_secs(9), hints.retry(&*fake)).await.is_err());
     let up = [(1, id), (2, id), (4, shard(1)), (5, shard(2))];
     let mut expected: Vec<_> =
         up.iter().flat_map(|(disk, id)| [true, false].map(|at| (disk_id(*disk), *id, at))).collect();
     expected.extend([(disk_id(3), id, false), (disk_id(3), shard(0), false)]);
     expected.sort();
-    let mut delivered = cluster.state.lock().hints.clone();
+    let hints_of = |(id, disk): (&DiskId, &Arc<Disk>)| {
+        Vec::from_iter(disk.hints.lock().iter().map(|(piece, at)| (*id, *piece, *at)))
+    };
+    let mut delivered: Vec<_> = fake.cluster.disks.iter().flat_map(hints_of).collect();
     delivered.sort();
     assert_eq!(delivered, expected);
 }
 
 #[tokio::test]
 async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
-    let (cluster, scheme, data) = (Cluster::new(), Scheme::new(2, 1).unwrap(), Bytes::from(vec![3; 9_000]));
+    let (fake, scheme, data) = (Fake::with_one_row(), Scheme::new(2, 1).unwrap(), Bytes::from(vec![3; 9_000]));
     let id = ChunkId::of(GroupId(1), &data);
-    cluster.change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: table(1, &[1, 2, 3], &[]) }));
-    let is_mismatch = || has_stripe_mismatch(&*cluster, disk_id(3), id, scheme);
+    fake.change_map(|map| map.layout.shards = Some(ShardTable { scheme, table: table(1, &[1, 2, 3], &[]) }));
+    let is_mismatch = || has_stripe_mismatch(&*fake, disk_id(3), id, scheme);
     assert!(!is_mismatch().await, "missing shards are no mismatch");
     for ((shard, parts), disk) in scheme.shards().zip(stripe::encode(id, scheme, &[data]).unwrap()).zip(1..) {
-        cluster.state.lock().pieces.insert((disk_id(disk), id.with_shard(shard)), parts.concat().into());
+        fake.store(disk, id.with_shard(shard), parts.concat());
     }
     assert!(!is_mismatch().await);
 
-    let key = (disk_id(3), id.piece(Form::Shards(scheme), 2).unwrap());
-    let good = cluster.state.lock().pieces[&key].clone();
+    let parity = id.piece(Form::Shards(scheme), 2).unwrap();
+    let good = fake.disk(disk_id(3)).chunks.lock()[&parity].clone();
     let len = trailer_offset(good.len() as u32) as usize;
     let payload = Bytes::from(vec![9; len]);
-    let trailer = Trailer::decode(scheme, &good[len..]).unwrap().encode(&key.1, std::slice::from_ref(&payload));
-    cluster.state.lock().pieces.insert(key, [payload, trailer].concat().into());
+    let trailer = Trailer::decode(scheme, &good[len..]).unwrap().encode(&parity, std::slice::from_ref(&payload));
+    fake.store(3, parity, [payload, trailer].concat());
     assert!(is_mismatch().await);
-    assert_eq!(cluster.state.lock().queued, [id].into());
+    assert_eq!(fake.cluster.damaged.lock().iter().collect::<HashSet<_>>(), [&id.hash].into());
 }

@@ -51,14 +51,15 @@ pub fn place(map: &ClusterMap, disk: DiskId, id: ChunkId, len: u32) -> Place {
 mod tests {
     use cairn_storage_base::types::{DiskState, GroupId, Scheme, ShardTable};
 
-    use super::super::test_cluster::{disk_id, map, table};
     use super::*;
+    use crate::World;
+    use crate::fake::{Fake, disk_id, table};
 
     #[test]
     fn a_piece_is_compared_with_the_following_usable_and_filled_slots() {
         let (scheme, chunk) = (Scheme::new(3, 2).unwrap(), ChunkId::of(GroupId(1), b"x"));
         let shard = |index| chunk.piece(Form::Shards(scheme), index).unwrap();
-        let mut map = map();
+        let mut map = ClusterMap::clone(&Fake::with_one_row().client().map());
         map.layout.shards = Some(ShardTable { scheme, table: table(1, &[1, 2, 3, 4, 5], &[5]) });
         map.disks[0].state = DiskState::Out;
         let others = vec![(disk_id(4), shard(3)), (disk_id(2), shard(1))];

@@ -12,8 +12,6 @@ mod decide;
 mod full;
 mod lists;
 mod step;
-#[cfg(test)]
-mod test_cluster;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 
 use std::ops::RangeInclusive;
 
-use cairn_storage_api::client::{Client, ServiceError};
-use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{ChunkId, ClusterMap, GroupId};
 use cairn_storage_erasure::locate::{Search, locate};
 
@@ -50,10 +50,8 @@ impl<'a> Audit<'a> {
         let Some((_, first)) = self.spans.last() else { return Ok(None) };
         let group = self.group;
         let failed = |error| FillError::Group(group, error);
-        let query = Query::References { after: self.after.max(predecessor(*first.start())), limit: PAGE };
-        let Answer::References(hashes) = self.client.query(group, query).await.map_err(failed)? else {
-            return Err(failed(ServiceError::Refused("unexpected response to a query of references".to_owned())));
-        };
+        let query = queries::References { after: self.after.max(predecessor(*first.start())), limit: PAGE };
+        let hashes = self.client.read(group, query).await.map_err(failed)?;
         let Some(last) = hashes.last().copied() else { return Ok(None) };
         let mut wanted = Vec::new();
         for hash in hashes {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, RepairService, ServiceError};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::PieceInfo;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId};
@@ -201,11 +201,11 @@ impl Puller<'_> {
             match self
                 .world
                 .client()
-                .query(group, Query::Referenced { hashes: hashes.clone() })
+                .read(group, queries::Referenced { hashes: hashes.clone() })
                 .await
                 .map_err(failed)?
             {
-                Answer::Referenced(referenced) if referenced.len() == hashes.len() => {
+                referenced if referenced.len() == hashes.len() => {
                     let unreferenced = hashes.into_iter().zip(referenced).filter(|(_, is_referenced)| !is_referenced);
                     garbage.extend(unreferenced.map(|(hash, _)| ChunkId { group, hash }));
                 }
@@ -230,7 +230,7 @@ impl Puller<'_> {
                 hashes.into_iter().zip(needed).filter_map(|(hash, is_needed)| is_needed.then_some(hash)).collect();
             if !hashes.is_empty() {
                 tracing::warn!(disk = %self.disk, %group, chunks = hashes.len(), "queueing unreadable chunks for repair");
-                let queued = client.command(group, Command::QueueRepair { hashes, known: Vec::new() }).await;
+                let queued = client.submit(group, Command::QueueRepair { hashes, known: Vec::new() }).await;
                 queued.map_err(failed)?.map_err(|rejection| failed(ServiceError::Refused(rejection.to_string())))?;
             }
         }

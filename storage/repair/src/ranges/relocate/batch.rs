@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use cairn_storage_api::client::{DiskError, MAX_PIECES, RepairService};
-use cairn_storage_api::meta::{Answer, Command, Query};
+use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{PieceInfo, Release};
 use cairn_storage_base::shard::{Trailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, Table};
@@ -142,8 +142,8 @@ impl Batch<'_> {
                 continue;
             }
             let hashes = positions.iter().map(|at| pieces[*at].id.hash).collect();
-            let response = self.disk.world.client().query(group, Query::Referenced { hashes }).await;
-            let Ok(Answer::Referenced(flags)) = response else {
+            let response = self.disk.world.client().read(group, queries::Referenced { hashes }).await;
+            let Ok(flags) = response else {
                 tracing::debug!(disk = %self.disk.id, %group, "failed to query references; will retry");
                 continue;
             };
@@ -317,7 +317,7 @@ impl Batch<'_> {
     /// Adds `chunk` to its group's repair queue. If the command is lost, the next pass repeats it.
     async fn queue_repair(&self, chunk: ChunkId) {
         let command = Command::QueueRepair { hashes: vec![chunk.hash], known: Vec::new() };
-        if let Err(error) = self.disk.world.client().command(chunk.group, command).await {
+        if let Err(error) = self.disk.world.client().submit(chunk.group, command).await {
             tracing::debug!(%chunk, %error, "failed to queue a chunk for repair");
         }
     }

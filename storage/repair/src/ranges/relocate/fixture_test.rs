@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{
-    Client, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
+    Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
 };
-use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query, Rejection};
+use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::{Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeId, Pressure,
@@ -23,6 +23,15 @@ use crate::fake::StoreDirectory;
 use crate::{Pace, RangeProgress, World};
 
 type Reply<'a, T> = BoxFuture<'a, Result<T, DiskError>>;
+
+/// Implements disk operations that the code under test must not call.
+macro_rules! unused {
+    ($($name:ident($($argument:ty),*) -> $result:ty;)*) => {$(
+        fn $name(&self, $(_: $argument),*) -> Reply<'_, $result> {
+            panic!("unexpected call of {}", stringify!($name))
+        }
+    )*};
+}
 
 pub fn disk_id(number: usize) -> DiskId {
     DiskId([number as u8; 16])
@@ -137,7 +146,7 @@ impl World for Fixture {
 }
 
 impl MetaService for Cluster {
-    fn command(&self, _: GroupId, sent: Envelope) -> BoxFuture<'_, Result<Result<Outcome, Rejection>, ServiceError>> {
+    fn command(&self, _: GroupId, sent: Envelope) -> BoxFuture<'_, CommandResult> {
         let Command::QueueRepair { hashes, .. } = sent.command else { unreachable!() };
         self.queued.lock().extend(hashes);
         ready(Ok(Ok(Outcome::Done))).boxed()
@@ -194,43 +203,23 @@ impl RepairService for Disk {
         Ok(self)
     }
 
-    fn list(&self, _: Option<ChunkId>, _: u32) -> Reply<'_, Vec<Listed>> {
-        unreachable!()
-    }
-
-    fn stat(&self, _: Vec<ChunkId>) -> Reply<'_, Vec<Option<Stat>>> {
-        unreachable!()
-    }
-
-    fn scrub(&self, _: bool) -> Reply<'_, ScrubStatus> {
-        unreachable!()
-    }
-
-    fn walk(&self, _: bool) -> Reply<'_, WalkStatus> {
-        unreachable!()
-    }
-
     fn verify(&self, id: ChunkId) -> Reply<'_, ()> {
         self.store.inspect(id).boxed()
     }
 
-    fn hold(&self, _: ChunkId, _: Epoch) -> Reply<'_, ()> {
-        unreachable!()
+    unused! {
+        list(Option<ChunkId>, u32) -> Vec<Listed>;
+        stat(Vec<ChunkId>) -> Vec<Option<Stat>>;
+        scrub(bool) -> ScrubStatus;
+        walk(bool) -> WalkStatus;
+        hold(ChunkId, Epoch) -> ();
     }
 }
 
 impl RangeService for Disk {
-    fn list_spans(&self, _: Vec<RangeInclusive<ChunkId>>, _: u32) -> Reply<'_, Vec<PieceInfo>> {
-        unreachable!()
-    }
-
     fn lookup(&self, ids: Vec<ChunkId>) -> Reply<'_, Vec<Option<PieceInfo>>> {
         let describe = |id| Some(self.progress.fence.describe(id, self.store.stat(&id).unwrap()?));
         ready(Ok(ids.into_iter().map(describe).collect())).boxed()
-    }
-
-    fn fetch(&self, _: Vec<(ChunkId, u32)>) -> Reply<'_, Vec<Option<Bytes>>> {
-        unreachable!()
     }
 
     fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> Reply<'_, Vec<bool>> {
@@ -251,11 +240,10 @@ impl RangeService for Disk {
         self.store.delete_untouched(pieces.into_iter().map(deletion).collect()).boxed()
     }
 
-    fn hint_garbage(&self, _: Vec<ChunkId>) -> Reply<'_, ()> {
-        unreachable!()
-    }
-
-    fn range_report(&self) -> Reply<'_, RangeReport> {
-        unreachable!()
+    unused! {
+        list_spans(Vec<RangeInclusive<ChunkId>>, u32) -> Vec<PieceInfo>;
+        fetch(Vec<(ChunkId, u32)>) -> Vec<Option<Bytes>>;
+        hint_garbage(Vec<ChunkId>) -> ();
+        range_report() -> RangeReport;
     }
 }

@@ -1,0 +1,61 @@
+//! Backup sessions, and the state of backups and replication.
+
+use cairn_storage_base::types::StorageRule;
+
+use crate::status::ReplicationQueue;
+
+bodies! {
+    pub struct Backups {
+        pub running: bool,
+        pub last_completed: Option<Completed>,
+    }
+
+    pub struct Completed {
+        pub name: String,
+        pub time: String,
+    }
+
+    #[serde(deny_unknown_fields)]
+    pub struct NewSession {
+        /// An X25519 public key in base64.
+        pub public_key: String,
+    }
+
+    pub struct Session {
+        pub id: String,
+        pub cluster: String,
+        pub level: u32,
+        #[cfg_attr(test, schemars(with = "crate::openapi_test::StorageRule"))]
+        pub storage_rule: StorageRule,
+        pub time_ms: u64,
+        pub groups: Vec<Export>,
+        pub lease_ms: u64,
+        pub keys: SealedKey,
+    }
+
+    pub struct Export {
+        pub group: u32,
+        /// Identifies the replica that serves the group's frames.
+        pub source: String,
+    }
+
+    /// The cluster's portable key, sealed to the caller's key. Both fields are in base64.
+    pub struct SealedKey {
+        pub public_key: String,
+        pub sealed: String,
+    }
+
+    pub struct Replication {
+        pub targets: Vec<Target>,
+        pub buckets: Vec<ReplicationQueue>,
+        /// False if a group did not respond, whose buckets are then missing.
+        pub complete: bool,
+    }
+
+    pub struct Target {
+        pub name: String,
+        pub endpoint: String,
+        /// The buckets that may use the target: names, or prefixes that end with `*`.
+        pub buckets: Vec<String>,
+    }
+}

@@ -1,0 +1,131 @@
+//! A request to one of the [`routes`](crate::routes), with the type of its response.
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A request whose response is an `R`. Nothing in it is percent-encoded yet.
+pub struct Call<R> {
+    pub request: Request,
+    response: PhantomData<fn() -> R>,
+}
+
+/// The parts of a [`Call`] that are sent. The body may hold a secret.
+#[derive(Clone)]
+pub struct Request {
+    pub route: &'static Route,
+    /// The path below `/_cairn/`.
+    pub segments: Vec<String>,
+    pub query: BTreeMap<&'static str, String>,
+    pub body: Vec<u8>,
+}
+
+/// A row of the table of routes.
+#[derive(Debug)]
+pub struct Route {
+    pub method: &'static str,
+    /// The path below `/_cairn/`, with its parameters in braces.
+    pub path: &'static str,
+    /// The names of the query parameters.
+    pub query: &'static [&'static str],
+    /// The `admin:` action that allows the request. Empty for an admin route that only root may use, and for the routes
+    /// that are authorized against a bucket.
+    pub action: &'static str,
+}
+
+impl Request {
+    pub(crate) fn new(route: &'static Route, parameters: &[&str], body: Vec<u8>) -> Self {
+        let mut parameters = parameters.iter().copied();
+        let fill = |segment: &'static str| if segment.starts_with('{') { parameters.next() } else { Some(segment) };
+        let segments = route.path.split('/').filter_map(fill).map(str::to_owned).collect();
+        Self { route, segments, query: BTreeMap::new(), body }
+    }
+}
+
+impl<R> From<Request> for Call<R> {
+    fn from(request: Request) -> Self {
+        Self { request, response: PhantomData }
+    }
+}
+
+impl<R> Call<R> {
+    /// Sets a query parameter.
+    pub fn with(self, name: &'static str, value: impl ToString) -> Self {
+        self.with_some(name, Some(value))
+    }
+
+    /// Sets a query parameter if there is a value.
+    pub fn with_some(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+        debug_assert!(self.request.route.query.contains(&name), "{name} is not a parameter of this route");
+        self.request.query.extend(value.map(|value| (name, value.to_string())));
+        self
+    }
+
+    /// Sets a query parameter that has no value, if `is_set`.
+    pub fn flag(self, name: &'static str, is_set: bool) -> Self {
+        self.with_some(name, is_set.then_some(""))
+    }
+}
+
+/// Decodes a response body. An empty one is `()`.
+///
+/// # Errors
+/// The body is not JSON, or a field is missing or has another type.
+pub fn decode<R: DeserializeOwned>(body: &[u8]) -> serde_json::Result<R> {
+    serde_json::from_slice(if body.is_empty() { b"null" } else { body })
+}
+
+/// Encodes a body, with its fields sorted by name. The types of this crate have only strings as keys, so this cannot
+/// fail for them.
+pub fn encode(body: &impl Serialize) -> String {
+    serde_json::to_value(body).unwrap_or_default().to_string()
+}
+
+/// A body that is sent as it is: a policy document, a chunk, a frame of metadata or a step of a restore.
+pub struct Raw(pub Vec<u8>);
+
+/// The body of a request.
+pub trait Payload {
+    fn to_bytes(&self) -> Vec<u8>;
+}
+
+impl<T: Serialize> Payload for T {
+    fn to_bytes(&self) -> Vec<u8> {
+        encode(self).into_bytes()
+    }
+}
+
+impl Payload for Raw {
+    fn to_bytes(&self) -> Vec<u8> {
+        self.0.clone()
+    }
+}
+
+bodies! {
+    /// A response without fields.
+    pub struct Empty {}
+
+    /// The body of every error response.
+    pub struct Error {
+        /// An S3 error code.
+        pub code: String,
+        pub message: String,
+        #[serde(default)]
+        pub request_id: String,
+        /// Further facts, such as the `Region` that signatures must name.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub details: BTreeMap<String, String>,
+    }
+}
+
+#[test]
+fn a_status_without_its_groups_is_an_error() {
+    let status = |rest| {
+        decode::<crate::status::Status>(format!(r#"{{"health":"healthy","nodes":[],"disks":[]{rest}}}"#).as_bytes())
+    };
+    assert!(
+        status(r#","groups":[{"group":1}]"#).is_ok() && status(r#","groups":[{}]"#).is_err() && status("").is_err()
+    );
+}

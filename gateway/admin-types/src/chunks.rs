@@ -1,0 +1,218 @@
+//! The placement of an object's chunks, and the results of fsck, garbage collection and the scrub.
+
+keywords! {
+    /// The state of a copy or shard on one disk. A disk keeps a bad piece until it is replaced.
+    PieceState {
+        /// It exists and, if it was verified, is intact.
+        Whole = "whole",
+        Missing = "missing",
+        /// It fails its checksum. The disk still serves its good blocks.
+        Corrupt = "corrupt",
+        /// Reading it gave an I/O error.
+        Unreadable = "unreadable",
+        /// The disk does not respond.
+        Unreachable = "unreachable",
+    }
+}
+
+keywords! {
+    FindingKind {
+        Lost = "lost",
+        Unreachable = "unreachable",
+        Unreadable = "unreadable",
+        Corrupt = "corrupt",
+        Missing = "missing",
+        UnknownGroup = "of an unknown group",
+        DamagedMetadata = "damaged metadata",
+        UncheckedMetadata = "unchecked metadata",
+        /// Added by `cairn fsck`.
+        DiskDown = "a disk that is down",
+        /// Added by `cairn fsck`.
+        Unchecked = "unchecked",
+    }
+}
+
+keywords! {
+    /// The state of the last requested scan.
+    Run { Never = "never", Waiting = "waiting", Running = "running", Done = "done", Failed = "failed" }
+}
+
+bodies! {
+    /// The current version of an object, and a page of its chunks.
+    pub struct Placement {
+        pub bucket: String,
+        pub key: String,
+        pub group: u32,
+        pub etag: String,
+        pub size: u64,
+        pub modified: String,
+        /// Whether the bytes are stored with the metadata.
+        pub inline: bool,
+        pub chunks: Vec<Chunk>,
+        /// The offset of the next page.
+        pub next: Option<u64>,
+        pub nodes: Vec<NodeLoss>,
+    }
+
+    #[derive(Default)]
+    pub struct Chunk {
+        pub offset: u64,
+        pub length: u64,
+        /// After compression or encryption, and before redundancy.
+        pub stored_length: Option<u64>,
+        #[serde(default)]
+        pub compressed: bool,
+        pub hash: String,
+        /// `copies`, or a scheme such as `4+2`.
+        pub form: Option<String>,
+        /// How many more pieces may be lost; null if the chunk is unreadable.
+        pub spare: Option<u64>,
+        /// Includes shards.
+        pub copies: Vec<Piece>,
+    }
+
+    pub struct Piece {
+        pub disk: String,
+        pub node: Option<u64>,
+        /// Whether the cluster map assigns the piece to this disk.
+        pub home: bool,
+        pub state: PieceState,
+        pub form: Option<String>,
+        /// The index of a shard.
+        pub shard: Option<u64>,
+    }
+
+    /// The effect of losing a node on the chunks of the page.
+    pub struct NodeLoss {
+        pub node: u64,
+        pub lost: u64,
+        /// The chunks that would be left without redundancy.
+        pub last_copy: u64,
+        /// Those of the object's Raft group and the root group that would lose their majority.
+        pub groups: Vec<u32>,
+    }
+
+    /// A page of a check. Each kind of check has only the counts that it measures.
+    #[derive(Default)]
+    pub struct Check {
+        pub findings: Vec<Finding>,
+        /// The `after` of the next page.
+        pub next: Option<String>,
+        /// The progress, from 0 to 1.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub position: Option<f64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub checked: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub unreachable_copies: Option<u64>,
+        /// Garbage is no finding: it is collected within the grace time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub garbage_chunks: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub garbage_bytes: Option<u64>,
+        /// The pieces that have yet to be moved or converted.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub misplaced: Option<u64>,
+        /// The small objects whose bodies are in damaged metadata.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub damaged: Option<Vec<String>>,
+    }
+
+    pub struct Finding {
+        pub problem: FindingKind,
+        /// The chunk's id or, for metadata, what is wrong.
+        pub chunk: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub form: Option<String>,
+        pub disks: Vec<String>,
+    }
+
+    #[derive(Default)]
+    pub struct Affected {
+        pub checked: u64,
+        /// Each is `s3://BUCKET/KEY`, possibly with `?versionId=ID`, `?uploadId=ID&partNumber=N` or `?history`.
+        pub objects: Vec<String>,
+        pub next: Option<SearchCursor>,
+        /// Whether the chunks have more references than one request examines, so that the client should send fewer.
+        pub more: bool,
+    }
+
+    /// The query parameters of the next page.
+    pub struct SearchCursor {
+        pub bucket: String,
+        pub after: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub version: Option<String>,
+    }
+
+    pub struct Garbage {
+        /// Whether a nearly full disk has shortened the grace time.
+        pub pressure: bool,
+        /// The time within which deleted data is freed: the sum of the next two, and the time between scans.
+        pub grace_ms: u64,
+        pub manifest_grace_ms: u64,
+        pub chunk_grace_ms: u64,
+        pub groups: Vec<GroupGarbage>,
+        pub disks: Vec<DiskGarbage>,
+    }
+
+    pub struct GroupGarbage {
+        pub group: u32,
+        /// The chunk lists of deleted objects; null if the group did not respond.
+        pub garbage_manifests: Option<u64>,
+    }
+
+    /// The fields after `reached` are null if the disk was not reached.
+    pub struct DiskGarbage {
+        pub disk: String,
+        pub node: u64,
+        pub reached: bool,
+        pub run: Option<Run>,
+        pub finished: Option<String>,
+        pub checked: Option<u64>,
+        pub chunks: Option<u64>,
+        /// The bytes that are marked as garbage.
+        pub condemned_bytes: Option<u64>,
+        pub freed_bytes: Option<u64>,
+    }
+
+    pub struct Collected {
+        /// The references to deleted data that were removed.
+        pub taken: u64,
+        /// Whether to repeat the request.
+        pub more: bool,
+        /// False if a group did not respond.
+        pub complete: bool,
+    }
+
+    pub struct Scrubs {
+        pub disks: Vec<Scrub>,
+    }
+
+    /// The fields after `reached` are null if the disk was not reached.
+    pub struct Scrub {
+        pub disk: String,
+        pub node: u64,
+        pub reached: bool,
+        pub running: Option<bool>,
+        pub started: Option<String>,
+        pub finished: Option<String>,
+        pub checked: Option<u64>,
+        pub corrupt: Option<u64>,
+        pub chunks: Option<u64>,
+    }
+}
+
+impl Chunk {
+    /// The erasure coding scheme, unless the chunk is stored as copies.
+    pub fn scheme(&self) -> Option<&str> {
+        self.form.as_deref().filter(|form| *form != "copies")
+    }
+}
+
+impl Finding {
+    /// A finding about one disk.
+    pub fn on_disk(problem: FindingKind, chunk: impl ToString, disk: impl ToString) -> Self {
+        Self { problem, chunk: chunk.to_string(), form: None, disks: vec![disk.to_string()] }
+    }
+}

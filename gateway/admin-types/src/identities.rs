@@ -1,0 +1,200 @@
+//! Users, access keys, groups, policies and grants. A change takes effect at every gateway within a second.
+
+use std::collections::BTreeMap;
+
+keywords! {
+    /// `write` also allows reading and deleting.
+    Right { Read = "read", Write = "write" }
+}
+
+/// A secret key, which debug output omits.
+#[derive(Clone, PartialEq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Secret")
+    }
+}
+
+bodies! {
+    #[serde(deny_unknown_fields)]
+    pub struct NewUser {
+        pub name: String,
+        pub display_name: Option<String>,
+    }
+
+    /// The secret is shown only here.
+    pub struct CreatedUser {
+        pub user_id: String,
+        pub name: String,
+        pub display_name: String,
+        #[serde(flatten)]
+        pub keys: KeyPair,
+    }
+
+    pub struct KeyPair {
+        pub access_key: String,
+        pub secret_key: Secret,
+    }
+
+    pub struct Users {
+        pub users: Vec<User>,
+    }
+
+    pub struct User {
+        pub user_id: String,
+        pub name: String,
+        pub display_name: String,
+        /// The key that the user was created with, or a placeholder that contains spaces.
+        pub access_key: String,
+        pub root: bool,
+        pub created: String,
+    }
+
+    /// The fields that users and groups share.
+    pub struct Permissions {
+        pub path: String,
+        pub disabled: bool,
+        /// The names of the attached policies.
+        pub policies: Vec<String>,
+        /// The text of each inline policy, by name.
+        pub inline: BTreeMap<String, String>,
+    }
+
+    pub struct UserDetails {
+        #[serde(flatten)]
+        pub user: User,
+        #[serde(flatten)]
+        pub permissions: Permissions,
+        pub groups: Vec<String>,
+        /// The additional keys.
+        pub keys: Vec<Key>,
+    }
+
+    #[serde(deny_unknown_fields)]
+    pub struct Renaming {
+        pub name: Option<String>,
+        pub path: Option<String>,
+    }
+
+    #[derive(Default)]
+    #[serde(deny_unknown_fields)]
+    pub struct KeyFields {
+        pub description: Option<String>,
+        pub expires: Option<String>,
+        /// The text of a policy that restricts the key.
+        pub policy: Option<String>,
+    }
+
+    pub struct Key {
+        pub access_key: String,
+        pub user: Option<String>,
+        pub description: String,
+        pub created: String,
+        pub expires: Option<String>,
+        pub disabled: bool,
+        pub policy: Option<String>,
+    }
+
+    /// The secret is shown only here.
+    pub struct CreatedKey {
+        #[serde(flatten)]
+        pub key: Key,
+        pub secret_key: Secret,
+    }
+
+    #[serde(deny_unknown_fields)]
+    pub struct DeclaredKey {
+        pub user: String,
+        pub secret_key: Secret,
+    }
+
+    #[serde(deny_unknown_fields)]
+    pub struct Proof {
+        pub salt: String,
+        /// The hexadecimal digest of the salt followed by the secret.
+        pub sha256: String,
+    }
+
+    pub struct Verified {
+        /// Null if there is no such key.
+        pub user: Option<String>,
+        pub matches: bool,
+    }
+
+    /// One batch of a master key rotation. Progress is durable, and a batch can be repeated.
+    pub struct Rotation {
+        pub sealed: u64,
+        /// Whether to repeat the request.
+        pub more: bool,
+        /// How many keys this gateway cannot decrypt.
+        pub locked: u64,
+        /// The names of the first few of them.
+        pub locked_keys: Vec<String>,
+        /// Present while a master key that release 0.1.0 misread is in use, until the cluster reaches level 2.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub warning: Option<String>,
+    }
+
+    pub struct Groups {
+        pub groups: Vec<Group>,
+    }
+
+    #[cfg_attr(test, schemars(rename = "IamGroup"))]
+    pub struct Group {
+        pub name: String,
+        pub created: String,
+        pub members: Vec<String>,
+        #[serde(flatten)]
+        pub permissions: Permissions,
+    }
+
+    pub struct Policies {
+        pub policies: Vec<Policy>,
+    }
+
+    /// The times of a built-in policy are null.
+    pub struct Policy {
+        pub name: String,
+        pub builtin: bool,
+        pub policy: String,
+        pub created: Option<String>,
+        pub updated: Option<String>,
+    }
+
+    pub struct Decision {
+        pub user: String,
+        pub action: String,
+        pub resource: String,
+        pub allowed: bool,
+        pub because: String,
+        /// The text of the deciding statement, if there is one.
+        pub statement: Option<String>,
+    }
+
+    #[serde(deny_unknown_fields)]
+    pub struct NewGrant {
+        pub user: String,
+        /// A key that ends with `*` matches all keys with that prefix.
+        pub key: String,
+        pub right: Right,
+        pub until: Option<String>,
+    }
+
+    pub struct Grant {
+        pub bucket: String,
+        pub key: String,
+        pub right: Right,
+        pub until: Option<String>,
+        /// Null for a deleted user.
+        pub user: Option<String>,
+        pub user_id: String,
+    }
+
+    pub struct Grants {
+        pub grants: Vec<Grant>,
+        pub next: Option<String>,
+    }
+}

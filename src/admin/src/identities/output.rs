@@ -1,0 +1,87 @@
+//! Renders users, groups, policies and access keys as text.
+
+use cairn_gateway_admin_types::identities::{
+    CreatedUser, Group, Groups, Key, Permissions, Policies, Secret, User, UserDetails, Users,
+};
+
+pub fn created_user(user: &CreatedUser) -> String {
+    format!("User id     {}\nName        {}\n", user.user_id, user.display_name)
+        + &secret(&user.keys.access_key, &user.keys.secret_key)
+}
+
+pub fn secret(access_key: &str, Secret(secret_key): &Secret) -> String {
+    format!("Access key  {access_key}\nSecret key  {secret_key}    (shown only once)\n")
+}
+
+pub fn users(Users { users }: &Users) -> String {
+    let row = |id: &str, key: &str, name: &str| format!("{id:<34}{key:<24}{name}\n");
+    let rows = users.iter().map(|user| row(&user.user_id, first_key(user).unwrap_or("-"), &user.display_name));
+    row("USER ID", "ACCESS KEY", "NAME") + &rows.collect::<String>()
+}
+
+pub fn user(UserDetails { user, permissions, groups, keys: additional }: &UserDetails) -> String {
+    let (path, state, groups) = (&permissions.path, state(permissions.disabled), names(groups));
+    let first = first_key(user).map(|key| format!("{key:<24}(first access key)\n")).unwrap_or_default();
+    format!("User      {}\nPath      {path}\nUser id   {}\nState     {state}\n", user.name, user.user_id)
+        + &format!("Groups    {groups}\n{}\n{first}{}", attached(permissions), keys(additional))
+}
+
+/// Returns the access key that a user was created with. The placeholder for none contains spaces, as no real key does.
+fn first_key(user: &User) -> Option<&str> {
+    Some(user.access_key.as_str()).filter(|key| !key.contains(' '))
+}
+
+pub fn keys(keys: &[Key]) -> String {
+    let row = |[key, state, expires, policy, description]: [&str; 5]| {
+        format!("{key:<24}{state:<10}{expires:<26}{policy:<10}{description}\n")
+    };
+    let rows = keys.iter().map(|key| {
+        let (expires, policy) =
+            (key.expires.as_deref().unwrap_or("never"), if key.policy.is_some() { "yes" } else { "no" });
+        row([&key.access_key, state(key.disabled), expires, policy, &key.description])
+    });
+    row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>()
+}
+
+pub fn key(key: &Key) -> String {
+    let rows = [
+        ("Access key", key.access_key.as_str()),
+        ("User", key.user.as_deref().unwrap_or_default()),
+        ("Description", &key.description),
+        ("State", state(key.disabled)),
+        ("Created", &key.created),
+        ("Expires", key.expires.as_deref().unwrap_or("never")),
+        ("Policy", key.policy.as_deref().unwrap_or("none").trim_end()),
+    ];
+    rows.map(|(label, value)| format!("{label:<13}{value}\n")).concat()
+}
+
+pub fn groups(Groups { groups }: &Groups) -> String {
+    let row = |name: &str, policies: &str, members: &str| format!("{name:<32}{policies:<40}{members}\n");
+    let rows = groups.iter().map(|group| row(&group.name, &names(&group.permissions.policies), &names(&group.members)));
+    row("GROUP", "POLICIES", "MEMBERS") + &rows.collect::<String>()
+}
+
+pub fn group(Group { name, members, permissions, .. }: &Group) -> String {
+    let (path, state, members) = (&permissions.path, state(permissions.disabled), names(members));
+    format!("Group     {name}\nPath      {path}\nState     {state}\nMembers   {members}\n{}", attached(permissions))
+}
+
+pub fn policies(Policies { policies }: &Policies) -> String {
+    let row = |name: &str, updated: &str| format!("{name:<40}{updated}\n");
+    let rows = policies.iter().map(|policy| row(&policy.name, policy.updated.as_deref().unwrap_or("built in")));
+    row("POLICY", "UPDATED") + &rows.collect::<String>()
+}
+
+fn attached(Permissions { policies, inline, .. }: &Permissions) -> String {
+    let inline = inline.iter().map(|(name, policy)| format!("Inline policy {name}:\n{}\n", policy.trim_end()));
+    format!("Policies  {}\n", names(policies)) + &inline.collect::<String>()
+}
+
+fn state(is_disabled: bool) -> &'static str {
+    if is_disabled { "disabled" } else { "enabled" }
+}
+
+pub fn names(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { names.join(", ") }
+}
