@@ -1,5 +1,6 @@
 //! The startup banner: endpoint, credentials and example commands.
 
+use cairn_cli_common::outln;
 use std::path::{Path, PathBuf};
 
 /// Where and how clients reach a process.
@@ -36,19 +37,19 @@ pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secre
     let option =
         |option: &str| certificate.as_deref().map_or(String::new(), |file| format!("{option} {} ", path(file)));
     let (aws, rclone, curl, cairn) = (option("--ca-bundle"), option("--ca-cert"), option("--cacert"), option("--ca"));
-    println!("Cairn is ready.\n");
-    println!(
+    outln!("Cairn is ready.\n");
+    outln!(
         "  Endpoint    {endpoint}{}",
         if endpoints.on_all_interfaces { "    (and all other interfaces)" } else { "" }
     );
     if let Some(console) = &endpoints.console {
-        println!("  Console     {console}");
+        outln!("  Console     {console}");
     }
     if let Some(file) = certificate {
-        println!("  Certificate {}    (self-signed: configure clients to trust it)", file.display());
+        outln!("  Certificate {}    (self-signed: configure clients to trust it)", file.display());
     }
     if let Some(access_key) = access_key {
-        println!("  Access key  {access_key}");
+        outln!("  Access key  {access_key}");
     }
     let (note, secret) = match secret_key {
         SecretKey::Generated(secret) => (
@@ -70,7 +71,7 @@ pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secre
     };
     let access_key = access_key.unwrap_or("\"${CAIRN_ROOT_ACCESS_KEY:?}\"");
     let program = own_command();
-    println!(
+    outln!(
         "  {note}
 
 Paste into a shell:

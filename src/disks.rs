@@ -1,10 +1,11 @@
 //! Offline commands on data directories: `cairn rebuild-index`, `cairn recover` and `cairn restore`.
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::{outln, terminal::print};
 use cairn_cli_restore::{NewNode, Restore};
 use cairn_storage::node::{Plan, Recovering, Salvage, Salvaging};
 use cairn_storage::types::{UnixMillis, now_ms};
@@ -37,7 +38,7 @@ pub async fn restore(arguments: Restore) -> Result<()> {
 /// The directory is in use, is not a Cairn data directory, or cannot be read or written.
 pub fn rebuild_index(directory: &Path) -> Result<()> {
     let report = cairn_storage::node::rebuild_index(directory)?;
-    println!(
+    outln!(
         "{}: {} chunks of {} bytes found in {} segments; {} torn records skipped",
         directory.display(),
         report.records,
@@ -46,7 +47,7 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
         report.torn
     );
     for segment in &report.unreadable_segments {
-        println!("segment {segment} cannot be read: its header is damaged, so its chunks are lost");
+        outln!("segment {segment} cannot be read: its header is damaged, so its chunks are lost");
     }
     Ok(())
 }
@@ -62,9 +63,9 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
         salvaging.what().for_each(explain_salvage);
         confirm_or_abort(yes)?;
         for kept in salvaging.adopt()? {
-            println!("The damaged metadata is kept in {}.", kept.display());
+            outln!("The damaged metadata is kept in {}.", kept.display());
         }
-        println!(
+        outln!(
             "Done. Start the node with these directories, and run `cairn fsck --verify`. If `cairn status` then reports a\n\
              lost majority, follow its advice."
         );
@@ -77,7 +78,7 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
         return Err(error);
     }
     recovering.go().await?;
-    println!(
+    outln!(
         "Done. Start the node with these directories; empty directories and new nodes can then join it. Once it is up,\n\
          run `cairn fsck` to find the chunks that have no copy left and the objects that they belong to."
     );
@@ -85,13 +86,13 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
 }
 
 fn explain_salvage(salvage: &Salvage) {
-    println!("{} can be salvaged. The damage: {}", salvage.directory.display(), salvage.damage);
+    outln!("{} can be salvaged. The damage: {}", salvage.directory.display(), salvage.damage);
     for (file, offset) in &salvage.corrected {
-        println!("  Its checksum corrects the byte at offset {offset} of {}.", file.display());
+        outln!("  Its checksum corrects the byte at offset {offset} of {}.", file.display());
     }
     match salvage.lost_records {
-        0 => println!("  No acknowledged write is lost."),
-        lost => println!(
+        0 => outln!("  No acknowledged write is lost."),
+        lost => outln!(
             "  The last {lost} records cannot be read; a write takes about eight. What remains: {}.\n  \
              Later uploads are lost, and later deletes and changes are undone.",
             age(salvage.last_write_ms, now_ms())
@@ -100,58 +101,58 @@ fn explain_salvage(salvage: &Salvage) {
 }
 
 fn explain(plan: &Plan) {
-    println!("These metadata groups have lost a majority of their voters; each will continue with a single voter:");
+    outln!("These metadata groups have lost a majority of their voters; each will continue with a single voter:");
     let mut may_lack = false;
     for alone in &plan.alone {
         may_lack |= alone.voters > 2 && !plan.survivors.get(&alone.group).is_some_and(|survivor| survivor.is_complete);
-        println!("  group {} on disk {}, of {} voters", alone.group, alone.disk, alone.voters);
+        outln!("  group {} on disk {}, of {} voters", alone.group, alone.disk, alone.voters);
         if let Some(survivor) = plan.survivors.get(&alone.group) {
-            println!("    {}: {}", survivor.path.display(), age(survivor.last_write_ms, now_ms()));
+            outln!("    {}: {}", survivor.path.display(), age(survivor.last_write_ms, now_ms()));
         }
     }
-    println!(
+    outln!(
         "Whatever a group stored after the time above is lost. Groups other than 0 write about once a minute even when\n\
          idle, so a time long before the failure means that this voter had fallen behind."
     );
     for damage in &plan.damaged {
-        println!("Not counted, because this metadata is unreadable (it is rebuilt afterwards): {damage}");
+        outln!("Not counted, because this metadata is unreadable (it is rebuilt afterwards): {damage}");
     }
     for group in &plan.unrecovered {
-        println!(
+        outln!(
             "Group {group} has no majority and no replica in these directories. Afterwards `cairn status` says \
              where to recover it."
         );
     }
     for (group, node) in &plan.newer_elsewhere {
-        println!(
+        outln!(
             "Group {group} has a more complete log on the node at {}. Start this node, then recover that one.",
             node.address
         );
     }
     let leaves_out = !(plan.lost_nodes.is_empty() && plan.lost_disks.is_empty() && plan.left_out.is_empty());
-    println!("{}", if leaves_out { "Permanently removed from the cluster:" } else { "All nodes and disks stay." });
+    outln!("{}", if leaves_out { "Permanently removed from the cluster:" } else { "All nodes and disks stay." });
     for (disk, node) in &plan.lost_disks {
-        println!("  disk {disk}, which is down on the node at {}", node.address);
+        outln!("  disk {disk}, which is down on the node at {}", node.address);
     }
     for node in &plan.lost_nodes {
-        println!("  node {} at {}, with all its disks", node.id, node.address);
+        outln!("  node {} at {}, with all its disks", node.id, node.address);
     }
     for sibling in &plan.left_out {
-        println!("  disk {}, last at {}", sibling.disk, sibling.path.display());
+        outln!("  disk {}, last at {}", sibling.disk, sibling.path.display());
     }
-    println!("What this loses:");
+    outln!("What this loses:");
     if may_lack {
-        println!(
+        outln!(
             "  - in groups that lost most of their voters, acknowledged writes that only the lost voters had received:\n    \
              usually those made just before the failure;"
         );
     } else {
-        println!(
+        outln!(
             "  - no metadata: half of each group's voters survive, and the chosen one has every acknowledged write;"
         );
     }
     if leaves_out {
-        println!(
+        outln!(
             "  - chunks that have no copy and too few shards without the removed nodes and disks.\n\
              Never start the removed nodes or disks with their old data again: they would act as the same cluster."
         );
@@ -173,8 +174,7 @@ fn confirm_or_abort(yes: bool) -> Result<()> {
         return Ok(());
     }
     ensure!(std::io::stdin().is_terminal(), "cannot ask for confirmation without a terminal; pass --yes to proceed");
-    print!("Continue? Type yes: ");
-    std::io::stdout().flush()?;
+    print("Continue? Type yes: ");
     let mut response = String::new();
     std::io::stdin().read_line(&mut response)?;
     ensure!(response.trim() == "yes", "canceled; nothing was changed");

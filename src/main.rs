@@ -1,5 +1,6 @@
 //! The `cairn` binary: parses the command line, dispatches to the crates of the commands, and configures and starts
 //! the server processes.
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
 mod banner;
@@ -28,7 +29,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, upgrade};
 use cairn_cli_common::error::format_error_chain;
-use cairn_cli_common::{endpoint, shutdown};
+use cairn_cli_common::{endpoint, errln, outln, shutdown};
 use cairn_cli_tools::{bench, import};
 use cairn_storage::types::Level;
 use futures::TryFutureExt;
@@ -52,7 +53,7 @@ const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
     let status = run(help::parse_arguments()).unwrap_or_else(|error| {
-        eprintln!("cairn: {}", format_error_chain(&error));
+        errln!("cairn: {}", format_error_chain(&error));
         1
     });
     shutdown::exit(status)
@@ -97,7 +98,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         }
         Command::Gateway(gateway) => erase(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway)?)),
         Command::Version => {
-            println!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
+            outln!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
             return Ok(0);
         }
         Command::Apply(arguments) => erase(declare::apply(*arguments)),

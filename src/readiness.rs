@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use cairn_cli_common::outln;
 use cairn_gateway::gateway::Gateway;
 use cairn_storage::client::Client;
 use cairn_storage::cluster::diagnosis::Problem;
@@ -55,7 +56,7 @@ pub async fn wait_for_cluster(client: &Client) {
 /// gateway.
 pub async fn wait_for_master_key(gateway: &Gateway) {
     let Some(problem) = gateway.master_key_problem() else { return };
-    println!("Cairn is not ready. {problem}");
+    outln!("Cairn is not ready. {problem}");
     while gateway.master_key_problem().is_some() {
         tokio::time::sleep(FIRST_REPORT_DELAY).await;
     }

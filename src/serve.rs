@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::endpoint::ConnectOptions;
+use cairn_cli_common::outln;
 use cairn_cli_common::shutdown::Shutdown;
 use cairn_gateway::audit::{Audit, Destinations};
 use cairn_gateway::data::{DataPath, DataSettings};
@@ -185,7 +186,7 @@ pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
     if shutdown.unless(readiness::wait_for_node(&node)).await.is_some() {
-        println!("Cairn's storage node is ready. Its internal address is {}.", node.rpc_address());
+        outln!("Cairn's storage node is ready. Its internal address is {}.", node.rpc_address());
     }
     shutdown.requested().await;
     end(node).await;
@@ -242,8 +243,8 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     }
     shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.refresh_users())).await;
     match gateway.master_key_problem() {
-        Some(problem) => println!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
-        None => println!("Cairn's gateway serves S3 at {}.", endpoints.s3),
+        Some(problem) => outln!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
+        None => outln!("Cairn's gateway serves S3 at {}.", endpoints.s3),
     }
     let logs = gateway.clone();
     let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();

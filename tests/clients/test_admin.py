@@ -211,6 +211,7 @@ def test_a_redirection_is_told_and_not_followed(cluster, directory):
     with nginx(directory, block, [port]):
         said = status(cluster, f"http://127.0.0.1:{port}", ok=False).stderr
     assert f"301 Moved Permanently and redirects to {cluster.server.url}" in said, said
+    assert said.count("301 Moved Permanently") == 1, said
 
 
 def test_the_region_is_the_one_that_the_server_names(cluster, directory):

@@ -6,6 +6,7 @@ import concurrent.futures
 import datetime
 import json
 import os
+import subprocess
 import threading
 import time
 
@@ -174,3 +175,18 @@ def test_import_limits_its_workers_and_can_leave_settings_alone(cluster, user, s
     assert requested == sorted(requested) and target.list_objects_v2(Bucket=name)["KeyCount"] == 4
     with error("NoSuchTagSet", 404):
         target.get_bucket_tagging(Bucket=name)
+
+
+@pytest.mark.parametrize("words", [["user", "add", "unseen"], ["export"], ["disk", "list"], ["gc", "status"]])
+def test_output_that_nobody_reads_ends_a_command_quietly_but_not_with_success(shared, words):
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [BINARY, *words, "--endpoint", shared.service.url]
+    done = subprocess.run(command, env=os.environ | shared.environment, stdout=writer, stderr=subprocess.PIPE)
+    os.close(writer)
+    assert (done.returncode, done.stderr) == (141, b"")
+
+
+@pytest.mark.parametrize("kind", ["user", "group", "policy"])
+def test_an_empty_name_is_refused_as_such(cairn, kind):
+    assert "a name or id is empty" in cairn(kind, "info", "", ok=False)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, is_response_timeout};
-use cairn_cli_common::json::show;
+use cairn_cli_common::{errln, json::show, terminal::print};
 use cairn_gateway_admin_types::call::Call;
 use cairn_gateway_admin_types::chunks::{self, Check, Finding, FindingKind, Placement};
 use cairn_gateway_admin_types::routes;
@@ -86,7 +86,7 @@ async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
     }
     let mut json = serde_json::to_value(&whole)?;
     json.as_object_mut().map(|fields| fields.remove("next"));
-    show(endpoint, &json, || print!("{}", render(&whole)));
+    show(endpoint, &json, || print(&render(&whole)));
     Ok(())
 }
 
@@ -298,11 +298,11 @@ pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8
 async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
     match check_all(verify, repair, endpoint).await {
         Ok(found) => {
-            show(endpoint, &found.json(), || print!("{}", found.render(repair)));
+            show(endpoint, &found.json(), || print(&found.render(repair)));
             u8::from(!found.is_clean())
         }
         Err(error) => {
-            eprintln!("cairn: {error:#}");
+            errln!("cairn: {error:#}");
             2
         }
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{errln, json::show, terminal::print};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::{self, Config};
 use cairn_gateway_admin_types::status::Status;
@@ -115,8 +115,8 @@ async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
         Member::List { endpoint } => {
             let status = endpoint.call(routes::status()).await?;
             match kind {
-                "nodes" => show(endpoint, &status.nodes, || print!("{}", report::nodes(&status))),
-                _ => show(endpoint, &status.disks, || print!("{}", report::disks(&status))),
+                "nodes" => show(endpoint, &status.nodes, || print(&report::nodes(&status))),
+                _ => show(endpoint, &status.disks, || print(&report::disks(&status))),
             }
             return Ok(());
         }
@@ -133,7 +133,7 @@ async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
     );
     let done =
         |status: &Status| format!("Done. The cluster is {}; run `cairn status` to follow progress.\n", status.health);
-    endpoint.show(call, done).await?.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}."));
+    endpoint.show(call, done).await?.warnings.iter().for_each(|warning| errln!("Warning: {warning}."));
     Ok(())
 }
 
@@ -177,7 +177,7 @@ async fn set_config_with_unboxed(
     if redundancy::SETTINGS.contains(&name) {
         let config = redundancy::set(endpoint, name, value, confirmation).await?;
         if endpoint.json || !confirmation.dry_run {
-            show(endpoint, &config, || print!("{}", render_config(&config)));
+            show(endpoint, &config, || print(&render_config(&config)));
         }
         return Ok(());
     }

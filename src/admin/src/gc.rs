@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{json::show, outln, terminal::print};
 use cairn_gateway_admin_types::chunks::{DiskGarbage, Garbage, Run};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
@@ -34,15 +34,12 @@ pub fn gc(command: Gc) -> BoxFuture<'static, Result<()>> {
 
 async fn gc_unboxed(command: Gc) -> Result<()> {
     match command {
-        Gc::Status(endpoint) => endpoint
-            .call_long(routes::gc())
-            .await
-            .map(|status| show(&endpoint, &status, || print!("{}", render(&status)))),
+        Gc::Status(endpoint) => {
+            endpoint.call_long(routes::gc()).await.map(|status| show(&endpoint, &status, || print(&render(&status))))
+        }
         Gc::Run(endpoint) => {
             let run = run(&endpoint).await?;
-            show(&endpoint, &run, || {
-                println!("{}\nThis run freed {}.", render(&run.status), ByteSize(run.freed_bytes))
-            });
+            show(&endpoint, &run, || outln!("{}\nThis run freed {}.", render(&run.status), ByteSize(run.freed_bytes)));
             ensure!(run.complete, "some groups or disks did not finish; see `cairn status`");
             Ok(())
         }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{json::show, outln};
 use cairn_gateway_admin_types::identities::{self, NewGrant, Right};
 use cairn_gateway_admin_types::routes;
 use clap::Args;
@@ -89,7 +89,7 @@ async fn revoke_unboxed(args: Revoke) -> Result<()> {
     let Revoke { user, object, endpoint } = args;
     let (bucket, key) = parse_object_url(&object)?;
     endpoint.call(routes::revoke(bucket).with("key", key).with("user", user)).await?;
-    show(&endpoint, &json!({ "revoked": object }), || println!("Revoked."));
+    show(&endpoint, &json!({ "revoked": object }), || outln!("Revoked."));
     Ok(())
 }
 
@@ -121,10 +121,10 @@ async fn list_unboxed(args: Grants) -> Result<()> {
         }
     }
     show(&endpoint, &json!({ "grants": grants }), || {
-        println!("{:<34}{:<8}{:<26}OBJECTS", "USER", "RIGHT", "UNTIL");
+        outln!("{:<34}{:<8}{:<26}OBJECTS", "USER", "RIGHT", "UNTIL");
         for identities::Grant { bucket, key, right, until, user, user_id } in &grants {
             let (user, until) = (user.as_ref().unwrap_or(user_id), until.as_deref().unwrap_or("-"));
-            println!("{user:<34}{right:<8}{until:<26}s3://{bucket}/{key}");
+            outln!("{user:<34}{right:<8}{until:<26}s3://{bucket}/{key}");
         }
     });
     Ok(())

@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::{errln, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::{Change, Config};
 use clap::Args;
@@ -36,14 +37,14 @@ pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmati
     let call = || routes::set_config(name).with("value", value).flag("force", confirmation.force);
     let preview = endpoint.call(call().flag("dry-run", true)).await?;
     let change = preview.change.as_ref().context("the server sent no estimate; nothing was changed")?;
-    let report = |line: &str| if endpoint.json { eprintln!("{line}") } else { println!("{line}") };
+    let report = |line: &str| if endpoint.json { errln!("{line}") } else { outln!("{line}") };
     report(&describe(change, preview.placement.as_deref(), name, value));
     if confirmation.dry_run {
         report("This was a dry run; nothing was changed.");
         return Ok(preview);
     }
     if change.moves_data && !confirmation.yes && std::io::stdin().is_terminal() {
-        eprint!("Continue? Type yes: ");
+        write!(std::io::stderr(), "Continue? Type yes: ")?;
         std::io::stderr().flush()?;
         let mut response = String::new();
         std::io::stdin().read_line(&mut response)?;

@@ -1,4 +1,5 @@
 //! `cairn backup`, and the format of backups.
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
 mod command;

@@ -1,5 +1,6 @@
 //! Code that the parts of the `cairn` command share: the connection to an endpoint, files of secrets, shutdown signals
 //! and error formatting.
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 pub mod endpoint;
 pub mod error;

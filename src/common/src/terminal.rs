@@ -1,4 +1,31 @@
-//! Makes text from a store, such as an object key, safe to print on a terminal.
+//! Output that cannot panic, and escaping of text from a store, such as an object key.
+
+use std::io::{self, ErrorKind, Write};
+
+/// Like `println!`, but see [`print`].
+#[macro_export]
+macro_rules! outln {
+    ($($argument:tt)+) => { $crate::terminal::print(&(format!($($argument)+) + "\n")) };
+}
+
+/// Like `eprintln!`, but ignores a failed write.
+#[macro_export]
+macro_rules! errln {
+    ($($argument:tt)+) => { drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)+) + "\n").as_bytes())) };
+}
+
+/// Writes to standard output. A failure ends the process, so that a lost secret or a truncated result is not taken for
+/// success. If the reader has exited, as `head` does, it ends quietly, with the status that SIGPIPE would give.
+pub fn print(text: &str) {
+    let mut stdout = io::stdout().lock();
+    if let Err(error) = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+        if error.kind() == ErrorKind::BrokenPipe {
+            crate::shutdown::exit_unflushed(141);
+        }
+        errln!("cairn: failed to write to standard output: {error}");
+        crate::shutdown::exit_unflushed(1);
+    }
+}
 
 /// Escapes control and bidirectional formatting characters as `\uNNNN`. Escaped JSON keeps its meaning.
 pub fn printable(text: &str) -> String {

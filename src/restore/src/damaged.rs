@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{json::show, outln};
 use cairn_gateway_admin_types::chunks::{Check, FindingKind};
 use cairn_gateway_admin_types::routes;
 use cairn_storage::types::ChunkId;
@@ -55,9 +55,9 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         "damaged_metadata": metadata.count(),
     });
     show(endpoint, &report, || {
-        println!("Checked {checked} chunks, and restored {restored} ({}).", ByteSize(bytes));
+        outln!("Checked {checked} chunks, and restored {restored} ({}).", ByteSize(bytes));
         if !arguments.verify {
-            println!("Damage that no read or scrub has noticed yet is found only with --verify.");
+            outln!("Damage that no read or scrub has noticed yet is found only with --verify.");
         }
     });
     not_restored.ensure_none("damaged chunks that could not be restored", "`cairn fsck` names their objects.")?;

@@ -1,4 +1,5 @@
 //! `cairn restore`: forms a new cluster from a backup, or puts a bucket or lost chunks back into a running one.
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod api;
 mod arguments;

@@ -135,7 +135,8 @@ async fn export_unboxed(arguments: Export) -> Result<()> {
     if arguments.endpoint.json {
         text = serde_json::to_string(&text.parse::<toml::Table>()?)? + "\n";
     }
-    Ok(std::io::stdout().write_all(text.as_bytes())?)
+    cairn_cli_common::terminal::print(&text);
+    Ok(())
 }
 
 fn warn(message: &str) {

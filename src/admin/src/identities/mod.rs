@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{errln, json::show, outln, terminal::print};
 use cairn_gateway_admin_types::call::{Call, Raw};
 use cairn_gateway_admin_types::identities::{self, KeyFields, NewUser};
 use cairn_gateway_admin_types::routes;
@@ -51,7 +51,7 @@ async fn user_unboxed(command: User) -> Result<()> {
         }
         User::Remove { name, endpoint } => {
             endpoint.call(routes::remove_user(&name)).await?;
-            show(&endpoint, &json!({ "removed": name }), || println!("Removed {name}."));
+            show(&endpoint, &json!({ "removed": name }), || outln!("Removed {name}."));
             Ok(())
         }
     }
@@ -141,7 +141,7 @@ async fn key_unboxed(command: Key) -> Result<()> {
         Key::Info { access_key, endpoint } => endpoint.show(routes::key(&access_key), output::key).await.map(drop),
         Key::List { user, endpoint } => {
             let keys = endpoint.call(routes::user(&user)).await?.keys;
-            show(&endpoint, &json!({ "keys": keys }), || print!("{}", output::keys(&keys)));
+            show(&endpoint, &json!({ "keys": keys }), || print(&output::keys(&keys)));
             Ok(())
         }
         Key::Disable { access_key, endpoint } => {
@@ -188,10 +188,10 @@ async fn rotate(endpoint: &Endpoint, replace_lost: bool) -> Result<()> {
     let locked = last.locked;
     let mut summary = json!({ "sealed": sealed, "locked": locked, "locked_keys": last.locked_keys });
     if let Some(warning) = last.warning {
-        eprintln!("Warning: {warning}");
+        errln!("Warning: {warning}");
         summary["warning"] = warning.into();
     }
-    show(endpoint, &summary, || println!("{sealed} secrets were re-encrypted."));
+    show(endpoint, &summary, || outln!("{sealed} secrets were re-encrypted."));
     ensure!(
         locked == 0,
         "{locked} secrets are sealed under a master key that the server does not have, or damaged: {}. Add that key to the \
@@ -204,7 +204,7 @@ async fn rotate(endpoint: &Endpoint, replace_lost: bool) -> Result<()> {
 /// Sends a change request and prints the confirmation `what`.
 async fn done(endpoint: &Endpoint, call: Call<()>, what: &str) -> Result<()> {
     endpoint.call(call).await?;
-    show(endpoint, &json!({ "done": true }), || println!("{what}."));
+    show(endpoint, &json!({ "done": true }), || outln!("{what}."));
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::describe;
 use crate::arguments::Destination;
 use crate::repository::{Fault, Repository};
+use cairn_cli_common::outln;
 
 pub(super) async fn run(destination: &Destination) -> Result<()> {
     let repository = Repository::open(&destination.location, &destination.options).await?;
@@ -22,12 +23,12 @@ pub(super) async fn run(destination: &Destination) -> Result<()> {
         }
     }
     if destination.json {
-        println!("{}", json!({ "backups": backups.iter().map(describe).collect::<Vec<_>>(), "damaged": damaged }));
+        outln!("{}", json!({ "backups": backups.iter().map(describe).collect::<Vec<_>>(), "damaged": damaged }));
     } else if backups.is_empty() {
-        println!("{repository} holds no complete backup.");
+        outln!("{repository} holds no complete backup.");
     } else {
         let row = |[name, time, data, metadata, cluster]: [&str; 5]| {
-            println!("{name:<25}{time:<22}{data:<12}{metadata:<12}{cluster}");
+            outln!("{name:<25}{time:<22}{data:<12}{metadata:<12}{cluster}");
         };
         row(["NAME", "MOMENT", "DATA", "METADATA", "CLUSTER"]);
         for index in &backups {

@@ -9,6 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::parse;
+use cairn_cli_common::outln;
 use cairn_cli_common::shutdown::Shutdown;
 use futures::future::LocalBoxFuture;
 use serde_json::{Value, json};
@@ -58,16 +59,16 @@ async fn create(arguments: &Create) -> Result<()> {
         summary["copied_bytes"] = bytes.into();
         summary["repaired_chunks"] = repaired.into();
         summary["seconds"] = seconds.into();
-        println!("{summary}");
+        outln!("{summary}");
         return Ok(());
     }
-    println!("Backup    {} in {repository}", index.name);
-    println!("Moment    {}", index.time());
-    println!("Metadata  {}", ByteSize(index.metadata_bytes()));
-    println!("Data      {} in {} chunks", ByteSize(index.chunk_bytes), index.chunks);
-    println!("Copied    {} in {chunks} chunks, in {seconds:.1} s", ByteSize(bytes));
+    outln!("Backup    {} in {repository}", index.name);
+    outln!("Moment    {}", index.time());
+    outln!("Metadata  {}", ByteSize(index.metadata_bytes()));
+    outln!("Data      {} in {} chunks", ByteSize(index.chunk_bytes), index.chunks);
+    outln!("Copied    {} in {chunks} chunks, in {seconds:.1} s", ByteSize(bytes));
     if repaired > 0 {
-        println!("Repaired  {repaired} chunks that were damaged in the destination");
+        outln!("Repaired  {repaired} chunks that were damaged in the destination");
     }
     Ok(())
 }

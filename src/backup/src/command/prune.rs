@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use bytesize::ByteSize;
+use cairn_cli_common::outln;
 use cairn_storage_base::types::now_ms;
 use serde_json::json;
 
@@ -30,14 +31,14 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
             "deleted_chunks": chunks,
             "freed_bytes": bytes,
         });
-        println!("{summary}");
+        outln!("{summary}");
         return Ok(());
     }
     let [deleted, freed] = if *dry_run { ["Would delete", "Would free"] } else { ["Deleted", "Freed"] };
     for name in &removed {
-        println!("{deleted} backup {name}");
+        outln!("{deleted} backup {name}");
     }
-    println!("{freed} {}, including {chunks} chunks. Backups kept: {}.", ByteSize(bytes), kept.len());
+    outln!("{freed} {}, including {chunks} chunks. Backups kept: {}.", ByteSize(bytes), kept.len());
     Ok(())
 }
 

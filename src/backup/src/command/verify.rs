@@ -6,13 +6,14 @@ use serde_json::json;
 use super::locked;
 use crate::arguments::Verify;
 use crate::repository::{Depth, Purpose, Report, Repository};
+use cairn_cli_common::{errln, outln};
 
 pub(super) async fn run(arguments: &Verify) -> Result<()> {
     let destination = &arguments.destination;
     let repository = Repository::open(&destination.location, &destination.options).await?;
     let reports = locked(&repository, Purpose::Verify, async |_| check(&repository, arguments).await).await?;
     for name in repository.faulty_headers().await? {
-        eprintln!("warning: {name} is missing or damaged; the other copy is intact, and the next backup replaces it");
+        errln!("warning: {name} is missing or damaged; the other copy is intact, and the next backup replaces it");
     }
     let incomplete = reports.iter().filter(|report| !report.is_complete()).count();
     if destination.json {
@@ -22,13 +23,13 @@ pub(super) async fn run(arguments: &Verify) -> Result<()> {
             json!({ "name": name, "complete": complete, "missing": missing, "damaged": damaged, "faults": faults })
         };
         let backups: Vec<_> = reports.iter().map(describe).collect();
-        println!("{}", json!({ "complete": incomplete == 0, "read_data": arguments.read_data, "backups": backups }));
+        outln!("{}", json!({ "complete": incomplete == 0, "read_data": arguments.read_data, "backups": backups }));
     } else {
         let depth = if arguments.read_data { "every byte was verified" } else { "all chunks are present" };
         for report in &reports {
             match report.ensure_complete() {
-                Ok(()) => println!("backup {} is complete: {depth}", report.name),
-                Err(error) => println!("{error}"),
+                Ok(()) => outln!("backup {} is complete: {depth}", report.name),
+                Err(error) => outln!("{error}"),
             }
         }
     }

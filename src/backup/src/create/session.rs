@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_cli_common::errln;
 use cairn_gateway_admin_types::backup::{self, Export, NewSession, SealedKey};
 use cairn_gateway_admin_types::call::Call;
 use cairn_gateway_admin_types::routes;
@@ -108,7 +109,7 @@ impl Session {
             return;
         };
         if let Err(error) = request(&self.endpoint, call.with("completed", name)).await {
-            eprintln!("warning: the backup is complete, but the cluster did not record that: {error:#}");
+            errln!("warning: the backup is complete, but the cluster did not record that: {error:#}");
         }
     }
 }

@@ -5,6 +5,7 @@
 //! its lock again at intervals. A lock's age is measured by the store's clock alone, so machines need not agree on the
 //! time, and a holder stops long before others regard its lock as expired.
 
+use cairn_cli_common::errln;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -98,7 +99,7 @@ impl Repository {
         match self.medium.touch(&held.object()).await {
             Ok(()) => {}
             Err(error) if matches!(purpose, Purpose::Verify | Purpose::Restore) && is_unwritable(&error) => {
-                eprintln!("warning: {self} is not writable, so it is read without a lock; do not prune it meanwhile");
+                errln!("warning: {self} is not writable, so it is read without a lock; do not prune it meanwhile");
                 return Ok(Lock { held: None });
             }
             Err(error) => return Err(error.context(format!("cannot lock {self}"))),
@@ -180,7 +181,7 @@ impl Lock {
         let Some((held, heartbeat)) = self.held else { return };
         drop(heartbeat);
         if let Err(error) = held.medium.delete(&held.object()).await {
-            eprintln!("warning: {error:#}; the lock expires in {}", humantime::format_duration(EXPIRY));
+            errln!("warning: {error:#}; the lock expires in {}", humantime::format_duration(EXPIRY));
         }
     }
 }

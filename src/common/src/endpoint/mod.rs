@@ -3,7 +3,6 @@
 mod environment;
 
 use std::fmt;
-use std::io::{ErrorKind, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -22,6 +21,7 @@ use serde::de::DeserializeOwned;
 
 use self::environment::default_url;
 pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
+use crate::terminal::print;
 pub use cairn_gateway_remote::status_of;
 
 /// Timeout for connecting, including the TLS handshake.
@@ -99,7 +99,7 @@ impl Endpoint {
     pub async fn show<R: DeserializeOwned>(&self, call: Call<R>, text: impl FnOnce(&R) -> String) -> Result<R> {
         let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
         let response = decode(&body)?;
-        print(&if self.json { format!("{}\n", String::from_utf8_lossy(&body)) } else { text(&response) })?;
+        print(&if self.json { format!("{}\n", String::from_utf8_lossy(&body)) } else { text(&response) });
         Ok(response)
     }
 
@@ -129,8 +129,10 @@ impl Endpoint {
 
     #[inline(never)]
     fn send(&self, request: call::Request, within: Duration) -> BoxFuture<'_, Result<(StatusCode, Bytes)>> {
+        let has_empty_name = request.segments.iter().any(String::is_empty);
         let (request, within) = (RawRequest::from(request), self.connection.timeout.map_or(within, Into::into));
         Box::pin(async move {
+            ensure!(!has_empty_name, "a name or id is empty");
             let store = match self.store.0.get() {
                 Some(store) => store,
                 None => self.connect().map(|store| self.store.0.get_or_init(|| store))?,
@@ -147,17 +149,6 @@ impl Endpoint {
 fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R> {
     call::decode(body)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway of a compatible release?")
-}
-
-/// Writes to standard output. A reader that has exited, as `head` does, is not an error.
-///
-/// # Errors
-/// The write fails for another reason.
-pub fn print(text: &str) -> Result<()> {
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        written => written.context("failed to write to standard output"),
-    }
 }
 
 /// Returns whether `error` is a timeout while waiting for a response, in which case a retry would take just as long.
@@ -254,20 +245,22 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
 
 /// Adds the likely cause to a transport error, or to an error response that did not come from Cairn's admin API.
 pub fn explain(error: Error, address: &str, within: Duration) -> Error {
-    let hint = match error.downcast_ref::<ErrorResponse>().filter(|response| !response.is_of_admin_api) {
-        Some(ErrorResponse { status, location: Some(to), .. }) => {
-            format!("the endpoint returned {status} and redirects to {to}")
+    let error = match error.downcast::<ErrorResponse>() {
+        Ok(mut response) if !response.is_of_admin_api => {
+            let status = response.status;
+            response.message.clear();
+            response.code = match &response.location {
+                Some(to) => format!("the endpoint returned {status} and redirects to {to}"),
+                None => format!(
+                    "the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct"
+                ),
+            };
+            return response.into();
         }
-        Some(ErrorResponse { status, .. }) => {
-            format!("the endpoint returned {status}: check that it is a Cairn gateway and that the path is correct")
-        }
-        None => {
-            return error
-                .downcast()
-                .map_or_else(|error| error, |error| explain_transport_error(error, address, within));
-        }
+        Ok(response) => return response.into(),
+        Err(error) => error,
     };
-    error.context(hint)
+    error.downcast().map_or_else(|error| error, |error| explain_transport_error(error, address, within))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use bytesize::ByteSize;
 use cairn_cli_backup::repository::{Index, Repository};
 use cairn_cli_backup::task::retry;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{json::show, outln};
 use cairn_gateway_admin::api::restore::key;
 use cairn_gateway_admin::api::restore::wire::{Begin, KeyRequest, Owner, Restored, Step, WrappedKey};
 use cairn_gateway_admin_types::routes;
@@ -69,13 +69,13 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
         "left_out": settings.left_out,
     });
     show(endpoint, &report, || {
-        println!("Restored bucket {name} from backup {} of {}.", index.name, index.time());
-        println!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
+        outln!("Restored bucket {name} from backup {} of {}.", index.name, index.time());
+        outln!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
         if settings.is_lifecycle_disabled {
-            println!("Its lifecycle rules were disabled, so that nothing expires before you enable them.");
+            outln!("Its lifecycle rules were disabled, so that nothing expires before you enable them.");
         }
         if !settings.left_out.is_empty() {
-            println!("Its {} rules were not restored.", settings.left_out.join(" and "));
+            outln!("Its {} rules were not restored.", settings.left_out.join(" and "));
         }
     });
     Ok(())
@@ -85,7 +85,7 @@ pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
     let name = new_name(arguments, old_name)?;
     arguments.endpoint.call(routes::abandon_restore(name)).await?;
     show(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
-        println!(
+        outln!(
             "Bucket {name} is open, and incomplete. It may lack versions, its quota, and its versioning, Object Lock, \
              lifecycle and inventory settings."
         );

@@ -39,23 +39,14 @@ impl Key {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage::types::{UserId, VersionId};
-    use cairn_storage_api::meta::record::{Attributes, Body, ETag};
+    use cairn_storage::types::VersionId;
+    use cairn_storage_api::meta::record::Body;
 
     use super::*;
 
     fn version(number: usize, null: bool) -> VersionRecord {
-        VersionRecord {
-            version: VersionId { log_index: number as u64, position: 0 },
-            modified_ms: 0,
-            size: 0,
-            etag: ETag { md5: [0; 16], parts: None },
-            checksum: None,
-            owner: UserId::default(),
-            attributes: Attributes::default(),
-            body: Body::Empty,
-            null,
-        }
+        let version = VersionId { log_index: number as u64, position: 0 };
+        VersionRecord { version, null, ..cairn_storage_testing::fixtures::version(0, Body::Empty) }
     }
 
     #[test]

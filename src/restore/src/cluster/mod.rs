@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_backup::repository::{Depth, Index, Repository};
 use cairn_cli_backup::task::blocking;
+use cairn_cli_common::errln;
 use cairn_storage::cluster::{Secret, secret};
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
@@ -110,7 +111,7 @@ async fn fill(
     let client = node.client();
     let (mut summary, locked_before) = match stage {
         Stage::Loaded(summary) => {
-            eprintln!("Resuming the restore of backup {}.", index.name);
+            errln!("Resuming the restore of backup {}.", index.name);
             let locked = summary.locked_keys;
             (summary, Some(locked))
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Index;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::json::show;
+use cairn_cli_common::{json::show, outln};
 use cairn_storage::cluster::secret::{ROOT_FILE, SECRET_FILE};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -46,13 +46,13 @@ impl Summary {
         }
         show(output, &report, || {
             let Self { users, buckets, versions, bytes, chunks, .. } = self;
-            println!(
+            outln!(
                 "Restored backup {} of {}: {users} users, {buckets} buckets, {versions} object versions ({}).",
                 index.name,
                 index.time(),
                 ByteSize(*bytes)
             );
-            println!("All {chunks} chunks are on their disks.");
+            outln!("All {chunks} chunks are on their disks.");
             self.print_warnings();
             self.print_next_steps(directories, has_secret);
         });
@@ -61,20 +61,20 @@ impl Summary {
     fn print_warnings(&self) {
         if !self.lifecycle_disabled.is_empty() {
             let buckets = names(&self.lifecycle_disabled);
-            println!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
+            outln!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
         }
         if !self.replication_disabled.is_empty() {
             let (buckets, dropped) = (names(&self.replication_disabled), self.replication_dropped);
-            println!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
+            outln!("Replication rules were disabled, and {dropped} queued entries were dropped, in: {buckets}");
         }
         if self.queued_events > 0 {
-            println!(
+            outln!(
                 "{} events are queued. A server with their targets delivers them, possibly for the second time.",
                 self.queued_events
             );
         }
         if self.locked_keys > 0 {
-            println!(
+            outln!(
                 "{} secret keys or bucket keys cannot be decrypted. `cairn key rotate` lists them.",
                 self.locked_keys
             );
@@ -84,21 +84,21 @@ impl Summary {
     fn print_next_steps(&self, directories: &[PathBuf], has_secret: bool) {
         let file = |name| directories.first().map(|first| first.join(name).display().to_string()).unwrap_or_default();
         match (self.is_root_saved, self.is_root_new) {
-            (true, false) => println!("Root has its old keys, which are in {}.", file(ROOT_FILE)),
-            (true, true) => println!("Root has new keys, which are in {}.", file(ROOT_FILE)),
-            (false, false) => println!("Root has its old keys, until a server starts with others in its environment."),
-            (false, true) => println!("Root's old keys cannot be decrypted. Start the server with a new access key."),
+            (true, false) => outln!("Root has its old keys, which are in {}.", file(ROOT_FILE)),
+            (true, true) => outln!("Root has new keys, which are in {}.", file(ROOT_FILE)),
+            (false, false) => outln!("Root has its old keys, until a server starts with others in its environment."),
+            (false, true) => outln!("Root's old keys cannot be decrypted. Start the server with a new access key."),
         }
         match has_secret {
-            true => println!("Start the cluster with the same CAIRN_CLUSTER_SECRET and master keys:"),
-            false => println!(
+            true => outln!("Start the cluster with the same CAIRN_CLUSTER_SECRET and master keys:"),
+            false => outln!(
                 "The new cluster secret is in {}. Start the cluster without another one, and with the same master keys \
                  if you gave any:",
                 file(SECRET_FILE)
             ),
         }
         let directories: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
-        println!("  cairn server {}", directories.join(" "));
+        outln!("  cairn server {}", directories.join(" "));
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, uses_aws_keys};
+use cairn_cli_common::errln;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
@@ -91,7 +92,7 @@ async fn run_unboxed(args: Bench) -> Result<()> {
     let measured = measure_all(&args, &store, (&name, "bench")).await;
     let removed = store.send(&of_bucket(Method::DELETE), b"").await;
     if let Err(error) = removed {
-        eprintln!("cairn: failed to remove the bucket {name}: {error}");
+        errln!("cairn: failed to remove the bucket {name}: {error}");
     }
     measured
 }

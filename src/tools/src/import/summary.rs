@@ -1,5 +1,6 @@
 //! Prints the result of an import as text.
 
+use cairn_cli_common::outln;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use indicatif::{HumanBytes, HumanCount};
@@ -11,41 +12,41 @@ pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: O
     let count = |count: &AtomicU64| HumanCount(count.load(Relaxed));
     if let Some(planned) = &counts.planned {
         let lines = planned.lines();
-        println!(
+        outln!(
             "Dry run: nothing was changed. An import would{}",
             if lines.is_empty() { " change nothing." } else { ":" }
         );
         for line in lines {
-            println!("  {line}");
+            outln!("  {line}");
         }
-        println!("It would end with these totals:");
+        outln!("It would end with these totals:");
     }
     if is_minio {
-        println!("Identities       {} copied", count(&counts.identities));
+        outln!("Identities       {} copied", count(&counts.identities));
     }
-    println!("Buckets          {}", count(&counts.buckets));
-    println!("Keys             {}", count(&counts.keys));
-    println!("Already present  {}", count(&counts.same));
-    println!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
-    println!("Updated          {} versions", count(&counts.updated));
+    outln!("Buckets          {}", count(&counts.buckets));
+    outln!("Keys             {}", count(&counts.keys));
+    outln!("Already present  {}", count(&counts.same));
+    outln!("Copied           {} versions, {}", count(&counts.copied), HumanBytes(counts.bytes.load(Relaxed)));
+    outln!("Updated          {} versions", count(&counts.updated));
     if has_read {
-        println!("Repaired         {} versions", count(&counts.repaired));
+        outln!("Repaired         {} versions", count(&counts.repaired));
     }
-    println!("Newer in target  {}", count(&counts.newer));
-    println!("Deleted          {}", count(&counts.deleted));
-    println!("Failed           {}", count(&counts.failed));
+    outln!("Newer in target  {}", count(&counts.newer));
+    outln!("Deleted          {}", count(&counts.deleted));
+    outln!("Failed           {}", count(&counts.failed));
     if let Some(compared) = compared {
-        println!("Compared         {} versions, {}", HumanCount(compared.versions), HumanBytes(compared.bytes));
-        println!("Differences      {}", HumanCount(compared.differences));
+        outln!("Compared         {} versions, {}", HumanCount(compared.versions), HumanBytes(compared.bytes));
+        outln!("Differences      {}", HumanCount(compared.differences));
     }
     for problem in &*counts.problems.lock() {
-        println!("  {problem}");
+        outln!("  {problem}");
     }
-    println!("Not copied");
+    outln!("Not copied");
     for omission in counts.omissions.lines() {
-        println!("  {omission}");
+        outln!("  {omission}");
     }
     if !has_read && counts.same.load(Relaxed) > 0 {
-        println!("Objects that were already present were not checked for damage; --repair does that.");
+        outln!("Objects that were already present were not checked for damage; --repair does that.");
     }
 }

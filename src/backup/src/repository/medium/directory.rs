@@ -10,6 +10,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
 use bytes::Bytes;
+use cairn_cli_common::errln;
 use cairn_storage_base::durable;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -113,7 +114,7 @@ fn read_or_empty(mut file: impl Read, len: usize, path: &Path) -> io::Result<Vec
     let mut bytes = Vec::with_capacity(len);
     match file.read_to_end(&mut bytes) {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG)) => {
-            eprintln!("warning: cannot read {}: {error}", path.display());
+            errln!("warning: cannot read {}: {error}", path.display());
             Ok(Vec::new())
         }
         result => result.map(|_| bytes),
