@@ -25,15 +25,18 @@ pub(super) fn overhead(map: &ClusterMap, form: Form) -> f64 {
 ///
 /// # Errors
 /// `OperationAborted`, with the amount that is missing.
-pub(super) fn check(spaces: &Spaces, new: &ClusterMap, bytes: u64) -> Result<(), S3Error> {
+pub(super) fn check(client: &Client, spaces: &Spaces, new: &ClusterMap, bytes: u64) -> Result<(), S3Error> {
     let missing = spaces.missing(new, new.layout.form_for(u32::MAX), bytes);
     if missing == 0 {
         return Ok(());
     }
+    let remedy = match new.disks.iter().filter(|disk| disk.accepts_chunks() && !client.is_up(disk.id)).count() {
+        0 => "Add or enlarge disks, or delete objects.".to_owned(),
+        down => format!("Disks that are down ({down}) count as having no space: bring them back, or add others."),
+    };
     let message = format!(
         "The data would not fit: it takes about {} afterwards, and {} of space is missing on the disks that would have to \
-         hold it. Add or enlarge disks, or delete objects. With --force the move starts, and pauses when the disks are \
-         nearly full.",
+         hold it. {remedy} With --force the move starts, and pauses when the disks are nearly full.",
         ByteSize(bytes),
         ByteSize(missing),
     );

@@ -60,7 +60,7 @@ pub async fn set(client: &Client, name: &str, value: &str, mode: Mode) -> Result
         // A conversion can always be undone.
         let is_undo = map.layout.retiring.iter().any(|old| Some(old.scheme) == new.layout.scheme());
         if let Some(spaces) = spaces.as_ref().filter(|_| estimate.moves_data && !is_forced && !is_undo) {
-            capacity::check(spaces, &new, bytes_after(&map, &new, spaces.chunk_bytes(), object_bytes))?;
+            capacity::check(client, spaces, &new, bytes_after(&map, &new, spaces.chunk_bytes(), object_bytes))?;
         }
         let free_bytes = spaces.map(|spaces| spaces.free_for_moves(&map));
         let current = if is_dry_run || is_unchanged {

@@ -140,7 +140,7 @@ async fn check(client: &Client, map: &ClusterMap, new: &ClusterMap, change: Chan
     if change == Change::Drain
         && let Some(spaces) = capacity::spaces(client, map).await?
     {
-        capacity::check(&spaces, new, spaces.chunk_bytes())?;
+        capacity::check(client, &spaces, new, spaces.chunk_bytes())?;
     }
     removal::check(client, map, new, change == Change::RemoveWithLoss).await
 }
