@@ -102,7 +102,7 @@ fn chunk(map: &ClusterMap, span: &ChunkSpan, is_encrypted: bool, copies: &Copies
         hash: hex::encode(span.hash),
         form: Some(copies.form.to_string()),
         spare: copies.spare_without(|_| false).map(|spare| spare as u64),
-        copies: copies.homes.iter().map(piece(true)).chain(copies.elsewhere.iter().map(piece(false))).collect(),
+        copies: copies.assigned.iter().map(piece(true)).chain(copies.elsewhere.iter().map(piece(false))).collect(),
     }
 }
 

@@ -51,7 +51,7 @@ pub async fn group(client: &Client, group: &str, after: Option<&str>, options: C
     let ids: Vec<ChunkId> = hashes.iter().map(|hash| ChunkId { group, hash: *hash }).collect();
     let looked = copies::locate(client, &client.map(), &ids, options.verify).await;
     let unreachable =
-        looked.iter().flat_map(|copies| &copies.homes).filter(|piece| piece.state == PieceState::Unreachable);
+        looked.iter().flat_map(|copies| &copies.assigned).filter(|piece| piece.state == PieceState::Unreachable);
     let unreachable = unreachable.count();
     let mut bad: Vec<Copies> = looked.into_iter().filter(|copies| problem(copies).is_some()).collect();
     if !bad.is_empty() {
@@ -90,19 +90,19 @@ async fn recheck(client: &Client, group: GroupId, bad: Vec<Copies>) -> Result<Ve
 /// Returns a chunk's most severe problem, if it has any. A disk that is down is not a problem while the other disks
 /// can serve the chunk.
 pub(super) fn problem(copies: &Copies) -> Option<FindingKind> {
-    let at_home = |copy: PieceState| copies.homes.iter().any(|piece| piece.state == copy);
+    let any_assigned = |copy: PieceState| copies.assigned.iter().any(|piece| piece.state == copy);
     match copies.is_recoverable() {
         false if copies.has(PieceState::Unreachable) => Some(FindingKind::Unreachable),
         // A later read may succeed, so the chunk is not reported as lost.
         _ if copies.has(PieceState::Unreadable) => Some(FindingKind::Unreadable),
         false => Some(FindingKind::Lost),
         true if copies.has(PieceState::Corrupt) => Some(FindingKind::Corrupt),
-        true => at_home(PieceState::Missing).then_some(FindingKind::Missing),
+        true => any_assigned(PieceState::Missing).then_some(FindingKind::Missing),
     }
 }
 
 fn finding(copies: &Copies) -> Option<Finding> {
-    let bad = copies.homes.iter().filter(|piece| piece.state != PieceState::Whole);
+    let bad = copies.assigned.iter().filter(|piece| piece.state != PieceState::Whole);
     let describe = |Piece { disk, id, state }: &Piece| match id.shard() {
         Some(shard) => format!("{disk} {} shard {}", state.name(), shard.index()),
         None => format!("{disk} {}", state.name()),

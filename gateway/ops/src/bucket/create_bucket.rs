@@ -18,7 +18,7 @@ use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries
 use cairn_storage_base::types::{GroupId, UserId};
 use http::{HeaderMap, HeaderValue, Response, header};
 
-use super::{free, free_if_sealed};
+use super::free_if_sealed;
 
 /// Maximum attempts to create a bucket while other requests delete a bucket of that name.
 const ATTEMPTS: usize = 4;
@@ -128,7 +128,7 @@ async fn finish(gateway: &Gateway, pass: Pass, entry: DirectoryEntry, requested:
         Ok(_) => {}
         // Created, sealed by a delete, and not yet freed.
         Err(Rejection::UnknownBucket) => {
-            free(gateway, pass, &entry).await?;
+            gateway.free_bucket_name(pass, &entry).await?;
             return Ok(false);
         }
         Err(rejection) => {

@@ -6,13 +6,13 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::meta::{Command, Rejection};
 
-use super::{free, free_if_sealed};
+use super::free_if_sealed;
 
 pub async fn handle(access: Access, _: Request) -> Reply {
     let gateway = access.gateway();
     let seal = |bucket| Command::SealBucket { bucket };
     match access.submit(seal).await {
-        Ok((entry, Ok(_))) => free(gateway, access.pass(), &entry).await?,
+        Ok((entry, Ok(_))) => gateway.free_bucket_name(access.pass(), &entry).await?,
         Ok((_, Err(Rejection::BucketNotEmpty))) => return Err(Code::BucketNotEmpty.into()),
         Ok((_, Err(Rejection::History(error)))) => return Err(history::error(error)),
         Ok((_, Err(rejection))) => return Err(unexpected_rejection(rejection)),

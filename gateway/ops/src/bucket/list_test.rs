@@ -1,6 +1,5 @@
 use cairn_gateway_protocol::operation::parse_query;
-use cairn_storage_api::meta::record::{Attributes, Body, ETag};
-use cairn_storage_base::types::VersionId;
+use cairn_storage_api::meta::record::Body;
 
 use super::*;
 
@@ -18,17 +17,7 @@ pub fn page(names: &[&str], more: bool) -> Page {
 }
 
 pub fn record() -> VersionRecord {
-    VersionRecord {
-        version: VersionId::default(),
-        modified_ms: 1_999,
-        size: 7,
-        etag: ETag { md5: [0; 16], parts: None },
-        checksum: None,
-        owner: UserId::default(),
-        attributes: Attributes::default(),
-        body: Body::Empty,
-        null: true,
-    }
+    VersionRecord { modified_ms: 1_999, ..cairn_storage_testing::fixtures::version(7, Body::Empty) }
 }
 
 fn code(query: &str) -> Code {

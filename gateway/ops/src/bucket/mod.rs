@@ -48,9 +48,9 @@ pub mod website;
 
 use cairn_gateway_core::gate::{Access, Pass};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::{S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::error::{S3Error, no_such_bucket};
+use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
-use cairn_storage_api::meta::{RootCommand, queries};
 
 /// Fetches the bucket's basic metadata (name, owner, region and creation time) from its Raft group.
 async fn bucket_record(access: &Access) -> Result<BucketRecord, S3Error> {
@@ -58,20 +58,12 @@ async fn bucket_record(access: &Access) -> Result<BucketRecord, S3Error> {
     found.map(|(record, _)| record).ok_or_else(|| no_such_bucket(access.bucket()))
 }
 
-/// Frees, for reuse, the name of a bucket that its Raft group has sealed (closed as the first step of its deletion).
-async fn free(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
-    gateway.forget_bucket(&entry.name);
-    let free = RootCommand::FreeBucket { name: entry.name.clone(), bucket: entry.id };
-    gateway.submit_to_root(pass, free).await?.map_err(unexpected_rejection)?;
-    Ok(())
-}
-
 /// Returns whether an interrupted DeleteBucket has closed the bucket but left its `entry` in the list of buckets
 /// active. If so, completes that delete by freeing the name.
 async fn free_if_sealed(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<bool, S3Error> {
     let sealed = gateway.client(pass).read(entry.group, queries::Bucket { bucket: entry.id }).await?.is_none();
     if sealed {
-        free(gateway, pass, entry).await?;
+        gateway.free_bucket_name(pass, entry).await?;
     }
     Ok(sealed)
 }

@@ -92,26 +92,13 @@ pub fn find(record: &VersionRecord, bytes: WantedBytes, key: Option<DataKey>) ->
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_testing::fixtures::version as record;
 
     use cairn_gateway_protocol::error::Code;
-    use cairn_storage_api::meta::record::{Attributes, ChunkSpan, ETag};
-    use cairn_storage_base::types::{ManifestId, UserId, VersionId};
+    use cairn_storage_api::meta::record::ChunkSpan;
+    use cairn_storage_base::types::ManifestId;
 
     use super::*;
-
-    fn record(size: u64, body: Body) -> VersionRecord {
-        VersionRecord {
-            version: VersionId::default(),
-            modified_ms: 0,
-            size,
-            etag: ETag { md5: [0; 16], parts: None },
-            checksum: None,
-            owner: UserId::default(),
-            attributes: Attributes::default(),
-            body,
-            null: true,
-        }
-    }
 
     fn inline(first: u64, last: u64) -> WantedBytes {
         WantedBytes::Inline { bytes: Bytes::from_static(b"testcontent"), first, last, part: None }

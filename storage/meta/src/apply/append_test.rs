@@ -165,25 +165,11 @@ fn invalid_appends_are_rejected() {
     let Command::AppendObject { moved, body, .. } = &mut command else { panic!() };
     let (good, own) = (moved.take(), body.clone());
     assert_eq!(rig.run(command.clone()), Err(Rejection::Invalid), "its bytes would be lost");
-    let with = |moved, body| match command.clone() {
-        Command::AppendObject { bucket, key, condition, version, size, manifest, etag, .. } => {
-            let (part_checksum, checksum) = (None, None);
-            let (moved, etag) = (Some(moved), etag);
-            Command::AppendObject {
-                bucket,
-                key,
-                condition,
-                version,
-                moved,
-                size,
-                part_checksum,
-                body,
-                manifest,
-                etag,
-                checksum,
-            }
-        }
-        _ => panic!(),
+    let with = |new_moved, new_body| {
+        let mut command = command.clone();
+        let Command::AppendObject { moved, body, part_checksum, checksum, .. } = &mut command else { panic!() };
+        (*moved, *body, *part_checksum, *checksum) = (Some(new_moved), new_body, None, None);
+        command
     };
     let inline = NewBody::Inline { id: ManifestId([0xee; 16]), bytes: bytes::Bytes::from_static(b"1") };
     let good = good.unwrap();

@@ -162,7 +162,7 @@ impl Search<'_> {
     }
 
     fn is_in_doubt(&self, copies: &Copies) -> bool {
-        let mut pieces = copies.homes.iter().chain(&copies.elsewhere);
+        let mut pieces = copies.assigned.iter().chain(&copies.elsewhere);
         !copies.is_recoverable()
             && pieces.any(|piece| piece.state == PieceState::Unreachable && self.seen.is_up(piece.disk))
     }
@@ -176,7 +176,7 @@ impl Search<'_> {
         // Chunks that are lost already do not count.
         let found = copies::locate_once(self.client, self.map, &chunks, false).await;
         let depending = found.iter().filter(|copies| {
-            let mut pieces = copies.homes.iter().chain(&copies.elsewhere);
+            let mut pieces = copies.assigned.iter().chain(&copies.elsewhere);
             (copies.is_recoverable() || copies.has(PieceState::Unreachable))
                 && pieces.any(|piece| self.removed.contains(&piece.disk) && piece.state != PieceState::Missing)
         });

@@ -28,7 +28,7 @@ pub struct Copies {
     /// The form that protects the chunk best. During a conversion, a chunk has pieces of two forms.
     pub form: Form,
     /// The pieces of `form` on their assigned disks, in any state.
-    pub homes: Vec<Piece>,
+    pub assigned: Vec<Piece>,
     /// The other pieces that exist. If the chunk cannot be recovered, also one entry for each other unreachable disk.
     pub elsewhere: Vec<Piece>,
     /// Each corrupt piece, with a bit mask of its bad 64 KiB blocks.
@@ -54,19 +54,19 @@ impl Copies {
         let form = forms.into_iter().rev().max_by_key(rank).unwrap_or_default();
         let (is_recoverable, ..) = rank(&form);
 
-        let (homes, rest): (Vec<Piece>, Vec<Piece>) = assigned.iter().partition(|piece| piece.id.form() == form);
+        let (assigned, rest): (Vec<Piece>, Vec<Piece>) = assigned.iter().partition(|piece| piece.id.form() == form);
         let mut listed: HashSet<DiskId> =
-            homes.iter().filter(|piece| piece.state == PieceState::Unreachable).map(|piece| piece.disk).collect();
+            assigned.iter().filter(|piece| piece.state == PieceState::Unreachable).map(|piece| piece.disk).collect();
         let elsewhere = rest.iter().chain(other).filter(|piece| match piece.state {
             PieceState::Unreachable => !is_recoverable && listed.insert(piece.disk),
             _ => piece.exists(),
         });
         let elsewhere = elsewhere.copied().collect();
-        Self { chunk, form, homes, elsewhere, bad_blocks }
+        Self { chunk, form, assigned, elsewhere, bad_blocks }
     }
 
     fn all(&self) -> impl Iterator<Item = &Piece> + Clone {
-        self.homes.iter().chain(&self.elsewhere)
+        self.assigned.iter().chain(&self.elsewhere)
     }
 
     /// Whether a piece has this state. Pieces of other forms count only if the chunk cannot be recovered without them.

@@ -135,7 +135,7 @@ async fn examine_group(
     let needed = client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
     let needed = found.into_iter().zip(needed).filter_map(|(copies, is_needed)| is_needed.then_some(copies));
     let is_suspect = |copies: &Copies| {
-        let looks_intact = copies.homes.iter().all(|piece| piece.state == PieceState::Whole);
+        let looks_intact = copies.assigned.iter().all(|piece| piece.state == PieceState::Whole);
         looks_intact && !copies.has(PieceState::Unreachable) && reported.contains(&copies.chunk.hash)
     };
     // A piece that gives I/O errors is still listed, and a repaired chunk stays queued until its batch is done.

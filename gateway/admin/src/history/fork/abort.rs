@@ -10,7 +10,6 @@ use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
 use cairn_storage_api::meta::record::{Setting, VersionSelector};
 use cairn_storage_api::meta::{Command, commands};
 
-use super::create::free;
 use super::keys::keys_after;
 use super::state::State;
 use crate::history::snapshots;
@@ -32,7 +31,7 @@ pub async fn abort(gateway: &Gateway, request: Request) -> Result<AbortStep, S3E
         let sealed = Box::pin(access.submit(|bucket| Command::SealBucket { bucket })).await?.1;
         sealed.map_err(rejected)?;
     }
-    free(gateway, access.pass(), &found.entry).await?;
+    gateway.free_bucket_name(access.pass(), &found.entry).await?;
     Ok(AbortStep { done: true })
 }
 

@@ -35,7 +35,7 @@ pub async fn ensure(source: &Access, pass: Pass, name: &str, at: &Point) -> Resu
                     return Err(S3Error::with(Code::BucketAlreadyOwnedByYou, problem));
                 }
                 // An interrupted delete has left the name behind.
-                None => free(gateway, pass, &entry).await?,
+                None => gateway.free_bucket_name(pass, &entry).await?,
             },
         }
     }
@@ -142,11 +142,4 @@ async fn give_up(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Resul
 /// Closes an empty bucket that has lost its name. If this fails, little space leaks.
 async fn seal(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) {
     drop(gateway.client(pass).submit(entry.group, Command::SealBucket { bucket: entry.id }).await);
-}
-
-/// Frees the name of a bucket that its group has sealed.
-pub async fn free(gateway: &Gateway, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
-    gateway.forget_bucket(&entry.name);
-    let command = RootCommand::FreeBucket { name: entry.name.clone(), bucket: entry.id };
-    gateway.submit_to_root(pass, command).await?.map(drop).map_err(unexpected_rejection)
 }
