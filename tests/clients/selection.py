@@ -33,6 +33,8 @@ def is_full_only(item):
     if item.get_closest_marker("full"):
         return True
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    if item.get_closest_marker("user_role"):
+        return parameters["site"] != "user"
     # The administrator's pages have all that a user's have.
     if parameters.get("site") == "user" and not item.get_closest_marker("both_roles"):
         return True

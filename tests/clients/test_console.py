@@ -455,7 +455,7 @@ def test_undeleting_over_a_null_marker_is_a_conditional_write(page, s3, name):
     assert read(s3, name, "a") == b"Enabled"
 
 
-@pytest.mark.both_roles
+@pytest.mark.user_role
 def test_a_zip_ends_with_its_login(site, page, s3, name):
     # The first is more than the sockets buffer, so the second is opened after the logout.
     for key, size in [("a", 3 * PART), ("b", 1)]:

@@ -171,7 +171,7 @@ def test_a_lifecycle_is_told_in_words_and_counted_before_it_is_saved(page, s3, n
     assert s3.get_bucket_lifecycle_configuration(Bucket=name)["Rules"][0]["Expiration"] == {"Days": 10}
 
 
-@pytest.mark.both_roles
+@pytest.mark.user_role
 def test_a_policy_is_checked_and_rehearsed_without_telling_who_exists(site, page, s3, name):
     ben = site.client(site.cluster.add_user("ben"))
     site.cluster.add_user("carla")
@@ -201,7 +201,7 @@ def test_a_policy_is_checked_and_rehearsed_without_telling_who_exists(site, page
     put_many(ben, name, ["from-ben"])
 
 
-@pytest.mark.both_roles
+@pytest.mark.user_role
 def test_who_may_not_is_told_so(chromium, site, s3, name):
     put_many(s3, name, ["a", "secret"])
     with window(chromium, site.url) as page:
