@@ -1,8 +1,10 @@
 """A snapshot keeps deleted data through garbage collection, and only as long as it exists."""
 
 import hashlib
+import pathlib
 import random
 import shutil
+import tempfile
 
 import pytest
 from conftest import BINARY
@@ -11,10 +13,21 @@ from test_encryption import customer
 from tools import run, scaled, tree
 
 MANY = 100_000
+MEMORY = pathlib.Path("/dev/shm")
 LAYOUTS = {"copies": (3, {}), "erasure": (4, {"CAIRN_REDUNDANCY": "2+2"})}
 # The key of the one object that is encrypted under the client's own key (SSE-C), which is `customer(ord("k"))`.
 PRIVATE, PRIVATE_KEY = "private", "k" * 32
 ERASURE_CODED = ["large", "multipart", "appended"]
+
+
+@pytest.fixture
+def tmp_path(tmp_path, count):
+    """Many objects are kept in memory if they fit, because fsyncs would take most of the time."""
+    if count < MANY or not MEMORY.is_dir() or shutil.disk_usage(MEMORY).free < 4 << 30:
+        yield tmp_path
+        return
+    with tempfile.TemporaryDirectory(prefix="cairn-", dir=MEMORY) as directory:
+        yield pathlib.Path(directory)
 
 
 @pytest.fixture
