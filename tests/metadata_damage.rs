@@ -1,6 +1,7 @@
 //! Flipped bits in the RocksDB files of disks: they are found, repaired from other replicas, and otherwise contained.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -49,10 +50,14 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 /// Flips one bit wherever `needle` starts in the metadata files of one kind.
 fn flip(disk: &Path, extension: &str, needle: &[u8]) {
     let mut flipped = 0;
-    for path in files(&disk.join("meta/db"), extension) {
-        let bytes = fs::read(&path).expect("a file");
+    let open = |path| File::options().read(true).write(true).open(path);
+    // A compaction can replace a file between the listing and the opening.
+    let open_all =
+        |_| files(&disk.join("meta/db"), extension).into_iter().map(open).collect::<Result<Vec<_>, _>>().ok();
+    for mut file in (0..10).find_map(open_all).expect("the files can be opened") {
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).expect("a file");
         if let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
-            let file = File::options().write(true).open(&path).expect("a file");
             file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("a byte is written");
             flipped += 1;
         }

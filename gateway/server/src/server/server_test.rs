@@ -98,7 +98,7 @@ async fn a_connection_survives_a_rejected_small_body() {
 async fn a_client_that_sends_a_large_body_without_waiting_can_read_the_error() {
     let server = start(Limits::default()).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
-    stream.write_all(b"PUT /b/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1073741824\r\n\r\n").await.unwrap();
+    stream.write_all(b"PUT /b/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 33554432\r\n\r\n").await.unwrap();
     for _ in 0..14 {
         stream.write_all(&[0; 64 << 10]).await.unwrap();
         tokio::time::sleep(Duration::from_millis(10)).await;
