@@ -1,7 +1,7 @@
 //! Checks that removing disks loses nothing, before the cluster map is changed.
 
 use std::collections::{BTreeSet, HashSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -15,6 +15,8 @@ use crate::api::health::{self, Observation};
 
 /// How long the search for lost chunks may take.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a remaining disk must seem down before the checks count it as down.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The search ends once it has found this many.
 const MAX_LOST: usize = 100_000;
@@ -51,7 +53,7 @@ pub(super) async fn check(
     if removed.is_empty() {
         return Ok(Loss::default());
     }
-    let seen = health::observe(client).await?;
+    let seen = observe_remaining(client, new).await?;
     for group in &map.groups {
         let running = || group.replicas.iter().filter(|(_, disk)| seen.is_up(*disk));
         let staying = running().filter(|(_, disk)| !removed.contains(disk)).count();
@@ -84,6 +86,20 @@ pub(super) async fn check(
             "The removal would lose data: {}{count} chunks cannot be read from the other disks that are up. {WAY_OUT}",
             if why.is_some() { "at least " } else { "" }
         )),
+    }
+}
+
+/// Observes the cluster. A node that has just started reports the disks that it has not heard from yet as down, so this
+/// waits briefly for the disks that remain in `new`.
+async fn observe_remaining(client: &Client, new: &ClusterMap) -> Result<Observation, S3Error> {
+    let deadline = Instant::now() + SETTLE_TIME;
+    loop {
+        let seen = health::observe(client).await?;
+        let mut remaining = new.disks.iter().filter(|disk| disk.state != DiskState::Removed);
+        if remaining.all(|disk| seen.is_up(disk.id) && client.is_up(disk.id)) || Instant::now() >= deadline {
+            return Ok(seen);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
