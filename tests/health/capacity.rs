@@ -46,7 +46,7 @@ async fn in_full_a_refusal_for_lack_of_space_names_disks_that_are_down() {
     let Some((server, _volumes)) = start_on_small_disks(&[256; 3], &[]).await else { return };
     put_all(&server.s3(), 0..2, MIB).await;
     unplug(&server, by_votes(&server).await[0]);
-    server.status_when("the disk is down", |status| status["disks"].to_string().contains(r#""state":"down""#)).await;
+    server.status_when("the disk is down", |status| has_problem(status, "disk-down")).await;
     let refusal = server.admin(&["config", "set", "redundancy", "2+1"]).await.expect_err("it is refused");
     assert!(refusal.contains("Disks that are down (1)"), "{refusal}");
 }
