@@ -101,9 +101,7 @@ async fn chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_
     let lost = count_unreadable(&s3, 0..150, 20_000).await;
     assert!(lost > 0);
     let is_down = |status: &Value| status["disks"].to_string().matches(r#""up":false"#).count() == 3;
-    // Unreadable chunks may not be known while the disks are still checking theirs.
-    let is_known = |status: &Value| status["checking"] == false || has_problem(status, "data-unavailable");
-    let before = server.status_when("the old disks are down", |status| is_down(status) && is_known(status)).await;
+    let before = server.status_when("the old disks are down", is_down).await;
     let mut refusals = 0;
     for disk in &dead {
         if server.admin(&["disk", "remove", disk, "--force"]).await.is_err() {
