@@ -2,6 +2,8 @@
 //! needs no AWS SDK.
 
 mod backoff;
+pub mod list;
+pub mod plan;
 mod response;
 mod store;
 

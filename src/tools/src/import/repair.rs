@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_gateway_remote::plan::{copies, is_same};
 use http::Method;
 
 use super::Run;
 use super::attributes::VersionRef;
 use super::list::{Lister, Version};
-use super::plan::{copies, is_same};
 use crate::store::{Backoff, status_of};
 
 /// A version is damaged if this many reads fail. One failure may be a dropped connection.

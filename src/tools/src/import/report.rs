@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use cairn_gateway_remote::plan::copies;
 use cairn_storage_base::text_file;
 use futures::TryStreamExt;
 use http::Method;
@@ -24,7 +25,6 @@ use super::Counts;
 use super::attributes::VersionRef;
 use super::copy::BucketPair;
 use super::list::{Version, list_both};
-use super::plan::copies;
 
 #[derive(Default, Serialize)]
 pub struct Totals {

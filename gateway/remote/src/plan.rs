@@ -1,6 +1,6 @@
 //! Determines which versions of a key the target lacks. No I/O.
 
-use super::list::Version;
+use crate::list::Version;
 
 /// The action that the import must take for one object key.
 #[derive(Debug, PartialEq, Eq)]
@@ -87,11 +87,11 @@ mod tests {
         let version = |word: &str| {
             let (name, modified) = word.split_at(1);
             Version {
-                id: String::new(),
                 is_marker: name == "-",
                 etag: name.repeat(32),
                 size: 1,
                 modified: modified.parse().unwrap(),
+                ..Version::default()
             }
         };
         text.split_whitespace().map(version).collect()
