@@ -1,62 +1,18 @@
-//! Sends the queue entries of one object key, in order, and reports each result.
+//! Sends one queue entry: a version, a delete marker, or a change of tags or lock.
 
-use cairn_gateway_remote::{S3Request, has_dot_segment};
-use cairn_storage_api::meta::replication::{Change, Entry, Report, Sent};
-use cairn_storage_base::types::{UnixMillis, VersionId};
+use cairn_gateway_remote::S3Request;
+use cairn_storage_api::meta::lineage::Lineage;
+use cairn_storage_api::meta::replication::{Change, Entry, Sent};
+use cairn_storage_base::types::VersionId;
 use http::Method;
 
+use crate::deliver::deliver;
 use crate::failure::Failure;
-use crate::metadata;
+use crate::lookup::{self, Found};
 use crate::route::Route;
-use crate::source::{Object, STORAGE_CLASS, Source, Stored, is_gone};
-use crate::upload::{Written, upload};
-
-/// The result of sending the entries of one key.
-#[derive(Default)]
-pub(crate) struct KeyResult {
-    /// The entries that created a version or delete marker at the destination.
-    pub(crate) written: Vec<(Entry, Written)>,
-    /// The entry that failed, if any. The later ones were not tried.
-    pub(crate) failed: Option<(Entry, Failure)>,
-}
-
-/// Sends `entries` until one fails. Each result is committed before the next entry is sent, so that a crash repeats
-/// only the key's latest request.
-pub(crate) async fn send_key(route: &Route, entries: Vec<Entry>) -> KeyResult {
-    let mut result = KeyResult::default();
-    for entry in entries.into_iter().take_while(|_| !route.shared.stop.is_cancelled()) {
-        match send_and_report(route, &entry).await {
-            Ok(written) => result.written.extend(written.map(|written| (entry, written))),
-            Err(failure) => return KeyResult { failed: Some((entry, failure)), ..result },
-        }
-    }
-    result
-}
-
-async fn send_and_report(route: &Route, entry: &Entry) -> Result<Option<Written>, Failure> {
-    let report = |sent| route.lease.report(Report { id: entry.id.clone(), revision: entry.revision, sent });
-    let count = |name: &'static str| metrics::counter!(name, "target" => route.destination.target.clone()).increment(1);
-    let mut result = Box::pin(send(route, entry)).await;
-    if result.as_ref().is_err_and(Failure::is_wrong_region) {
-        result = Box::pin(send(route, entry)).await;
-    }
-    match result {
-        Ok((sent, written)) => {
-            if sent != Sent::Gone {
-                count("cairn_replication_sent_total");
-            }
-            report(sent).await.map(|()| written)
-        }
-        Err(Failure::LeaseLost) => Err(Failure::LeaseLost),
-        Err(failure) => {
-            count("cairn_replication_failures_total");
-            if !entry.failed {
-                report(Sent::Failed).await?;
-            }
-            Err(failure)
-        }
-    }
-}
+use crate::source::{Source, Stored, is_gone};
+use crate::upload::Written;
+use crate::{metadata, preflight};
 
 /// Sends one entry. Returns the result to report, and what the destination created, if anything.
 pub(crate) async fn send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Written>), Failure> {
@@ -69,59 +25,65 @@ pub(crate) async fn send(route: &Route, entry: &Entry) -> Result<(Sent, Option<W
 
 async fn read_and_send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Written>), Failure> {
     let source = Source::open(route, &entry.id).await?;
-    let stored = source.stored().await?;
-    if has_dot_segment(source.key()) && !matches!(stored, Stored::Nothing) {
-        route.probe().await?;
-    }
-    let written = match stored {
-        Stored::Nothing => return Ok((Sent::Gone, None)),
-        Stored::Marker { modified_ms } => send_marker(route, &source, modified_ms).await?,
-        Stored::Object if entry.change == Change::Metadata => {
+    let Some(stored) = source.stored().await? else { return Ok((Sent::Gone, None)) };
+    preflight::check_key(route, source.key()).await?;
+    match lookup::find(route, entry, stored.lineage.as_ref()).await? {
+        Found::Copy(copy) => {
+            if !stored.is_marker {
+                metadata::merge(route, &source, &source.object().await?, &copy).await?;
+            }
+            return Ok((Sent::Done { remote_version: copy.version }, None));
+        }
+        // The version was written there, so it has been deleted on purpose.
+        Found::Absent(site) if stored.lineage.is_some_and(|own| own.site == Some(site)) => {
+            return Ok((Sent::Done { remote_version: None }, None));
+        }
+        Found::Unknown if entry.change == Change::Metadata => {
             let remote_version = entry.remote_version.clone();
-            metadata::update(route, &source, &source.object().await?, remote_version.as_deref()).await?;
+            // Without an id, the destination's current version would be changed, and a replica was never sent there.
+            if !stored.is_marker && (remote_version.is_some() || !stored.is_replica) {
+                metadata::update(route, &source, &source.object().await?, remote_version.as_deref()).await?;
+            }
             return Ok((Sent::Done { remote_version }, None));
         }
-        Stored::Object => {
-            let object = source.object().await?;
-            let written = send_version(route, &source, &object, entry.storage_class.as_deref()).await?;
-            // Cairn ignores a repeat, along with any tags or lock that have changed since the first attempt. It is
-            // recognized here by its version ids, because a proxy may replace the `Server` header.
-            let may_be_repeat = entry.failed || entry.queued_ms < route.leased_ms;
-            let ignores_repeats = written.version.as_ref().is_some_and(|id| id.parse::<VersionId>().is_ok());
-            if ignores_repeats && may_be_repeat && entry.revision != entry.id.version {
-                metadata::update(route, &source, &object, written.version.as_deref()).await?;
-            }
-            written
-        }
+        Found::Absent(_) | Found::Unknown => {}
+    }
+    let written = match stored.is_marker {
+        true => send_marker(route, &source, &stored).await?,
+        false => send_object(route, &source, entry, &stored).await?,
     };
     Ok((Sent::Done { remote_version: written.version.clone() }, Some(written)))
 }
 
-async fn send_marker(route: &Route, source: &Source<'_>, modified_ms: UnixMillis) -> Result<Written, Failure> {
-    let headers = source.origin_headers(modified_ms)?;
+async fn send_object(route: &Route, source: &Source<'_>, entry: &Entry, stored: &Stored) -> Result<Written, Failure> {
+    let object = source.object().await?;
+    // The revisions must be those of the tags and lock that are sent.
+    let lineage = stored.lineage.map(|_| Lineage::of(&object.record));
+    let mut headers = object.headers(entry.storage_class.as_deref())?;
+    headers.extend(source.origin_headers(object.record.modified_ms, lineage)?);
+    let written = Box::pin(deliver(route, source, &object, entry, headers)).await?;
+    // Cairn ignores a repeat, along with any tags or lock that have changed since the version first arrived. It is
+    // recognized here by its version ids, because a proxy may replace the `Server` header.
+    let ignores_repeats = written.version.as_ref().is_some_and(|id| id.parse::<VersionId>().is_ok());
+    let has_changed =
+        lineage.is_none_or(|own| own.tags.is_change() || own.legal_hold.is_change() || own.retention_changed);
+    if ignores_repeats && has_changed && lookup::may_be_there(entry) {
+        match lookup::find(route, entry, lineage.as_ref()).await? {
+            Found::Copy(copy) => metadata::merge(route, source, &object, &copy).await?,
+            Found::Unknown => metadata::update(route, source, &object, written.version.as_deref()).await?,
+            Found::Absent(_) => {}
+        }
+    }
+    Ok(written)
+}
+
+async fn send_marker(route: &Route, source: &Source<'_>, stored: &Stored) -> Result<Written, Failure> {
+    let headers = source.origin_headers(stored.modified_ms, stored.lineage)?;
     let request = S3Request { headers, ..route.request(Method::DELETE, source.key()) };
     match route.send(&request, Vec::new()).await {
         Ok(response) => Ok(Written { etag: None, ..Written::of(response.headers()) }),
         // Unlike S3, some stores refuse to delete a key that they do not have.
-        Err(failure) if failure.has_code("NoSuchKey") => Ok(Written { version: None, etag: None, is_cairn: false }),
+        Err(failure) if failure.has_code("NoSuchKey") => Ok(Written::default()),
         Err(failure) => Err(failure),
     }
-}
-
-/// Uploads a version. `class` is the rule's storage class. Without one the version keeps its own, if the target has it.
-async fn send_version(
-    route: &Route,
-    source: &Source<'_>,
-    object: &Object,
-    class: Option<&str>,
-) -> Result<Written, Failure> {
-    let mut headers = object.headers(class)?;
-    headers.extend(source.origin_headers(object.record.modified_ms)?);
-    let result = Box::pin(upload(route, source, object, headers.clone())).await;
-    let may_lack_class =
-        |failure: &Failure| failure.has_code("InvalidStorageClass") || failure.has_code("NotImplemented");
-    if class.is_none() && result.as_ref().is_err_and(may_lack_class) && headers.remove(STORAGE_CLASS).is_some() {
-        return Box::pin(upload(route, source, object, headers)).await;
-    }
-    result
 }

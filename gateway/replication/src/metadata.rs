@@ -1,14 +1,19 @@
 //! Updates the tags and lock of a version that the destination already has.
 
+use cairn_gateway_protocol::lineage;
 use cairn_gateway_protocol::lock::{self, Asked};
+use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::{Document, write_tagging};
 use cairn_gateway_remote::{S3Request, with_md5};
-use cairn_storage_api::meta::record::{LockMode, Retention};
+use cairn_storage_api::meta::lineage::Lineage;
+use cairn_storage_api::meta::record::Retention;
 use cairn_storage_base::types::now_ms;
-use http::{HeaderValue, Method};
+use http::{HeaderValue, Method, StatusCode};
 
+use crate::applied;
 use crate::failure::Failure;
-use crate::route::{Route, header};
+use crate::lookup::Remote;
+use crate::route::{Place, Route, header};
 use crate::source::{Object, Source};
 
 /// Gives the copy of `object` its tags, legal hold and retention. `version` is the copy's id, if the destination
@@ -29,53 +34,85 @@ pub(crate) async fn update(
         return Ok(());
     }
     let of_copy = Asked::from_headers(&copy, 0).unwrap_or_default();
-    let request = |method, subresource| {
-        let query = [Some((subresource, String::new())), version.map(|version| ("versionId", version.to_owned()))];
-        S3Request { query: query.into_iter().flatten().collect(), ..route.request(method, key) }
-    };
-    if object.tags.is_empty() {
-        route.send(&request(Method::DELETE, "tagging"), Vec::new()).await?;
-    } else {
-        put(route, request(Method::PUT, "tagging"), write_tagging(&object.tags)).await?;
-    }
+    let update = Update { route, place: (key, version), lineage: None };
+    // The lock is sent even if the tags fail: some stores have Object Lock and no tags.
+    let tagged = update.tags(&object.tags).await;
     if let Some(hold) = object.lock.legal_hold.filter(|hold| Some(*hold) != of_copy.legal_hold) {
-        let mut document = Document::new("LegalHold");
-        document.word("Status", lock::hold_name(hold));
-        put(route, request(Method::PUT, "legal-hold"), document).await?;
+        update.legal_hold(hold).await?;
     }
-    let in_force = of_copy.retention.filter(|own| own.until_ms > now_ms());
-    if let Some(retention) = object.lock.retention.and_then(|wanted| strengthened(in_force, wanted)) {
+    update.retention(object.lock.retention, of_copy.retention).await?;
+    tagged?;
+    applied::check_update(route, (key, version), object).await
+}
+
+/// Sends those parts of `object`'s metadata that are later than the copy's. The destination checks that again.
+pub(crate) async fn merge(route: &Route, source: &Source<'_>, object: &Object, copy: &Remote) -> Result<(), Failure> {
+    let own = Lineage::of(&object.record);
+    let update = Update { route, place: (source.key(), copy.version.as_deref()), lineage: Some(own.at(route.site())) };
+    if own.tags.replaces(copy.lineage.tags) {
+        update.tags(&object.tags).await?;
+    }
+    if own.legal_hold.replaces(copy.lineage.legal_hold) {
+        update.legal_hold(object.lock.legal_hold == Some(true)).await?;
+    }
+    update.retention(own.shared_retention(object.lock.retention), copy.retention).await
+}
+
+/// The requests that change one copy. `lineage` dates the changes.
+struct Update<'a> {
+    route: &'a Route,
+    place: Place<'a>,
+    lineage: Option<Lineage>,
+}
+
+impl<'a> Update<'a> {
+    async fn tags(&self, tags: &Tags) -> Result<(), Failure> {
+        if !tags.is_empty() {
+            return self.put(self.request(Method::PUT, "tagging"), write_tagging(tags)).await;
+        }
+        let deleted = self.route.send(&self.request(Method::DELETE, "tagging"), Vec::new()).await.map(drop);
+        deleted.or_else(|failure| if failure.has_status(StatusCode::NOT_IMPLEMENTED) { Ok(()) } else { Err(failure) })
+    }
+
+    async fn legal_hold(&self, is_on: bool) -> Result<(), Failure> {
+        let mut document = Document::new("LegalHold");
+        document.word("Status", lock::hold_name(is_on));
+        self.put(self.request(Method::PUT, "legal-hold"), document).await
+    }
+
+    async fn retention(&self, wanted: Option<Retention>, of_copy: Option<Retention>) -> Result<(), Failure> {
+        let in_force = of_copy.filter(|own| own.until_ms > now_ms());
+        let Some(retention) = wanted.and_then(|wanted| wanted.strengthen(in_force)) else { return Ok(()) };
         let mut document = Document::new("Retention");
         document.word("Mode", lock::mode_name(retention.mode));
         document.text("RetainUntilDate", &lock::format_until(retention.until_ms));
-        let mut request = request(Method::PUT, "retention");
+        let mut request = self.request(Method::PUT, "retention");
         // S3 requires this header even to change from governance to compliance.
         if in_force.is_some_and(|own| own.mode != retention.mode) {
             request.headers.insert("x-amz-bypass-governance-retention", HeaderValue::from_static("true"));
         }
-        put(route, request, document).await?;
+        self.put(request, document).await
     }
-    Ok(())
-}
 
-async fn put(route: &Route, mut request: S3Request<'_>, document: Document) -> Result<(), Failure> {
-    let body = document.finish().into_bytes();
-    request.headers.extend(with_md5(&body)?);
-    route.send(&request, body).await.map(drop)
-}
+    fn request(&self, method: Method, subresource: &'a str) -> S3Request<'a> {
+        let mut request = self.route.subresource(method, self.place, subresource);
+        if let Some(own) = self.lineage {
+            lineage::insert(&mut request.headers, lineage::LINEAGE, own);
+        }
+        request
+    }
 
-/// Returns the later date and the stricter mode of the two retentions, or `None` if the copy has both already. A
-/// retention is never weakened at the destination, so that whoever may bypass it at the source cannot do so there.
-fn strengthened(of_copy: Option<Retention>, wanted: Retention) -> Option<Retention> {
-    let Some(own) = of_copy else { return Some(wanted) };
-    let mode = if own.mode == LockMode::Compliance { own.mode } else { wanted.mode };
-    // Some stores keep only whole seconds.
-    let is_longer = wanted.until_ms / 1000 > own.until_ms / 1000;
-    (is_longer || mode != own.mode).then_some(Retention { mode, until_ms: own.until_ms.max(wanted.until_ms) })
+    async fn put(&self, mut request: S3Request<'_>, document: Document) -> Result<(), Failure> {
+        let body = document.finish().into_bytes();
+        request.headers.extend(with_md5(&body)?);
+        self.route.send(&request, body).await.map(drop)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_api::meta::record::LockMode;
+
     use super::*;
 
     #[test]
@@ -91,7 +128,7 @@ mod tests {
             (compliance(1), governance(2), compliance(2)),
             (governance(2), compliance(1), compliance(2)),
         ] {
-            assert_eq!(strengthened(of_copy, wanted.unwrap()), sent, "{of_copy:?} {wanted:?}");
+            assert_eq!(wanted.unwrap().strengthen(of_copy), sent, "{of_copy:?} {wanted:?}");
         }
     }
 }

@@ -10,14 +10,16 @@ use cairn_gateway_ops::object::{group, locate};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::replica::{REPLICA_MODIFIED, REPLICA_OF};
 use cairn_gateway_protocol::tags::Tags;
-use cairn_gateway_protocol::{attributes, lock};
+use cairn_gateway_protocol::{attributes, lineage, lock};
+use cairn_storage_api::meta::lineage::{Lineage, SiteId, site_name};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::queries::Lookup;
-use cairn_storage_api::meta::query::Wanted;
+use cairn_storage_api::meta::query::{ListFrom, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Attributes, Label, Lock, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::replication::EntryId;
-use cairn_storage_base::types::{UnixMillis, VersionId, now_ms};
+use cairn_storage_api::meta::replication::{EntryId, Status};
+use cairn_storage_base::types::{Level, UnixMillis, VersionId, now_ms};
 use futures::stream::{BoxStream, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use md5::{Digest, Md5};
@@ -32,11 +34,13 @@ const PARTS_PER_PAGE: u32 = 1000;
 /// A retention that ends sooner than this, in milliseconds, is not sent: a target refuses a date in its past.
 const MIN_RETENTION_MS: u64 = 1000;
 
-/// What a queued version id refers to.
-pub(crate) enum Stored {
-    Object,
-    Marker { modified_ms: UnixMillis },
-    Nothing,
+/// The version or delete marker that a queued id refers to.
+pub(crate) struct Stored {
+    pub(crate) is_marker: bool,
+    pub(crate) is_replica: bool,
+    pub(crate) modified_ms: UnixMillis,
+    /// `None` below cluster level 5, which does not keep stamps and revisions in order.
+    pub(crate) lineage: Option<Lineage>,
 }
 
 /// One queued version, and the owner's authorization to read it. Every read is authorized against the bucket's current
@@ -81,12 +85,49 @@ impl<'a> Source<'a> {
         self.check_bucket().map(|()| answer)
     }
 
-    pub(crate) async fn stored(&self) -> Result<Stored, S3Error> {
-        match self.look_up(VersionSelector::Id(self.version)).await? {
-            Lookup { object: Some(_), .. } => Ok(Stored::Object),
-            Lookup { marker: Some(marker), .. } => Ok(Stored::Marker { modified_ms: marker.modified_ms }),
-            Lookup { .. } => Ok(Stored::Nothing),
-        }
+    /// Returns `None` if the version has been permanently deleted.
+    pub(crate) async fn stored(&self) -> Result<Option<Stored>, S3Error> {
+        let has_lineage = self.route.shared.client.level() >= Level::V5;
+        let record = match self.look_up(VersionSelector::Id(self.version)).await? {
+            Lookup { object: Some(object), .. } => Some(object.record),
+            Lookup { marker: Some(_), .. } if has_lineage => self.listed().await?,
+            Lookup { marker, .. } => {
+                return Ok(marker.map(|own| Stored {
+                    is_marker: true,
+                    is_replica: false,
+                    modified_ms: own.modified_ms,
+                    lineage: None,
+                }));
+            }
+        };
+        Ok(record.map(|record| Stored {
+            is_marker: record.is_delete_marker(),
+            is_replica: matches!(Status::of(&record.attributes), Some(Status::Replica { .. })),
+            modified_ms: record.modified_ms,
+            lineage: has_lineage.then(|| Lineage::of(&record)),
+        }))
+    }
+
+    /// Reads the version from a listing, because a lookup omits the labels of a delete marker.
+    async fn listed(&self) -> Result<Option<VersionRecord>, S3Error> {
+        let (position, carry) = self.version.position.overflowing_add(1);
+        let next = VersionId { log_index: self.version.log_index.saturating_add(carry.into()), position };
+        let query = |bucket| queries::LabeledVersions {
+            bucket,
+            prefix: self.key().to_owned(),
+            delimiter: None,
+            from: ListFrom::AfterKey(self.key().to_owned()),
+            after: Some(VersionSelector::Id(next)),
+            limit: 1,
+        };
+        let first = self.access.read(query).await?.1.entries.pop();
+        self.check_bucket()?;
+        Ok(match first {
+            Some(VersionEntry::Version { key, record, .. }) if key == self.key() && record.version == self.version => {
+                Some(*record)
+            }
+            _ => None,
+        })
     }
 
     pub(crate) async fn is_current(&self) -> Result<bool, S3Error> {
@@ -160,15 +201,14 @@ impl<'a> Source<'a> {
     }
 
     /// Returns the headers by which a Cairn target recognizes a replica. Other stores ignore them.
-    pub(crate) fn origin_headers(&self, modified_ms: UnixMillis) -> Result<HeaderMap, S3Error> {
-        let map = self.route.shared.client.map();
-        // After `cairn recover`, log positions and therefore version ids may be used again.
-        let generation = map.generation.last().map(|recovered| format!(".{:x}", recovered.id)).unwrap_or_default();
-        let origin = format!("{}{generation}/{}/{}", map.cluster, self.route.bucket.id, self.version);
-        Ok(HeaderMap::from_iter([
-            (HeaderName::from_static("x-cairn-replica-of"), value(origin)?),
-            (HeaderName::from_static("x-cairn-replica-modified"), modified_ms.into()),
-        ]))
+    pub(crate) fn origin_headers(&self, modified_ms: UnixMillis, own: Option<Lineage>) -> Result<HeaderMap, S3Error> {
+        let site = site_name(&self.route.shared.client.map(), self.route.bucket.id);
+        let origin = value(format!("{site}/{}", self.version))?;
+        let mut headers = HeaderMap::from_iter([(REPLICA_OF, origin), (REPLICA_MODIFIED, modified_ms.into())]);
+        if let Some(own) = own {
+            lineage::insert(&mut headers, lineage::LINEAGE, own.at(SiteId::named(&site)));
+        }
+        Ok(headers)
     }
 }
 

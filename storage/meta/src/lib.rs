@@ -18,6 +18,7 @@ mod manifest;
 #[cfg(test)]
 mod model;
 mod needed;
+mod order;
 mod overlay;
 mod queries;
 mod read;

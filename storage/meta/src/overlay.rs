@@ -26,8 +26,15 @@ pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 const RECORD_OVERHEAD: usize = 16;
 
 /// The tables that every write reads.
-const CACHED: [Table; 6] =
-    [Table::Bucket, Table::Usage, Table::VersionBase, Table::History, Table::DefaultWindow, Table::Replicated];
+const CACHED: [Table; 7] = [
+    Table::Bucket,
+    Table::Usage,
+    Table::VersionBase,
+    Table::History,
+    Table::DefaultWindow,
+    Table::Replicated,
+    Table::Level,
+];
 
 /// A value waiting to be written to the database.
 enum Value {

@@ -1,16 +1,23 @@
 //! Evaluates replication queries.
 
-use cairn_storage_api::meta::query::Answer;
+use cairn_storage_api::meta::query::{Answer, VersionEntry};
+use cairn_storage_api::meta::record::{Attributes, Label, Setting, VersionRecord};
 use cairn_storage_api::meta::replication::{
-    Backlog, Change, Destination, Entry, EntryId, MAX_ENTRIES, ReplicationAnswer, ReplicationQuery,
+    Audit, Backlog, Change, Configuration, Destination, Entry, EntryId, MAX_ENTRIES, ReplicationAnswer,
+    ReplicationQuery,
 };
 use cairn_storage_base::types::{BucketId, VersionId};
 
 use crate::error::MetaError;
+use crate::list::Rules;
+use crate::order::{KeyVersions, Position};
 use crate::overlay::Read;
+use crate::schema::Keys;
 use crate::schema::replication::entry_in;
-use crate::stored;
-use crate::stored::replication::{Queue, QueuedEntry, Replicated, SentVersion};
+use crate::stored::backup::VersionBase;
+use crate::stored::replication::{Queue, QueueAudit, QueuedEntry, Replicated, SentVersion};
+use crate::stored::{self, StoredSetting};
+use crate::versions;
 use crate::view::View;
 
 pub(crate) fn evaluate(view: &View<'_>, query: &ReplicationQuery) -> Result<Answer, MetaError> {
@@ -18,13 +25,84 @@ pub(crate) fn evaluate(view: &View<'_>, query: &ReplicationQuery) -> Result<Answ
         ReplicationQuery::Backlogs => ReplicationAnswer::Backlogs(backlogs(view)?),
         ReplicationQuery::Entries { bucket, destination, after, limit } => {
             let (entries, more) = match queue_of(view, *bucket, destination)? {
-                Some(queue) => entries(view, &queue, after.as_ref(), MAX_ENTRIES.min(*limit as usize))?,
-                None => (Vec::new(), false),
+                Some(queue) if !rules(view, &view.keys, *bucket)?.is_paused(destination) => {
+                    entries(view, &queue, after.as_ref(), MAX_ENTRIES.min(*limit as usize))?
+                }
+                _ => (Vec::new(), false),
             };
             ReplicationAnswer::Entries { entries, more }
         }
+        ReplicationQuery::Audits => ReplicationAnswer::Audits(audits(view)?),
+        ReplicationQuery::LabeledVersions { bucket, prefix, delimiter, from, after, limit } => {
+            let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
+            let rules = Rules { bucket: *bucket, prefix, delimiter, from, limit: MAX_ENTRIES.min(*limit as usize) };
+            return versions::list_with(view, &rules, *after, |value, key| stored::decode(value, key).map(reduced));
+        }
+        ReplicationQuery::FindCopy { bucket, key, lineage } => {
+            let (settings, mut entries) = (view.settings(*bucket)?, Vec::new());
+            let versions = KeyVersions { state: view, keys: &view.keys, bucket: *bucket, key };
+            if let Position::Present(record) = versions.position(lineage)? {
+                let is_latest = versions.newest()?.is_some_and(|(_, newest)| newest.version == record.version);
+                entries.push(VersionEntry::Version { key: key.clone(), record, is_latest });
+            }
+            return Ok(Answer::Versions { settings, entries, more: false });
+        }
     };
     Ok(Answer::Replication(Box::new(answer)))
+}
+
+/// Returns a bucket's rules, which are empty if it has no configuration.
+pub(crate) fn rules(state: &impl Read, keys: &Keys, bucket: BucketId) -> Result<Configuration, MetaError> {
+    let slot = keys.setting(bucket, Setting::Replication);
+    let Some(StoredSetting(value)) = state.load(&slot)? else { return Ok(Configuration::default()) };
+    Configuration::decode(&value).ok_or_else(|| MetaError::corrupt("replication rules", &slot.bytes))
+}
+
+/// Reduces a version to what `ReplicationQuery::LabeledVersions` returns.
+fn reduced(record: VersionRecord) -> VersionRecord {
+    let mut labels = record.attributes.labels;
+    labels.retain_mut(|(label, value)| match label {
+        Label::Tags | Label::Lock | Label::StorageClass | Label::Replication | Label::Lineage => true,
+        Label::Encryption => {
+            value.truncate(2);
+            true
+        }
+        Label::Acl | Label::Initiator | Label::Annotations => false,
+    });
+    VersionRecord { attributes: Attributes { labels, ..Attributes::default() }, ..record }
+}
+
+fn audits(view: &View<'_>) -> Result<Vec<Audit>, MetaError> {
+    // Each restore raises the base above all earlier log positions.
+    let base = view.load(&view.keys.version_base())?.map_or(0, |VersionBase(base)| base);
+    let mut audits = Vec::new();
+    view.scan(&view.keys.all_replicated(), usize::MAX, |key, value| {
+        for Queue { id, destination, .. } in stored::decode::<Replicated>(value, key)?.queues {
+            if view.bucket(id.bucket)?.is_none() {
+                break;
+            }
+            let rules = rules(view, &view.keys, id.bucket)?;
+            let QueueAudit { skipped, refused, skips, has_sent, target_site, target_replaced, verified } =
+                view.load(&view.keys.queue_audit(id))?.unwrap_or_default();
+            let disabled = rules.enabled(&destination).next().is_none();
+            audits.push(Audit {
+                bucket: id.bucket,
+                skipped,
+                refused,
+                skips,
+                disabled,
+                paused: rules.is_paused(&destination),
+                restored: verified.map_or(id.created, |(position, _)| position).log_index < base,
+                has_sent,
+                target_site,
+                target_replaced,
+                verified: verified.map(|(_, verification)| verification),
+                destination,
+            });
+        }
+        Ok(())
+    })?;
+    Ok(audits)
 }
 
 /// Reads one record for each replicated bucket, however long its queues are.

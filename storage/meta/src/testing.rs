@@ -43,12 +43,14 @@ fn open_db_with(mut options: Options, dir: &std::path::Path) -> Arc<DB> {
 /// static is never dropped and would leave them on the disk.
 fn shared_db() -> Arc<DB> {
     static SHARED: OnceLock<Arc<DB>> = OnceLock::new();
-    let db = SHARED.get_or_init(|| {
-        let mut options = Options::default();
-        options.set_env(&rocksdb::Env::mem_env().unwrap());
-        open_db_with(options, TempDir::new().unwrap().path())
-    });
-    db.clone()
+    SHARED.get_or_init(memory_db).clone()
+}
+
+/// Opens a separate database whose files are in memory.
+pub(crate) fn memory_db() -> Arc<DB> {
+    let mut options = Options::default();
+    options.set_env(&rocksdb::Env::mem_env().unwrap());
+    open_db_with(options, TempDir::new().unwrap().path())
 }
 
 /// Opens a store for a group that no other test uses.
@@ -80,7 +82,7 @@ pub(crate) struct Rig {
     pub log: Vec<(u64, Batch)>,
     /// The leader timestamp of the last entry.
     stamped: UnixMillis,
-    next_id: u64,
+    pub next_id: u64,
 }
 
 impl Rig {

@@ -89,9 +89,9 @@ impl<'v> Side<'v> {
     }
 
     /// Returns the version at the cursor and advances.
-    fn take(&mut self) -> Result<VersionRecord, MetaError> {
+    fn take(&mut self, decode: Decode) -> Result<VersionRecord, MetaError> {
         let (key, value) = self.iter.item().ok_or_else(|| MetaError::corrupt("version", &[]))?;
-        let Listed(record) = stored::decode(value, key)?;
+        let record = decode(value, key)?;
         self.iter.next();
         Ok(record)
     }
@@ -99,6 +99,18 @@ impl<'v> Side<'v> {
 
 /// Evaluates `Query::Versions`: lists all versions of each object key, the newest first.
 pub(crate) fn list(view: &View<'_>, rules: &Rules<'_>, after: Option<VersionSelector>) -> Result<Answer, MetaError> {
+    list_with(view, rules, after, |value, key| stored::decode(value, key).map(|Listed(record)| record))
+}
+
+/// Decodes as much of a version as a listing needs, given its value and its database key.
+type Decode = fn(&[u8], &[u8]) -> Result<VersionRecord, MetaError>;
+
+pub(crate) fn list_with(
+    view: &View<'_>,
+    rules: &Rules<'_>,
+    after: Option<VersionSelector>,
+    decode: Decode,
+) -> Result<Answer, MetaError> {
     let Some(settings) = view.settings(rules.bucket)? else {
         return Ok(Answer::Versions { settings: None, entries: Vec::new(), more: false });
     };
@@ -157,7 +169,7 @@ pub(crate) fn list(view: &View<'_>, rules: &Rules<'_>, after: Option<VersionSele
             skip_past(&mut others, &keys.versions_of(bucket, prefix).to);
             continue;
         }
-        let record = Box::new(if is_current { current.take()? } else { others.take()? });
+        let record = Box::new(if is_current { current.take(decode)? } else { others.take(decode)? });
         let is_latest = shown.as_ref() != Some(&key);
         entries.push(VersionEntry::Version { key: text(&key, &key)?, record, is_latest });
         shown = Some(key);

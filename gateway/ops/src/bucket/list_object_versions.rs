@@ -4,15 +4,18 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::lineage::{SITE, insert};
 use cairn_gateway_protocol::operation::{Version, version_name};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
+use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::VersionSelector;
 
 use super::list::{ListParams, Owners, non_empty, with_need, write_version};
 use super::list_metadata::{Entry, Metadata};
+use crate::object::lineage;
 
 /// Approximate size of one entry in the XML response, in bytes.
 const ENTRY_LEN: usize = 448;
@@ -28,7 +31,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let mut params = ListParams::parse(&request.query)?;
     let (from, after) = start(&request.query, &params)?;
     let with_metadata = Metadata::is_requested(&request, &mut params);
-    let page = Page::fetch(&access, &params, &from, after).await?;
+    let with_lineage = lineage::is_requested(&access, &request.headers);
+    let page = Page::fetch(&access, &params, &from, after, with_lineage).await?;
     params.encoding = with_need(params.encoding, &request.query, page.entries.iter().map(name));
     let versions = page.entries.iter().filter_map(|entry| match entry {
         VersionEntry::Version { record, .. } => Some(record.owner),
@@ -37,7 +41,12 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let owners = Owners::of(access.gateway(), versions).await?;
     let entries = if with_metadata { objects(&page) } else { Vec::new() };
     let metadata = Metadata::fetch(&access, entries).await?;
-    Ok(document(&request.bucket, &request.query, &params, &page, &owners, &metadata).reply())
+    let site = with_lineage.then(|| (&access, access.site()));
+    let mut response = document(&request.bucket, &request.query, &params, &page, &owners, &metadata, site).reply();
+    if let Some((_, site)) = site {
+        insert(response.headers_mut(), SITE, site);
+    }
+    Ok(response)
 }
 
 fn objects(page: &Page) -> Vec<Entry<'_>> {
@@ -72,6 +81,7 @@ impl Page {
         params: &ListParams,
         from: &ListFrom,
         after: Option<VersionSelector>,
+        with_labels: bool,
     ) -> Result<Self, S3Error> {
         let query = |bucket| queries::Versions {
             bucket,
@@ -81,7 +91,12 @@ impl Page {
             after,
             limit: params.max_keys,
         };
-        let queries::Page { mut entries, more } = access.read(query).await?.1;
+        let labeled = |bucket| {
+            let queries::Versions { bucket, prefix, delimiter, from, after, limit } = query(bucket);
+            queries::LabeledVersions { bucket, prefix, delimiter, from, after, limit }
+        };
+        let queries::Page { mut entries, more } =
+            if with_labels { access.read(labeled).await?.1 } else { access.read(query).await?.1 };
         let found = access.found();
         if !found.ownership.has_acls() {
             // With ACLs disabled, the bucket owner owns every object, whoever uploaded it.
@@ -109,6 +124,7 @@ fn document(
     page: &Page,
     owners: &Owners,
     metadata: &Metadata<'_>,
+    site: Option<(&Access, SiteId)>,
 ) -> Document {
     let mut document = Document::with_capacity("ListVersionsResult", 1_024 + page.entries.len() * ENTRY_LEN);
     document.text("Name", bucket);
@@ -133,6 +149,9 @@ fn document(
             write_version(&mut document, record);
             metadata.write(&mut document, key, record);
             document.word("StorageClass", storage_class::name(&record.attributes));
+        }
+        if let Some(site) = site {
+            lineage::write(&mut document, site, key, record);
         }
         owners.write(&mut document, record.owner);
         document.close();
@@ -167,7 +186,7 @@ mod tests {
         let query = parse_query("versions").unwrap();
         let page = Page { entries, more: true };
         let document =
-            document("bucket", &query, &params(""), &page, &Owners::default(), &Metadata::default()).finish();
+            document("bucket", &query, &params(""), &page, &Owners::default(), &Metadata::default(), None).finish();
         let marker =
             "<DeleteMarker><Key>a</Key><VersionId>000000000000000300000000</VersionId><IsLatest>true</IsLatest>";
         let version = "<Version><Key>a</Key><VersionId>null</VersionId><IsLatest>false</IsLatest><LastModified>";

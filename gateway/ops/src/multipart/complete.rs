@@ -41,6 +41,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     let condition = conditions::write_condition(&request.headers)?;
     let expected = Expected::take_from(Arc::make_mut(&mut request.headers))?;
     let id = upload_id(&request.query)?;
+    let imported_etag = replica::imported_etag(&access, &request)?;
     group::admit_condition(&access, &condition).await?;
     // Reject unauthorized callers and unknown uploads before spending memory on the body.
     match upload::upload(&access, id).await?.1 {
@@ -48,6 +49,8 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             access.admit_to_upload(&upload)?;
             if upload.attributes.label(Label::Replication).is_some() {
                 access.also(replica::REPLICATE_OBJECT, access.key()).await?;
+            } else if upload.attributes.label(Label::Lineage).is_some() {
+                replica::admit_import(&access, &request)?;
             }
             sse::of_parts(&access, &upload, &request.headers, upload.checksum.is_some()).await?;
         }
@@ -96,6 +99,8 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             check_object_length(&access, object.size)?;
             object
         };
+        // The number in an ETag also tells clients which parts they can read.
+        let etag = imported_etag.filter(|etag| etag.parts == object.etag.parts).unwrap_or(object.etag);
         let manifest = ManifestId::random();
         let is_sealed = attributes.label(Label::Encryption).is_some();
         let kept = sse::kept_checksum(key.as_ref(), object.checksum.as_ref())?;
@@ -108,7 +113,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
                 parts: object.parts.clone(),
                 manifest,
                 size: object.size,
-                etag: object.etag,
+                etag,
                 checksum: kept.clone(),
                 request_digest: digests[usize::from(is_sealed)],
             })
@@ -123,7 +128,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             }
             Ok(Written::AlreadyReplicated(version)) => {
                 let named = (version.unwrap_or_default(), version.is_none());
-                return Ok(build_response(&request, named, &object.etag, object.checksum.as_ref()));
+                return Ok(build_response(&request, named, &etag, object.checksum.as_ref()));
             }
             Err(Rejection::SettingsChanged) if tries > 0 => group::admit_condition(&access, &condition).await?,
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),

@@ -14,7 +14,6 @@ use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::record::{Attributes, Label};
-use cairn_storage_api::meta::replication::ReplicaOf;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{UploadId, now_ms};
 use futures::future::join_all;
@@ -48,7 +47,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if tags.is_some() {
         access.admit_tags().await?;
     }
-    let replica = replica::admit(&access, (&request.headers, request.signature), replica::REPLICATE_OBJECT).await?;
+    let marks = replica::marks(&access, &request)?;
+    replica::admit(&access, marks.as_deref(), replica::REPLICATE_OBJECT).await?;
     let checksum = checksum::of_upload(&request.headers)?;
     let upload = UploadId::random();
     let most = access.gateway().settings().open_uploads;
@@ -61,7 +61,9 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Lock, lock.label_of_upload());
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
-        attributes.set_label(Label::Replication, replica.as_ref().map(ReplicaOf::encode));
+        if let Some(marks) = &marks {
+            marks.insert(&mut attributes);
+        }
         let caller = access.caller().id;
         attributes.set_label(Label::Initiator, (caller != owner).then(|| Bytes::copy_from_slice(&caller.0)));
         Command::CreateUploadBy {

@@ -8,9 +8,9 @@ use cairn_gateway_protocol::lock::wants_bypass;
 use cairn_storage_api::meta::command::{DeleteTarget, Deletion, WriteCondition};
 use cairn_storage_api::meta::commands::{MaybeReplica, Written};
 use cairn_storage_api::meta::record::VersionSelector;
-use cairn_storage_api::meta::replication::ReplicaOf;
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::UnixMillis;
+use futures::future::Either;
 use http::HeaderMap;
 
 use super::conditions::delete_condition;
@@ -30,14 +30,13 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         modified_ms: header(&request.headers, "x-amz-if-match-last-modified-time", modified_ms)?,
         size: header(&request.headers, "x-amz-if-match-size", |text| text.parse().ok())?,
     };
-    if let Some(replica) =
-        replica::admit(&access, (&request.headers, request.signature), replica::REPLICATE_DELETE).await?
-    {
+    if let Some(marks) = replica::marks(&access, &request)? {
+        replica::admit(&access, Some(&marks), replica::REPLICATE_DELETE).await?;
         if which != VersionSelector::Current || target.demands() {
-            let problem = "The replica of a delete marker cannot have a version id or a condition.";
+            let problem = "A replicated or imported delete marker cannot have a version id or a condition.";
             return Err(S3Error::with(Code::InvalidArgument, problem));
         }
-        return Box::pin(receive_marker(&access, &replica)).await;
+        return Box::pin(receive_marker(&access, &marks)).await;
     }
     if target.demands() {
         access.admit_to_read_version(&target.key, &request.version).await?;
@@ -61,11 +60,18 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     Ok(response)
 }
 
-/// Adds the replica of a delete marker, unless the object already has it or a later replica.
-async fn receive_marker(access: &Access, replica: &ReplicaOf) -> Reply {
+/// Adds a replicated or imported delete marker, unless the key already has it.
+async fn receive_marker(access: &Access, marks: &replica::Marks) -> Reply {
+    let mark =
+        marks.arrival.map(Either::Left).or(marks.replica.as_ref().map(Either::Right)).ok_or(Code::InvalidArgument)?;
     let command = |bucket| {
         let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
-        MaybeReplica(commands::Mark { bucket, key, owner, replica: replica.clone() })
+        MaybeReplica(match mark {
+            Either::Left(arrival) => {
+                Either::Left(commands::ReceiveMarker { bucket, key, owner, replica: marks.replica.clone(), arrival })
+            }
+            Either::Right(replica) => Either::Right(commands::Mark { bucket, key, owner, replica: replica.clone() }),
+        })
     };
     let rejected = |rejection| match rejection {
         Rejection::Invalid => replica::not_versioned(),
@@ -75,6 +81,8 @@ async fn receive_marker(access: &Access, replica: &ReplicaOf) -> Reply {
         Written::AlreadyReplicated(version) => version,
         Written::New(results) => match results[..] {
             [Ok(Deletion::Marked { version, null })] => (!null).then_some(version),
+            // An import into a bucket without versioning.
+            [Ok(_)] => return Ok(no_content()),
             _ => return Err(error::unexpected_response(&results)),
         },
     };

@@ -4,12 +4,13 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::tags::Tags;
 
-use super::tagging;
+use super::{replica, tagging};
 use crate::no_content;
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObjectTagging.html>
-pub async fn handle(access: Access, _: Request) -> Reply {
+pub async fn handle(access: Access, request: Request) -> Reply {
     let mut response = no_content();
-    tagging::replace(&access, &Tags::default(), response.headers_mut()).await?;
+    let lineage = replica::lineage_of_change(&access, &request)?;
+    tagging::replace(&access, &Tags::default(), lineage, response.headers_mut()).await?;
     Ok(response)
 }

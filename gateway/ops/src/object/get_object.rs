@@ -7,7 +7,7 @@ use cairn_storage_api::meta::query::{Wanted, WantedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::response::{RequestedBytes, ServedBytes, build_response};
-use super::{conditions, disclosure, group, locate, range, tagging};
+use super::{conditions, disclosure, group, lineage, locate, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 ///
@@ -46,6 +46,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let given = ServedBytes { span: found.span, part: found.part };
     let mut response = build_response(&request, &access.found(), &object.record, asked, &given)?;
     disclosure::hide_lock(&access, &object.record, response.headers_mut());
+    lineage::insert(&access, &request.headers, &object.record, response.headers_mut());
     tagging::insert_count(&access, &request.version, &object.record, response.headers_mut());
     *response.body_mut() = found.place.open(gateway.data(), entry.group).await?;
     Ok(response)

@@ -301,6 +301,15 @@ pub async fn set_label(
         let (key, expected) = (access.key().to_owned(), record.attributes.label(label).cloned());
         Command::SetLabel { bucket, key, version: record.version, label, expected, value: value.clone() }
     };
+    submit_change(access, found, command).await
+}
+
+/// Submits the change of a label. Returns `false` if the label or the bucket's settings have changed meanwhile.
+pub(super) async fn submit_change(
+    access: &Access,
+    found: &Bucket,
+    command: impl Fn(BucketId) -> Command,
+) -> Result<bool, S3Error> {
     match access.submit_under(found, command).await? {
         Ok(_) => Ok(true),
         Err(Rejection::SourceChanged | Rejection::SettingsChanged) => Ok(false),

@@ -4,14 +4,18 @@ use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error;
+use cairn_gateway_protocol::lineage::{FIND_COPY, from_header};
 use cairn_storage_api::meta::query::{Wanted, WantedBytes};
 use cairn_storage_base::types::now_ms;
 
 use super::response::{RequestedBytes, ServedBytes, build_response};
-use super::{conditions, disclosure, group, range, tagging};
+use super::{conditions, disclosure, group, lineage, range, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadObject.html>
 pub async fn handle(access: Access, request: Request) -> Reply {
+    if let Some(wanted) = from_header(&request.headers, FIND_COPY)?.filter(|_| lineage::is_ordered(&access)) {
+        return Box::pin(lineage::find_copy(&access, wanted)).await;
+    }
     disclosure::check_overrides(&request)?;
     let mut asked = RequestedBytes::from_request(&request)?;
     let wanted = match asked {
@@ -47,6 +51,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     };
     let mut response = build_response(&request, &access.found(), &record, asked, &given)?;
     disclosure::hide_lock(&access, &record, response.headers_mut());
+    lineage::insert(&access, &request.headers, &record, response.headers_mut());
     tagging::insert_count(&access, &request.version, &record, response.headers_mut());
     Ok(response)
 }

@@ -12,11 +12,12 @@ use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::command::LockChange;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Label, Lock, Retention};
+use cairn_storage_api::meta::replication::{Metadata, ReplicationCommand};
 use cairn_storage_api::meta::{Command, Rejection};
 use cairn_storage_base::types::{Level, now_ms};
 use http::Response;
 
-use super::{group, version};
+use super::{group, replica, version};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObjectRetention.html>
 pub async fn get_retention(access: Access, _: Request) -> Reply {
@@ -61,6 +62,10 @@ async fn get(access: &Access) -> Result<Lock, S3Error> {
 }
 
 async fn change(access: &Access, request: &Request, change: LockChange) -> Reply {
+    let revision = replica::lineage_of_change(access, request)?.map(|lineage| lineage.legal_hold);
+    if revision.is_some() {
+        access.also(replica::REPLICATE_OBJECT, access.key()).await?;
+    }
     let bypass = wants_bypass(&request.headers);
     if bypass {
         access.also("s3:BypassGovernanceRetention", access.key()).await?;
@@ -75,7 +80,14 @@ async fn change(access: &Access, request: &Request, change: LockChange) -> Reply
         other => other,
     };
     let version = object.record.version;
-    let command = |bucket| Command::SetLock { bucket, key: access.key().to_owned(), version, change, bypass };
+    let command = |bucket| {
+        let key = access.key().to_owned();
+        let (Some(revision), LockChange::LegalHold(is_on)) = (revision, change) else {
+            return Command::SetLock { bucket, key, version, change, bypass };
+        };
+        let value = Metadata::LegalHold(is_on);
+        Command::Replication(Box::new(ReplicationCommand::Merge { bucket, key, version, revision, value }))
+    };
     match access.submit(command).await?.1 {
         Ok(_) => Ok(Response::new(Body::empty())),
         Err(Rejection::SourceChanged) => Err(version::missing(access, None).await),

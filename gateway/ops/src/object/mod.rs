@@ -24,6 +24,7 @@ pub(crate) mod conditions;
 pub(super) mod dates;
 mod disclosure;
 pub mod group;
+pub(crate) mod lineage;
 pub mod locate;
 pub mod range;
 pub(crate) mod replica;

@@ -14,7 +14,6 @@ use cairn_gateway_sse::{self as sse, Sealing};
 use cairn_storage_api::meta::command::WriteCondition;
 use cairn_storage_api::meta::commands::{MaybeReplica, Written};
 use cairn_storage_api::meta::record::{ETag, Label};
-use cairn_storage_api::meta::replication::ReplicaOf;
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::types::{MAX_INLINE_LEN, now_ms};
 use http::Response;
@@ -28,8 +27,8 @@ use super::{append, check_put_length, conditions, group, max_put_length, replica
 /// state machine checks both again at commit.
 pub async fn handle(access: Access, request: Request) -> Reply {
     if cairn_gateway_protocol::append::is_append(&request.headers) {
-        if cairn_gateway_protocol::replica::from_headers(&request.headers)?.is_some() {
-            return Err(S3Error::with(Code::InvalidArgument, "An append cannot be a replica."));
+        if replica::is_marked(&request.headers) {
+            return Err(S3Error::with(Code::InvalidArgument, "An append cannot be a replica or an import."));
         }
         return Box::pin(append::handle(access, request)).await;
     }
@@ -41,12 +40,14 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     if request.version != Version::Current {
         return Err(S3Error::with(Code::InvalidArgument, "This operation does not accept a version-id."));
     }
-    let Request { headers, payload, body, signature, .. } = request;
+    let marks = replica::marks(&access, &request)?;
+    let imported_etag = if marks.is_some() { replica::imported_etag(&access, &request)? } else { None };
+    let Request { headers, payload, body, .. } = request;
     let attributes = attributes::from_headers(&headers)?;
     cairn_gateway_protocol::limits::check_stored_headers(&attributes)?;
     let acl = Asked::from_headers(&headers)?;
     let lock = group::requested_lock(&access, &headers).await?;
-    let replica = replica::admit(&access, (&headers, signature), replica::REPLICATE_OBJECT).await?;
+    replica::admit(&access, marks.as_deref(), replica::REPLICATE_OBJECT).await?;
     let tags = Tags::from_headers(&headers)?.encode();
     let class = storage_class::wanted(&headers, access.gateway().settings())?;
     let condition = conditions::write_condition(&headers)?;
@@ -68,6 +69,11 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     let stored = group::store(&access, access.entry().group, intake, None).await?;
     let kept = sse::kept(sealing.as_ref(), attributes, stored.seal)?;
     let checksum = sse::kept_checksum(sealing.as_ref().map(Sealing::key).as_ref(), stored.checksum.as_ref())?;
+    // Clients verify downloads against an ETag that should be the MD5, so only another kind can be replaced.
+    let is_opaque = || sealing.as_ref().is_some_and(|sealing| !sealing.key().tells_md5());
+    let etag = imported_etag
+        .filter(|etag| etag.parts.is_none() && is_opaque())
+        .unwrap_or(ETag { md5: stored.md5, parts: None });
     let command = |bucket, body| {
         let (owner, label) = access.new_object_owner_and_acl(&acl);
         let mut attributes = kept.clone();
@@ -75,14 +81,16 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Lock, lock.label(access.found().lock.as_ref(), now_ms()));
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
-        attributes.set_label(Label::Replication, replica.as_ref().map(ReplicaOf::encode));
+        if let Some(marks) = &marks {
+            marks.insert(&mut attributes);
+        }
         let command = commands::PutObject {
             bucket,
             key: access.key().to_owned(),
             condition: condition.clone(),
             owner,
             size: stored.size,
-            etag: ETag { md5: stored.md5, parts: None },
+            etag,
             checksum: checksum.clone(),
             attributes,
             body,
@@ -104,12 +112,14 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         }
         Ok(Some(Written::AlreadyReplicated(version))) => {
             let mut response = Response::new(Body::empty());
-            insert_etag(&ETag { md5: stored.md5, parts: None }, response.headers_mut());
+            insert_etag(&etag, response.headers_mut());
             version::insert_replica(response.headers_mut(), version);
             Ok(response)
         }
         Ok(None) => Err(sse::changed()),
-        Err(Rejection::Invalid) if replica.is_some() => Err(replica::not_versioned()),
+        Err(Rejection::Invalid) if marks.as_ref().is_some_and(|marks| marks.replica.is_some()) => {
+            Err(replica::not_versioned())
+        }
         Err(rejection) => Err(group::rejected(rejection, access.key())),
     }
 }

@@ -7,7 +7,7 @@ use cairn_gateway_protocol::tags::Of;
 use cairn_gateway_protocol::xml::read_tagging;
 use http::Response;
 
-use super::tagging;
+use super::{replica, tagging};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObjectTagging.html>
 pub async fn handle(access: Access, mut request: Request) -> Reply {
@@ -17,6 +17,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     };
     let access = access.with_tags(tags.clone()).await?;
     let mut response = Response::new(Body::empty());
-    tagging::replace(&access, &tags, response.headers_mut()).await?;
+    let lineage = replica::lineage_of_change(&access, &request)?;
+    tagging::replace(&access, &tags, lineage, response.headers_mut()).await?;
     Ok(response)
 }

@@ -2,13 +2,17 @@
 
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::limits;
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Label, VersionRecord};
+use cairn_storage_api::meta::replication::{Metadata, ReplicationCommand};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::{group, version};
+use super::{group, replica, version};
 
 const COUNT: HeaderName = HeaderName::from_static("x-amz-tagging-count");
 
@@ -16,16 +20,35 @@ const COUNT: HeaderName = HeaderName::from_static("x-amz-tagging-count");
 const ATTEMPTS: usize = 8;
 
 /// Replaces the tags of the requested object, and adds the version id to the response headers. If the object or the
-/// bucket's settings change after authorization, authorizes and tries again.
+/// bucket's settings change after authorization, authorizes and tries again. Tags from another site come with a
+/// `lineage`, and do not replace later ones.
 ///
 /// # Errors
 /// `NoSuchKey`, `NoSuchVersion`, `AccessDenied`, or `OperationAborted` if the object keeps changing.
-pub async fn replace(access: &Access, tags: &Tags, headers: &mut HeaderMap) -> Result<(), S3Error> {
+pub(super) async fn replace(
+    access: &Access,
+    tags: &Tags,
+    lineage: Option<Lineage>,
+    headers: &mut HeaderMap,
+) -> Result<(), S3Error> {
+    if lineage.is_some() {
+        access.also(replica::REPLICATE_OBJECT, access.key()).await?;
+    }
     let value = tags.encode();
     for _ in 0..ATTEMPTS {
         let (_, object) = group::get(access, Wanted::Nothing).await?;
         let found = access.found();
-        if group::set_label(access, &found, &object.record, Label::Tags, value.clone()).await? {
+        let command = |bucket| {
+            let (key, version, value) = (access.key().to_owned(), object.record.version, value.clone());
+            let expected = object.record.attributes.label(Label::Tags).cloned();
+            let Some(Lineage { tags: revision, .. }) = lineage else {
+                return Command::SetLabel { bucket, key, version, label: Label::Tags, expected, value };
+            };
+            let value = Metadata::Tags { expected, value };
+            Command::Replication(Box::new(ReplicationCommand::Merge { bucket, key, version, revision, value }))
+        };
+        limits::check_label_change(&object.record.attributes, Label::Tags, value.as_ref())?;
+        if group::submit_change(access, &found, command).await? {
             version::insert_of(headers, &found, &object.record);
             return Ok(());
         }

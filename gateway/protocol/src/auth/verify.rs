@@ -418,7 +418,11 @@ fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result
     let mut missing: Vec<&str> = headers
         .keys()
         .map(HeaderName::as_str)
-        .filter(|name| ["x-amz-", crate::replica::PREFIX].iter().any(|start| name.starts_with(start)))
+        .filter(|name| {
+            ["x-amz-", crate::replica::PREFIX, crate::lineage::IMPORT_PREFIX, crate::lineage::LINEAGE]
+                .iter()
+                .any(|start| name.starts_with(start))
+        })
         .filter(|name| signed.binary_search(name).is_err())
         .collect();
     if !signed.contains(&"host") {

@@ -4,7 +4,7 @@
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::table::{HeaderFamily as P, Row};
-use cairn_gateway_protocol::{checksum, replica};
+use cairn_gateway_protocol::{checksum, lineage, replica};
 use http::HeaderMap;
 
 /// Name prefixes of unimplemented headers.
@@ -137,6 +137,11 @@ fn reads(row: &Row, name: &str) -> bool {
         "x-amz-mp-object-size" => takes(P::ObjectSize),
         // MinIO's header for reading inside a ZIP file.
         "x-minio-extract" => false,
+        lineage::IMPORT_MODIFIED => {
+            matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
+        }
+        lineage::IMPORT_ETAG => matches!(operation, O::PutObject | O::CompleteMultipartUpload),
+        _ if name.starts_with(lineage::IMPORT_PREFIX) => false,
         _ if name.starts_with(replica::PREFIX) => {
             matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
                 && (name == replica::REPLICA_OF || name == replica::REPLICA_MODIFIED)

@@ -10,6 +10,7 @@ use cairn_gateway_admin::api::restore::wire::{Begun, Content, Data, Existing, St
 use cairn_gateway_admin_types::routes;
 use cairn_storage::types::{ChunkId, VersionId};
 use cairn_storage_api::meta::command::NamedPart;
+use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::query::ObjectPart;
 use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord, Versioning};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -128,7 +129,11 @@ impl<'a> Copier<'a> {
         let Some(version) = newest else { return Ok(()) };
         let old = count.checked_sub(1).and_then(|at| key.versions.get(at));
         let old = old.context("the bucket has more versions than the backup")?;
-        self.step::<()>(Step::SetModified { key: key.name.clone(), version, modified_ms: old.modified_ms }).await?;
+        let (modified_ms, lineage) = (old.modified_ms, Lineage::of(old));
+        if self.step::<()>(Step::SetLineage { key: key.name.clone(), version, modified_ms, lineage }).await.is_err() {
+            // The gateway may be of an older release. Any other failure repeats here.
+            self.step::<()>(Step::SetModified { key: key.name.clone(), version, modified_ms }).await?;
+        }
         self.copy_annotations(&key.name, old.version, version).await
     }
 

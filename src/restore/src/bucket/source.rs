@@ -82,7 +82,8 @@ impl Source {
         let (mut keys, mut after) = (Vec::<Key>::new(), None);
         loop {
             let (bucket, prefix, limit) = (self.entry.id, String::new(), MAX_KEYS as u32);
-            let page = self.query(queries::Versions { bucket, prefix, delimiter: None, from, after, limit }).await?;
+            let page =
+                self.query(queries::LabeledVersions { bucket, prefix, delimiter: None, from, after, limit }).await?;
             let Page { entries, more } = page;
             ensure!(!more || !entries.is_empty(), UNEXPECTED);
             for entry in entries {

@@ -12,11 +12,12 @@ use super::command::{
     DeleteTarget, Deletion, NamedPart, NewBody, PutAnnotated, ResealedSecret, SetAnnotation, WriteCondition,
 };
 use super::history::{Copied, CopyKey, HistoryCommand, HistoryOutcome, Point, Snapshot, SnapshotKind};
+use super::lineage::Arrival;
 use super::record::{
     self, Attributes, Checksum, DirectoryEntry, ETag, Label, PartRecord, Setting, ShareChange, VersionRecord,
     VersionSelector,
 };
-use super::replication::{ReplicaOf, ReplicationCommand};
+use super::replication::{Change, Conflict, Destination, ReplicaOf, ReplicationCommand};
 use super::request::{Request, TypedCommand, UnexpectedResponse, request, requests};
 use super::{Command, Outcome, Rejection, RootCommand};
 
@@ -110,6 +111,15 @@ requests! { Command, Outcome, HistoryCommand, history, Some;
 requests! { Command, Outcome, ReplicationCommand, |command| Command::Replication(Box::new(command)), Some;
     Scan { bucket: BucketId, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
     Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaOf } -> Deletions { Outcome::Deletions(results) => results }
+    ReceiveMarker { bucket: BucketId, key: String, owner: UserId, replica: Option<ReplicaOf>, arrival: Arrival } -> Deletions {
+        Outcome::Deletions(results) => results
+    }
+    Resend { bucket: BucketId, destination: Destination, versions: Vec<(String, VersionId, Change)> } -> u32 {
+        Outcome::Progress { taken, .. } => taken
+    }
+    Supersede { bucket: BucketId, destination: Destination, owner: UserId, conflicts: Vec<Conflict> } -> u32 {
+        Outcome::Progress { taken, .. } => taken
+    }
 }
 
 fn history(command: HistoryCommand) -> Command {

@@ -8,6 +8,7 @@ use cairn_storage_base::types::{self, BucketId, ClusterMap, ManifestId, UnixMill
 
 use super::backup::{BackupStatus, ExportAnswer, ExportRequest};
 use super::history::{self, Difference, HistoryAnswer, HistoryQuery, Point, SavedState};
+use super::lineage::Lineage;
 use super::query::{
     self, DeleteMarker, GroupStatistics, ListEntry, ListFrom, ObjectAnswer, ObjectPart, UploadEntry, UploadState,
     VersionEntry, Wanted,
@@ -16,7 +17,7 @@ use super::record::{
     self, BucketRecord, ChunkSpan, Cursor, DirectoryEntry, Event, EventQueue, PartRecord, RepairEntry, Setting, Share,
     UserRecord, VersionRecord, VersionSelector,
 };
-use super::replication::{Backlog, Destination, Entry, ReplicationAnswer, ReplicationQuery};
+use super::replication::{Audit, Backlog, Destination, Entry, ReplicationAnswer, ReplicationQuery};
 use super::request::{request, requests};
 use super::{Answer, Query, lifecycle};
 
@@ -156,6 +157,19 @@ requests! { Query, Answer, ReplicationQuery, |query| Query::Replication(Box::new
     Backlogs {} -> Vec<Backlog> { ReplicationAnswer::Backlogs(backlogs) => backlogs }
     Entries { bucket: BucketId, destination: Destination, after: Option<(String, VersionId)>, limit: u32 } -> Page<Entry> {
         ReplicationAnswer::Entries { entries, more } => Page { entries, more }
+    }
+    Audits {} -> Vec<Audit> { ReplicationAnswer::Audits(audits) => audits }
+}
+
+requests! { Query, Answer, ReplicationQuery, |query| Query::Replication(Box::new(query)), Some;
+    LabeledVersions {
+        bucket: BucketId, prefix: String, delimiter: Option<String>, from: ListFrom, after: Option<VersionSelector>, limit: u32
+    } -> Page<VersionEntry> { Answer::Versions { entries, more, .. } => Page { entries, more } }
+    FindCopy { bucket: BucketId, key: String, lineage: Lineage } -> Option<Box<VersionRecord>> {
+        Answer::Versions { mut entries, .. } => match entries.pop() {
+            Some(VersionEntry::Version { record, .. }) => Some(record),
+            _ => None,
+        }
     }
 }
 

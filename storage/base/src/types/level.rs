@@ -22,7 +22,7 @@ impl Level {
     pub const V3: Self = Self(3);
     /// Online backup, snapshots, rewind, forks, replication and storage rules.
     pub const V4: Self = Self(4);
-    /// Reduced shares for full disks, and more than three copies of short chunks.
+    /// Reduced shares for full disks, more than three copies of short chunks, and the order of versions across sites.
     pub const V5: Self = Self(5);
     /// The highest level that this binary supports. New clusters start at it.
     pub const NEWEST: Self = Self::V5;

@@ -77,7 +77,7 @@ impl Applier<'_> {
         self.check_quota_for_version(place, versioning, old.as_ref(), (bytes, 0))?;
 
         let NewContent { size, etag, checksum, mut attributes, body } = object.clone();
-        attributes.labels.retain(|(label, _)| *label != Label::Replication);
+        attributes.clear_replication();
         let content = Content { size, etag, checksum, owner: *owner, attributes };
         let mut outcome = self.put_object(place, condition, content, &body)?;
         if let Outcome::Version(record) = &mut outcome {

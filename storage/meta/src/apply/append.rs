@@ -2,7 +2,7 @@
 //! as chunks.
 
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, Label, VersionRecord, Versioning};
+use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, VersionRecord, Versioning};
 use cairn_storage_base::types::{ManifestId, VersionId};
 
 use super::objects::Place;
@@ -95,7 +95,7 @@ impl Applier<'_> {
         (record.version, record.modified_ms) = (self.place, self.timestamp_ms);
         (record.size, record.etag, record.checksum) = (grown, append.etag, append.checksum.cloned());
         record.body = Body::Manifest(id);
-        record.attributes.set_label(Label::Replication, None);
+        record.attributes.clear_replication();
         self.overlay.put(slot, &record)?;
         Ok(Outcome::Version(Box::new(record)))
     }

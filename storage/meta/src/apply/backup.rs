@@ -212,7 +212,12 @@ impl Applier<'_> {
         Ok(self.overlay.put(self.keys.loading(), &Loading { chain: loading.chain, end: None, is_finished: true })?)
     }
 
-    fn set_modified(&mut self, place: Place<'_>, version: VersionId, modified_ms: UnixMillis) -> Applied<()> {
+    pub(super) fn set_modified(
+        &mut self,
+        place: Place<'_>,
+        version: VersionId,
+        modified_ms: UnixMillis,
+    ) -> Applied<()> {
         require(self.group != ROOT_GROUP && modified_ms <= self.timestamp_ms.saturating_add(SKEW_MS))?;
         self.check_bucket(place.0)?;
         let slot = versions::slot(&self.overlay, &self.keys, place, VersionSelector::Id(version))?;

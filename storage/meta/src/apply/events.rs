@@ -185,7 +185,8 @@ impl Applier<'_> {
                         | Label::Encryption
                         | Label::StorageClass
                         | Label::Annotations
-                        | Label::Replication,
+                        | Label::Replication
+                        | Label::Lineage,
                         _,
                     ) => return Ok(None),
                 };

@@ -4,6 +4,7 @@ use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_base::types::Level;
 
 use super::{Applied, Applier};
+use crate::error::MetaError;
 use crate::overlay::Read;
 
 impl Applier<'_> {
@@ -24,7 +25,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    fn level(&self) -> Applied<Level> {
+    pub(super) fn level(&self) -> Result<Level, MetaError> {
         Ok(self.overlay.load(&self.keys.level())?.unwrap_or(Level::V1))
     }
 }

@@ -12,6 +12,7 @@ mod garbage;
 mod history;
 mod identities;
 mod level;
+mod lineage;
 mod objects;
 mod operations;
 mod quota;

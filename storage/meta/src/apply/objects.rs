@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, WriteCondition};
+use cairn_storage_api::meta::lineage::Arrival;
 use cairn_storage_api::meta::record::{
     Amount, AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
 };
@@ -9,6 +10,7 @@ use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionI
 
 use super::{Applied, Applier, check_key, decrease, increase, require};
 use crate::error::MetaError;
+use crate::order::Position;
 use crate::overlay::Read;
 use crate::schema::Key;
 use crate::stored::VersionHead;
@@ -55,7 +57,7 @@ impl Applier<'_> {
         self.check_quota_for_version(place, versioning, old.as_ref(), (content.size, 0))?;
 
         let body = self.write_body(body, content.size)?;
-        Ok(self.make_current(place, versioning, content, body, old)?)
+        Ok(Outcome::Version(self.add_version(place, versioning, content, body, old)?))
     }
 
     /// Applies `Command::CopyObject`: creates a version that shares the source's body.
@@ -84,7 +86,7 @@ impl Applier<'_> {
         let mut attributes =
             source.attributes.unwrap_or(Attributes { labels: source.labels.to_vec(), ..from.attributes });
         require(attributes.has_good_labels())?;
-        attributes.set_label(Label::Replication, None);
+        attributes.clear_replication();
         self.check_quota_for_version(place, versioning, old.as_ref(), (from.size, 0))?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
         let body = self.share(&from.body, inline_id)?;
@@ -95,7 +97,7 @@ impl Applier<'_> {
             owner,
             attributes,
         };
-        Ok(self.make_current(place, versioning, content, body, old)?)
+        Ok(Outcome::Version(self.add_version(place, versioning, content, body, old)?))
     }
 
     /// Applies `Command::RenameObject`: moves an object to another key of an unversioned bucket.
@@ -132,7 +134,7 @@ impl Applier<'_> {
         self.retire_current(place, versioning, old.as_ref())?;
         self.save_before_change(source, &slot)?;
         self.overlay.delete(slot);
-        record.attributes.set_label(Label::Replication, None);
+        record.attributes.clear_replication();
         // A new version id lets readers of the key's previous object detect the change.
         record.version = self.place;
         self.overlay.put(self.key_of(place), &record)?;
@@ -194,24 +196,35 @@ impl Applier<'_> {
         self.overlay.load(&self.key_of(place))
     }
 
-    /// Makes a new version current in place of `old`. The caller passes on its reference to `body`.
-    pub(super) fn make_current(
+    /// Makes a new version current in place of `old`, unless it is an [`Arrival`] that belongs beneath a newer version.
+    /// The caller passes on its reference to `body`.
+    pub(super) fn add_version(
         &mut self,
         place: Place<'_>,
         versioning: Versioning,
         content: Content,
         body: Body,
         old: Option<VersionHead>,
-    ) -> Result<Outcome, MetaError> {
+    ) -> Result<Box<VersionRecord>, MetaError> {
         let Content { size, etag, checksum, owner, mut attributes } = content;
+        let arrival = Arrival::of(&attributes);
         // The new version holds no reference to the annotation set that a command may name.
         attributes.set_label(Label::Annotations, None);
         // A status belongs to the version that it was read from. The `replication` module sets the new one's.
-        attributes.set_label(Label::Replication, None);
+        attributes.clear_replication();
         let (version, modified_ms, null) = (self.place, self.timestamp_ms, versioning != Versioning::Enabled);
-        let record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
-        self.replace_current(place, versioning, old.as_ref(), &record, size)?;
-        Ok(Outcome::Version(Box::new(record)))
+        let mut record = VersionRecord { version, modified_ms, size, etag, checksum, owner, attributes, body, null };
+        if let Some(arrival) = &arrival {
+            self.adopt(&mut record, arrival);
+            if let Position::Beneath(version) = self.position_of(place, versioning, arrival)? {
+                record.version = version;
+                self.overlay.put(self.version_key(place, version), &record)?;
+                self.count_version(place, size, size)?;
+                return Ok(Box::new(record));
+            }
+        }
+        self.replace_current(place, versioning, old.as_ref(), &mut record, size)?;
+        Ok(Box::new(record))
     }
 
     /// Stores `record` as the current version in place of `old`. With its annotations it has `bytes` bytes.
@@ -220,13 +233,18 @@ impl Applier<'_> {
         place: Place<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
-        record: &VersionRecord,
+        record: &mut VersionRecord,
         bytes: u64,
     ) -> Result<(), MetaError> {
+        self.order_as_newest(place, versioning, record)?;
         self.retire_current(place, versioning, old)?;
         self.overlay.put(self.key_of(place), record)?;
+        self.count_version(place, record.size, bytes)
+    }
+
+    fn count_version(&mut self, place: Place<'_>, size: u64, bytes: u64) -> Result<(), MetaError> {
         increase(&mut self.state.statistics.objects, 1);
-        increase(&mut self.state.statistics.object_bytes, record.size);
+        increase(&mut self.state.statistics.object_bytes, size);
         self.adjust_usage(place, increase, Amount::object(bytes))
     }
 

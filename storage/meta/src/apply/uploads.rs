@@ -164,20 +164,21 @@ impl Applier<'_> {
         record.attributes.set_label(Label::Initiator, None);
         self.lock_by_default(place.0, &mut record.attributes)?;
         self.write_parts(manifest, size, &entries)?;
+        let content =
+            Content { size, etag, checksum: checksum.cloned(), owner: record.owner, attributes: record.attributes };
+        let added = self.add_version(place, versioning, content, Body::Manifest(manifest), old)?;
         let completed = CompletedUpload {
             id: upload,
             key: place.1.to_owned(),
             completed_ms: self.state.time_ms,
             request_digest: complete.request_digest,
             etag,
-            version: self.place,
+            version: added.version,
             size,
             checksum: checksum.cloned(),
         };
         self.remember(place.0, &completed)?;
-        let content =
-            Content { size, etag, checksum: checksum.cloned(), owner: record.owner, attributes: record.attributes };
-        Ok(self.make_current(place, versioning, content, Body::Manifest(manifest), old)?)
+        Ok(Outcome::Version(added))
     }
 
     /// Applies `Command::AbortUpload`: removes an upload and releases its parts.

@@ -1,6 +1,6 @@
 //! Versioning: deletes, delete markers and locks. An object's newest version is in `Cf::Current` unless it is a delete
 //! marker; all others are in `Cf::Versions`. So a never-versioned bucket uses only `Cf::Current`, and object listings
-//! never step over hidden versions. Versions are ordered by log position.
+//! never step over hidden versions. Versions are ordered by id, which is their log position unless `order` chose it.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{DeleteTarget, Deletion, LockChange, Outcome, Rejection, WriteCondition};
@@ -194,23 +194,38 @@ impl Applier<'_> {
         versioning: Versioning,
         old: Option<&VersionHead>,
     ) -> Result<Deletion, MetaError> {
-        self.retire_current(place, versioning, old)?;
-        self.overlay.delete(self.key_of(place));
-        let (version, null) = (self.place, versioning == Versioning::Suspended);
-        let marker = VersionHead {
-            version,
+        let mut marker = self.new_marker(owner, versioning);
+        self.add_marker(place, versioning, old, &mut marker)?;
+        Ok(Deletion::Marked { version: marker.version, null: marker.null })
+    }
+
+    pub(super) fn new_marker(&self, owner: UserId, versioning: Versioning) -> VersionRecord {
+        VersionRecord {
+            version: self.place,
             modified_ms: self.timestamp_ms,
             size: 0,
             etag: ETag { md5: [0; 16], parts: None },
             checksum: None,
             owner,
+            attributes: Attributes::default(),
             body: Body::DeleteMarker,
-            null,
-            annotations: None,
-        };
-        self.overlay.put(self.version_key(place, version), &marker.with(Attributes::default()))?;
-        self.record_null_version(place, version, null)?;
-        Ok(Deletion::Marked { version, null })
+            null: versioning == Versioning::Suspended,
+        }
+    }
+
+    /// Stores a delete marker as the newest version, in place of the current version `old`.
+    pub(super) fn add_marker(
+        &mut self,
+        place: Place<'_>,
+        versioning: Versioning,
+        old: Option<&VersionHead>,
+        marker: &mut VersionRecord,
+    ) -> Result<(), MetaError> {
+        self.order_as_newest(place, versioning, marker)?;
+        self.retire_current(place, versioning, old)?;
+        self.overlay.delete(self.key_of(place));
+        self.overlay.put(self.version_key(place, marker.version), marker)?;
+        self.record_null_version(place, marker.version, marker.null)
     }
 
     /// If an object key has no current version, makes the newest remaining version current unless it is a delete
@@ -266,7 +281,7 @@ impl Applier<'_> {
         if is_saved { Ok(()) } else { self.release_content(&old.body, old.annotations) }
     }
 
-    fn version_key(&self, (bucket, key): Place<'_>, version: VersionId) -> Key {
+    pub(super) fn version_key(&self, (bucket, key): Place<'_>, version: VersionId) -> Key {
         self.keys.version(bucket, key.as_bytes(), version)
     }
 }

@@ -163,7 +163,7 @@ fn search_rows(view: &View<'_>, page: &Page<'_>, first: Mark, end: Option<Mark>)
 fn is_same_state(one: &VersionRecord, other: &VersionRecord) -> bool {
     let restorable = |record: &VersionRecord| {
         let mut attributes = record.attributes.clone();
-        attributes.labels.retain(|(label, _)| !matches!(label, Label::Lock | Label::Replication));
+        attributes.labels.retain(|(label, _)| !matches!(label, Label::Lock | Label::Replication | Label::Lineage));
         attributes
     };
     (one.size, one.etag, &one.checksum, one.owner) == (other.size, other.etag, &other.checksum, other.owner)

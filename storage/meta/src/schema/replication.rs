@@ -10,6 +10,8 @@ use super::{Cf, KEY_END, Key, KeyRange, Keys, PREFIX_LEN, Table, escaped, unesca
 const ENTRY: u8 = 1;
 const AGE: u8 = 2;
 const SENT: u8 = 3;
+const AUDIT: u8 = 4;
+const OMISSION: u8 = 5;
 
 const VERSION_LEN: usize = 12;
 /// The length of a queue's keys, up to and including the kind of record.
@@ -72,6 +74,18 @@ impl Keys {
     /// The database key that records that the queue's destination has received a version.
     pub(crate) fn sent_version(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
         self.in_queue(queue, &[&[SENT], &escaped(key.as_bytes()), &KEY_END, &version_bytes(version)])
+    }
+
+    pub(crate) fn queue_audit(&self, queue: QueueId) -> Key {
+        self.in_queue(queue, &[&[AUDIT]])
+    }
+
+    pub(crate) fn omission(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
+        self.in_queue(queue, &[&[OMISSION], &escaped(key.as_bytes()), &KEY_END, &version_bytes(version)])
+    }
+
+    pub(crate) fn omissions(&self, queue: QueueId) -> KeyRange {
+        self.in_queue_range(queue, &[&[OMISSION]])
     }
 
     fn in_queue(&self, queue: QueueId, parts: &[&[u8]]) -> Key {

@@ -1,6 +1,7 @@
 //! The stored records of replication. `schema/replication` has their keys.
 
-use cairn_storage_api::meta::replication::{Change, Destination};
+use cairn_storage_api::meta::lineage::SiteId;
+use cairn_storage_api::meta::replication::{Change, Destination, Verification};
 use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,8 @@ stored! {
     Replicated, "replicated bucket";
     QueuedEntry, "replication entry";
     SentVersion, "replicated version";
+    QueueAudit, "replication audit";
+    Omission, "replication omission";
 }
 
 /// The replication state of a bucket. It exists while the bucket has rules, or entries of removed destinations.
@@ -101,6 +104,35 @@ pub(crate) struct QueuedEntry {
 /// version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SentVersion(pub Option<String>);
+
+/// Why a destination lacks a change that is not queued. Encoded by position: add new variants at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Omission {
+    Skipped,
+    Refused,
+}
+
+/// The stored part of a queue's `Audit`, which describes the fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QueueAudit {
+    pub skipped: u64,
+    pub refused: u64,
+    pub skips: u64,
+    pub has_sent: bool,
+    pub target_site: Option<SiteId>,
+    pub target_replaced: bool,
+    /// With the log position at which it was recorded.
+    pub verified: Option<(VersionId, Verification)>,
+}
+
+impl QueueAudit {
+    pub(crate) fn count_of(&mut self, omission: Omission) -> &mut u64 {
+        match omission {
+            Omission::Skipped => &mut self.skipped,
+            Omission::Refused => &mut self.refused,
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

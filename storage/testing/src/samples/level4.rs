@@ -56,6 +56,8 @@ fn configuration() -> Configuration {
         existing_objects: true,
         destination: destination(),
         storage_class: Some("c".into()),
+        paused: false,
+        extras: Vec::new(),
         form: RuleForm {
             filter,
             destination: named_by,

@@ -8,11 +8,15 @@ use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::command::{
     DeleteTarget, Deletion, NamedPart, NewBody, NewContent, SetAnnotation, WriteCondition,
 };
+use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, ObjectPart, VersionEntry};
 use cairn_storage_api::meta::record::{Attributes, Label, Quota, Setting, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::replication::ReplicationCommand;
 use cairn_storage_api::meta::{Command, Rejection, commands, queries};
-use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms};
+use cairn_storage_base::types::{
+    Level, MAX_CHUNKS_PER_BODY, ManifestId, UnixMillis, UploadId, UserId, VersionId, now_ms,
+};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::target::{Target, rejected};
@@ -33,9 +37,9 @@ pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
             return Ok(json_response(counts.try_collect::<Vec<_>>().await?));
         }
         Step::Put { key, record, content } => {
-            let modified_ms = record.modified_ms;
+            let (modified_ms, lineage) = (record.modified_ms, Lineage::of(&record));
             let version = put(&target, &key, *record, content).await?;
-            set_modified(&target, &key, version, modified_ms).await?;
+            set_modified(&target, &key, version, modified_ms, Some(lineage)).await?;
             return Ok(json_response(version));
         }
         Step::CreateUpload { key, owner, attributes } => {
@@ -47,7 +51,12 @@ pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
         Step::Annotate { key, version, name, record, data } => {
             annotate(&target, (&key, version), &name, *record, data).await?
         }
-        Step::SetModified { key, version, modified_ms } => set_modified(&target, &key, version, modified_ms).await?,
+        Step::SetModified { key, version, modified_ms } => {
+            set_modified(&target, &key, version, modified_ms, None).await?
+        }
+        Step::SetLineage { key, version, modified_ms, lineage } => {
+            set_modified(&target, &key, version, modified_ms, Some(lineage)).await?
+        }
         Step::SetVersioning { enabled } => {
             let state = if enabled { "Enabled" } else { "Suspended" };
             target.set(Setting::Versioning, Some(Bytes::from_static(state.as_bytes()))).await?;
@@ -141,12 +150,27 @@ async fn put_marker(target: &Target<'_>, key: &str, owner: UserId) -> Result<Ver
     }
 }
 
-async fn set_modified(target: &Target<'_>, key: &str, version: VersionId, time: UnixMillis) -> Result<(), S3Error> {
+async fn set_modified(
+    target: &Target<'_>,
+    key: &str,
+    version: VersionId,
+    time: UnixMillis,
+    lineage: Option<Lineage>,
+) -> Result<(), S3Error> {
     // The old cluster's clock may have been ahead, and the state machine rejects a time in the future.
     let time = time.min(now_ms().saturating_add(MAX_AHEAD_MS));
-    let command =
-        BackupCommand::SetModified { bucket: target.entry.id, key: key.to_owned(), version, modified_ms: time };
-    target.send(|| Command::Backup(Box::new(command.clone()))).await.map(drop)
+    let (bucket, key) = (target.entry.id, key.to_owned());
+    let command = match lineage.filter(|_| target.gateway.level() >= Level::V5) {
+        Some(lineage) => Command::Replication(Box::new(ReplicationCommand::RestoreLineage {
+            bucket,
+            key,
+            version,
+            modified_ms: time,
+            lineage,
+        })),
+        None => Command::Backup(Box::new(BackupCommand::SetModified { bucket, key, version, modified_ms: time })),
+    };
+    target.send(|| command.clone()).await.map(drop)
 }
 
 async fn create_upload(
@@ -249,6 +273,6 @@ async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Err
 /// Removes the labels that refer to the state of the backup's cluster.
 fn portable(mut attributes: Attributes) -> Attributes {
     attributes.set_label(Label::Annotations, None);
-    attributes.set_label(Label::Replication, None);
+    attributes.clear_replication();
     attributes
 }

@@ -96,14 +96,19 @@ impl Access {
     /// Whether the caller would also be allowed `action` on the object. Used to decide which optional parts a response
     /// includes.
     pub fn may_also(&self, action: &str, object: &VersionRecord) -> bool {
+        self.may_on(action, &self.key, object)
+    }
+
+    /// Like [`Self::may_also`], for a version of any key of the bucket.
+    pub fn may_on(&self, action: &str, key: &str, object: &VersionRecord) -> bool {
         let (found, context) = (self.found(), || self.context());
-        match evaluation::of_bucket(&self.caller, action, &found, &self.key, context, None) {
+        match evaluation::of_bucket(&self.caller, action, &found, key, context, None) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
-            Verdict::OfObject => with_object(object, |of| {
-                evaluation::of_object(&self.caller, action, &found, (&self.key, of), context, None)
-            })
-            .unwrap_or(false),
+            Verdict::OfObject => {
+                with_object(object, |of| evaluation::of_object(&self.caller, action, &found, (key, of), context, None))
+                    .unwrap_or(false)
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 use cairn_gateway_policy::key_resource;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::tags::{Of, Tags};
+use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::replication::Configuration;
 
 use super::Access;
@@ -21,6 +22,11 @@ const READS: [(&str, bool); 5] = [
 ];
 
 impl Access {
+    /// Returns the id by which other sites know this incarnation of the bucket.
+    pub fn site(&self) -> SiteId {
+        SiteId::of(&self.gateway.client(self.pass()).map(), self.found().entry.id)
+    }
+
     /// Checks that the caller may read the objects and versions that the enabled rules cover, under the settings in
     /// `found`.
     ///

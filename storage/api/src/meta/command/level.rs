@@ -17,7 +17,8 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => Level::V1,
-            Self::Backup(_) | Self::History(_) | Self::Replication(_) => Level::V4,
+            Self::Backup(_) | Self::History(_) => Level::V4,
+            Self::Replication(command) => command.level(),
             Self::SetBucketSetting { setting, .. } => setting.level(),
             Self::CreateBucketWith { settings, .. } => {
                 settings.iter().map(|(setting, _)| setting.level()).max().unwrap_or(Level::V1)
@@ -67,7 +68,17 @@ impl Command {
 impl Label {
     /// The lowest cluster level at which the label may be sent or stored.
     pub fn level(self) -> Level {
-        if self > Self::Annotations { Level::V4 } else { Level::V1 }
+        match self {
+            Self::Lineage => Level::V5,
+            Self::Replication => Level::V4,
+            Self::Acl
+            | Self::Lock
+            | Self::Tags
+            | Self::Initiator
+            | Self::Encryption
+            | Self::StorageClass
+            | Self::Annotations => Level::V1,
+        }
     }
 }
 

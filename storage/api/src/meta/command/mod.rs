@@ -570,8 +570,8 @@ pub enum Outcome {
     /// `Share`: this group's updated share of the user's quota, or `None` if the user has no quota.
     Share(Option<Box<Share>>),
     History(Box<HistoryOutcome>),
-    /// The key already has this replica or a later one from the same source, so nothing was written. Holds the version
-    /// of this replica, if it is there.
+    /// The key already has this replica or a later version, so its current state is unchanged. Holds the version of this
+    /// replica, if it is there.
     AlreadyReplicated(Option<VersionId>),
 }
 

@@ -124,6 +124,16 @@ impl Lock {
 }
 
 impl Retention {
+    /// Returns the later date and the stricter mode of this retention and a copy's, or `None` if the copy has both.
+    /// Replication never weakens a retention, so that whoever may bypass it at one site cannot do so at the other.
+    pub fn strengthen(self, of_copy: Option<Self>) -> Option<Self> {
+        let Some(own) = of_copy else { return Some(self) };
+        let mode = if own.mode == LockMode::Compliance { own.mode } else { self.mode };
+        // Some stores keep only whole seconds.
+        let is_longer = self.until_ms / 1000 > own.until_ms / 1000;
+        (is_longer || mode != own.mode).then_some(Self { mode, until_ms: own.until_ms.max(self.until_ms) })
+    }
+
     fn lets_go(&self, now_ms: UnixMillis, bypass: bool) -> bool {
         self.until_ms <= now_ms || bypass && self.mode == LockMode::Governance
     }

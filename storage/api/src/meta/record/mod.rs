@@ -143,6 +143,8 @@ pub enum Label {
     Annotations,
     /// The version's `replication::Status`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 4.
     Replication,
+    /// The version's `lineage::Lineage`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 5.
+    Lineage,
 }
 
 /// The maximum total size of a version's labels, in bytes. The gateway defines their contents.
@@ -161,9 +163,17 @@ impl Attributes {
         self.labels.sort_unstable_by_key(|(own, _)| *own);
     }
 
+    /// Removes the replication status and the lineage, which a new version never inherits.
+    pub fn clear_replication(&mut self) {
+        self.labels.retain(|(label, _)| !matches!(label, Label::Replication | Label::Lineage));
+    }
+
     /// Whether the labels are sorted, unique, and within [`MAX_LABELS_LEN`].
     pub fn has_good_labels(&self) -> bool {
-        let given = self.labels.iter().filter(|(label, _)| !matches!(label, Label::Annotations | Label::Replication));
+        let given = self
+            .labels
+            .iter()
+            .filter(|(label, _)| !matches!(label, Label::Annotations | Label::Replication | Label::Lineage));
         self.labels.is_sorted_by(|(one, _), (next, _)| one < next)
             && given.map(|(_, value)| value.len()).sum::<usize>() <= MAX_LABELS_LEN
     }

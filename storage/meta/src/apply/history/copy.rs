@@ -87,7 +87,7 @@ impl Applier<'_> {
         self.check_quota_for_version(place, target.versioning, old.as_ref(), (bytes, 0))?;
 
         record.attributes.labels.retain(|(label, _)| match label {
-            Label::Lock | Label::Replication => false,
+            Label::Lock | Label::Replication | Label::Lineage => false,
             Label::Acl => !target.is_fork,
             Label::Tags | Label::Initiator | Label::Encryption | Label::StorageClass | Label::Annotations => true,
         });
@@ -102,7 +102,7 @@ impl Applier<'_> {
         (record.version, record.null) = (self.place, target.versioning != Versioning::Enabled);
         // Add the new reference before the old version releases its own, which may be the only one.
         self.hold_content(&record.body, annotations)?;
-        self.replace_current(place, target.versioning, old.as_ref(), &record, bytes)?;
+        self.replace_current(place, target.versioning, old.as_ref(), &mut record, bytes)?;
         Ok(Copied::Written { version: record.version, null: record.null, size: record.size })
     }
 

@@ -2,15 +2,17 @@
 
 use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, Outcome, Rejection};
 use cairn_storage_api::meta::history::{Copied, HistoryCommand, HistoryOutcome};
-use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::lineage::Arrival;
+use cairn_storage_api::meta::record::{Attributes, Label, VersionRecord, VersionSelector};
 use cairn_storage_api::meta::replication::{Change, Configuration, ReplicaOf, Status};
-use cairn_storage_base::types::{BucketId, VersionId};
+use cairn_storage_base::types::{BucketId, UnixMillis, VersionId};
 
+use super::super::lineage::Field;
 use super::super::objects::Place;
 use super::super::{Applied, Applier};
-use super::rules::covering;
+use super::rules::{is_in_scope, is_replica, selecting};
 use crate::error::MetaError;
-use crate::stored::replication::Queue;
+use crate::stored::replication::{Omission, Queue};
 
 /// What a command did to one of its keys.
 #[derive(Clone, Copy)]
@@ -36,8 +38,12 @@ impl Applier<'_> {
         &mut self,
         command: &Command,
         place: Place<'_>,
-        replica: Option<ReplicaOf>,
+        attributes: &Attributes,
     ) -> Applied<Outcome> {
+        let replica = ReplicaOf::of(attributes);
+        if let Some(arrival) = Arrival::of(attributes) {
+            return self.receive_object(command, place, (replica.as_ref(), &arrival));
+        }
         if let Some(replica) = replica {
             return self.receive_version(command, place, &replica);
         }
@@ -71,30 +77,63 @@ impl Applier<'_> {
     ) -> Result<bool, MetaError> {
         let mut is_queued = false;
         for queue in queues {
-            if let Some((rule, change)) = covering(rules, &queue.destination, version) {
+            if let Some((rule, change)) = selecting(rules, &queue.destination, version) {
                 self.enqueue(queue, version, change, rule.storage_class.as_ref())?;
                 is_queued = true;
+            } else if is_in_scope(rules, &queue.destination, version) {
+                self.omit(queue.id, version.0, version.1.version, Omission::Skipped)?;
             }
         }
         Ok(is_queued)
     }
 
+    /// Applies a command that changes `field` of a version, and queues the change. `changed_ms` is its time at the site
+    /// where it was made, if that is another.
+    pub(super) fn change_metadata(
+        &mut self,
+        command: &Command,
+        (place, version): (Place<'_>, VersionId),
+        field: Field,
+        changed_ms: Option<UnixMillis>,
+    ) -> Applied<Outcome> {
+        let outcome = self.command(command)?;
+        if self.keeps_lineage()?
+            && let Some((slot, mut record)) = self.load_version(place, version)?
+        {
+            self.revise(&mut record, field, changed_ms);
+            self.overlay.put(slot, &record)?;
+        }
+        self.queue_metadata(place, version)?;
+        Ok(outcome)
+    }
+
     /// Queues a change of a version's tags or lock for the destinations that have the version or wait for it. The new
-    /// tags may also bring the version under a rule. It is then sent only if it is current, because it becomes the
-    /// newest version at the destination.
+    /// tags may also bring the version under a rule. It is then sent whole only if it is current, because it may become
+    /// the newest version at the destination.
     pub(super) fn queue_metadata(&mut self, place: Place<'_>, version: VersionId) -> Result<(), MetaError> {
         let Some(mut replicated) = self.replicated(place.0)? else { return Ok(()) };
-        let Some((slot, record)) = self.load_version(place, version)? else { return Ok(()) };
+        let Some((slot, record)) = self.load_by_id(place, version)? else { return Ok(()) };
         let (rules, key, is_current) = (self.replication_rules(place.0)?, place.1, slot == self.key_of(place));
         let mut is_queued = false;
         for queue in &mut replicated.queues {
             let is_enabled = rules.enabled(&queue.destination).any(|rule| key.starts_with(&rule.prefix));
             let was_sent = self.was_sent(queue, key, version)?;
+            let rule = selecting(&rules, &queue.destination, (key, &record)).map(|(rule, _)| rule);
+            // The `ReplicaModifications` element is accepted only as disabled.
+            if is_replica(&record) && rule.is_some_and(|rule| rule.form.replica_modifications) {
+                continue;
+            }
             if was_sent && is_enabled || self.overlay.contains(&queue.entry(&self.keys, key, version))? {
                 self.enqueue(queue, (key, &record), Change::Metadata, None)?;
                 is_queued = true;
-            } else if is_current && !was_sent {
+            } else if is_current && !was_sent && !is_replica(&record) {
                 is_queued |= self.queue_new(std::slice::from_mut(queue), &rules, (key, &record))?;
+            } else if rule.is_some() && self.keeps_lineage()? {
+                // The destination may have the version from an earlier queue, from an import, or as its original.
+                self.enqueue(queue, (key, &record), Change::Metadata, None)?;
+                is_queued = true;
+            } else if is_in_scope(&rules, &queue.destination, (key, &record)) {
+                self.omit(queue.id, key, version, Omission::Skipped)?;
             }
         }
         if is_queued {
@@ -132,6 +171,11 @@ impl Applier<'_> {
         }
     }
 
+    /// Queues the newest version or delete marker of a key.
+    pub(super) fn queue_added(&mut self, (bucket, key): Place<'_>, version: VersionId) -> Result<(), MetaError> {
+        self.apply_key_changes(bucket, [(key, KeyChange::Added(version))].into_iter())
+    }
+
     fn apply_key_changes<'k>(
         &mut self,
         bucket: BucketId,
@@ -154,6 +198,7 @@ impl Applier<'_> {
                 KeyChange::Removed(version) => {
                     for queue in &replicated.queues {
                         self.overlay.delete(self.keys.sent_version(queue.id, key, version));
+                        self.clear_omission(queue.id, key, version)?;
                     }
                 }
             }
@@ -164,12 +209,12 @@ impl Applier<'_> {
     /// Applies a lifecycle's delete command, except to versions that are queued or that a scan has yet to examine,
     /// which get `Rejection::InUse`. As in S3, the delete markers that it adds are not replicated.
     pub(super) fn expire_unless_queued(&mut self, bucket: BucketId, command: &Command) -> Applied<Outcome> {
-        let Some(replicated) = self.replicated(bucket)? else { return self.command(command) };
         let targets: Vec<(&DeleteTarget, VersionSelector)> = match command {
             Command::DeleteVersions { targets, .. } => targets.iter().map(|(target, which)| (target, *which)).collect(),
             Command::ExpireVersions { targets, .. } => targets.iter().map(|(one, which, _)| (one, *which)).collect(),
             _ => return self.command(command),
         };
+        let Some(replicated) = self.replicated(bucket)? else { return self.expire(command, bucket, &targets) };
         let is_queued = |(target, which): &(&DeleteTarget, VersionSelector)| {
             self.is_queued(&replicated.queues, (bucket, &target.key), *which)
         };
@@ -180,7 +225,7 @@ impl Applier<'_> {
             Command::ExpireVersions { targets, .. } => remove_spared(targets, &spared),
             _ => {}
         }
-        let mut results = match self.command(&rest)? {
+        let mut results = match self.expire(&rest, bucket, &targets)? {
             Outcome::Deletions(results) => results.into_iter(),
             outcome => return Ok(outcome),
         };

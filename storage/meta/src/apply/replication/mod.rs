@@ -3,18 +3,23 @@
 //! An entry is written atomically with the change that it describes. Only a report, the removal of its destination or
 //! the deletion of its bucket removes it. A write to a bucket without rules costs one cached lookup.
 
+mod arrivals;
+mod audit;
 mod changes;
 mod queue;
+mod removals;
 mod replicas;
+mod resync;
 mod rules;
 mod scan;
 mod serve;
 
-use cairn_storage_api::meta::command::{Command, Envelope, Outcome, Rejection};
-use cairn_storage_api::meta::record::{Author, Label, Origin, Setting, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::replication::{ReplicaOf, ReplicationCommand};
+use cairn_storage_api::meta::command::{Command, Envelope, LockChange, Outcome, Rejection};
+use cairn_storage_api::meta::record::{Attributes, Author, Label, Origin, Setting, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::replication::ReplicationCommand;
 use cairn_storage_base::types::{BucketId, VersionId};
 
+use super::lineage::Field;
 use super::objects::Place;
 use super::{Applied, Applier};
 use crate::error::MetaError;
@@ -29,33 +34,38 @@ impl Applier<'_> {
         let (command, author) = (&envelope.command, envelope.author.as_deref());
         match command {
             // Only this module sets the status, and only `SetBucketSetting` creates the queues.
-            Command::SetLabel { label: Label::Replication, .. } => Err(Rejection::Invalid.into()),
+            Command::SetLabel { label: Label::Replication | Label::Lineage, .. } => Err(Rejection::Invalid.into()),
             Command::CreateBucketWith { settings, .. }
                 if settings.iter().any(|(setting, _)| *setting == Setting::Replication) =>
             {
                 Err(Rejection::Invalid.into())
             }
             Command::PutObject { bucket, key, attributes, .. } => {
-                self.write_version(command, (*bucket, key), ReplicaOf::of(attributes))
+                self.write_version(command, (*bucket, key), attributes)
             }
             Command::CompleteUpload { bucket, key, upload, .. } => {
-                let replica = self.replica_of_upload((*bucket, key), *upload)?;
-                self.write_version(command, (*bucket, key), replica)
+                let attributes = self.attributes_of_upload((*bucket, key), *upload)?;
+                self.write_version(command, (*bucket, key), &attributes)
             }
             Command::PutObjectV1 { bucket, key, .. }
             | Command::CopyObjectV1 { bucket, key, .. }
-            | Command::CopyObject { bucket, key, .. } => self.write_version(command, (*bucket, key), None),
-            Command::PutAnnotated(put) => self.write_version(command, (put.bucket, &put.key), None),
-            Command::SetLabel { bucket, key, version, label: Label::Tags, .. }
-            | Command::SetLock { bucket, key, version, .. } => {
-                let outcome = self.command(command)?;
-                self.queue_metadata((*bucket, key), *version)?;
-                Ok(outcome)
+            | Command::CopyObject { bucket, key, .. } => {
+                self.write_version(command, (*bucket, key), &Attributes::default())
+            }
+            Command::PutAnnotated(put) => self.write_version(command, (put.bucket, &put.key), &Attributes::default()),
+            Command::SetLabel { bucket, key, version, label: Label::Tags, .. } => {
+                self.change_metadata(command, ((*bucket, key), *version), Field::Tags, None)
+            }
+            Command::SetLock { bucket, key, version, change, .. } => {
+                let field =
+                    if matches!(change, LockChange::LegalHold(_)) { Field::LegalHold } else { Field::Retention };
+                self.change_metadata(command, ((*bucket, key), *version), field, None)
             }
             Command::DeleteVersions { bucket, .. } if author.is_some_and(|author| author.way == Origin::Lifecycle) => {
                 self.expire_unless_queued(*bucket, command)
             }
             Command::ExpireVersions { bucket, .. } => self.expire_unless_queued(*bucket, command),
+            Command::DeleteVersions { bucket, targets, .. } => self.delete_for_client(command, *bucket, targets),
             _ => {
                 let outcome = self.command(command)?;
                 self.queue_key_changes(command, &outcome)?;
@@ -74,10 +84,29 @@ impl Applier<'_> {
             ReplicationCommand::Mark { bucket, key, owner, replica } => {
                 self.receive_marker((*bucket, key), *owner, replica)
             }
+            ReplicationCommand::ReceiveMarker { bucket, key, owner, replica, arrival } => {
+                self.receive_dated_marker((*bucket, key), *owner, (replica.as_ref(), arrival))
+            }
+            ReplicationCommand::Merge { bucket, key, version, revision, value } => {
+                self.merge_metadata((*bucket, key), *version, *revision, value)
+            }
+            ReplicationCommand::RestoreLineage { bucket, key, version, modified_ms, lineage } => {
+                self.restore_lineage((*bucket, key), *version, *modified_ms, lineage)
+            }
+            ReplicationCommand::Resend { bucket, destination, versions } => {
+                self.resend((*bucket, destination), versions)
+            }
+            ReplicationCommand::Supersede { bucket, destination, owner, conflicts } => {
+                self.supersede((*bucket, destination), *owner, conflicts)
+            }
+            ReplicationCommand::Verified { bucket, destination, site, differences, skips } => {
+                self.record_verification((*bucket, destination), *site, (*differences, *skips))
+            }
+            ReplicationCommand::Observe { bucket, destination, site } => self.observe_site(*bucket, destination, *site),
         }
     }
 
-    /// Emits the event of a delete marker that arrived as a replica, as if a client had deleted the object.
+    /// Emits the event of a delete marker or of tags that came from another site, as if a client had made the change.
     fn emit_events_of_replica(
         &mut self,
         command: &Command,
@@ -85,8 +114,15 @@ impl Applier<'_> {
         author: &Author,
     ) -> Result<(), MetaError> {
         let Command::Replication(command) = command else { return Ok(()) };
-        let ReplicationCommand::Mark { bucket, key, owner, .. } = &**command else { return Ok(()) };
-        self.emit_events(&replicas::delete((*bucket, key), *owner), outcome, author)
+        let equivalent = match &**command {
+            ReplicationCommand::Mark { bucket, key, owner, .. }
+            | ReplicationCommand::ReceiveMarker { bucket, key, owner, .. } => replicas::delete((*bucket, key), *owner),
+            ReplicationCommand::Merge { bucket, key, version, value, .. } if *outcome == Outcome::Done => {
+                arrivals::set_metadata((*bucket, key), *version, value)
+            }
+            _ => return Ok(()),
+        };
+        self.emit_events(&equivalent, outcome, author)
     }
 
     /// Removes the replication records of a deleted bucket. That is one range deletion, and counts as one of `left`.
@@ -131,5 +167,7 @@ impl Applier<'_> {
 mod model_test;
 #[cfg(test)]
 mod queue_test;
+#[cfg(test)]
+mod sites;
 #[cfg(test)]
 mod testing;

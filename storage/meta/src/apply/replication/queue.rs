@@ -10,11 +10,12 @@ use cairn_storage_base::types::VersionId;
 
 use super::super::objects::Place;
 use super::super::{Applier, decrease, increase};
+use super::rules::is_replica;
 use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::schema::replication::{age_in, entry_in};
 use crate::schema::{Cf, Key};
-use crate::stored::replication::{Queue, QueuedEntry};
+use crate::stored::replication::{Omission, Queue, QueuedEntry};
 use crate::stored::{self, Flag};
 
 /// By how many the tombstones of a short queue may outnumber its entries. Lower in tests.
@@ -33,6 +34,7 @@ impl Applier<'_> {
         change: Change,
         storage_class: Option<&String>,
     ) -> Result<(), MetaError> {
+        self.clear_omission(queue.id, key, record.version)?;
         let slot = queue.entry(&self.keys, key, record.version);
         if let Some(entry) = self.overlay.load::<QueuedEntry>(&slot)? {
             return self.overlay.put(slot, &QueuedEntry { revision: self.place, ..entry });
@@ -51,6 +53,21 @@ impl Applier<'_> {
             queue.first = Some((key.to_owned(), record.version));
         }
         Ok(())
+    }
+
+    /// Queues a whole version or delete marker, whatever an earlier entry or an attempt in flight has sent of it.
+    pub(super) fn enqueue_whole(
+        &mut self,
+        queue: &mut Queue,
+        (key, record): (&str, &VersionRecord),
+        change: Change,
+        storage_class: Option<&String>,
+    ) -> Result<(), MetaError> {
+        self.enqueue(queue, (key, record), change, storage_class)?;
+        let slot = queue.entry(&self.keys, key, record.version);
+        let Some(entry) = self.overlay.load::<QueuedEntry>(&slot)? else { return Ok(()) };
+        increase(&mut queue.bytes, record.size.saturating_sub(entry.size));
+        self.overlay.put(slot, &QueuedEntry { change, size: record.size, first_revision: self.place, ..entry })
     }
 
     /// Removes an entry. The caller must call [`Self::update_bounds`] after the last removal.
@@ -107,18 +124,25 @@ impl Applier<'_> {
     }
 
     /// Sets a version's status from its records in `queues`: failed if any destination has failed, else pending if any
-    /// is waiting, else completed if any has it. Delete markers have no status.
+    /// is waiting, else completed if any has it. Delete markers have no status, and replicas keep theirs.
     pub(super) fn update_status(
         &mut self,
         queues: &[Queue],
         place: Place<'_>,
         version: VersionId,
     ) -> Result<(), MetaError> {
-        let Some((slot, mut record)) = self.load_version(place, version)? else { return Ok(()) };
+        let Some((slot, mut record)) = self.load_version(place, version)?.filter(|(_, record)| !is_replica(record))
+        else {
+            return Ok(());
+        };
         let mut status = None;
         for queue in queues {
             match self.overlay.load::<QueuedEntry>(&queue.entry(&self.keys, place.1, version))? {
                 Some(entry) if entry.failed => {
+                    status = Some(Status::Failed);
+                    break;
+                }
+                None if self.omission(queue.id, place.1, version)? == Some(Omission::Refused) => {
                     status = Some(Status::Failed);
                     break;
                 }

@@ -1,7 +1,8 @@
-//! Receives replicas. Whether a replica is new is decided here, in log order, so concurrent repeats add one version.
+//! Receives replicas without a lineage, which are ordered by arrival. Whether one is new is decided here, in log order,
+//! so concurrent repeats add one version.
 
 use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, Outcome, Rejection, WriteCondition};
-use cairn_storage_api::meta::record::{Label, UploadRecord, VersionRecord, VersionSelector, Versioning};
+use cairn_storage_api::meta::record::{Attributes, Label, UploadRecord, VersionRecord, VersionSelector, Versioning};
 use cairn_storage_api::meta::replication::{MAX_ENTRIES, ReplicaOf, Status, split_origin};
 use cairn_storage_base::types::{UploadId, UserId, VersionId};
 
@@ -28,16 +29,16 @@ fn version_at(source: &str, record: &VersionRecord) -> Option<VersionId> {
 }
 
 impl Applier<'_> {
-    /// Returns the mark of an open upload, if it is a replica.
-    pub(super) fn replica_of_upload(
+    /// Returns the attributes of an upload, which are empty unless it is open.
+    pub(super) fn attributes_of_upload(
         &self,
         (bucket, key): Place<'_>,
         upload: UploadId,
-    ) -> Result<Option<ReplicaOf>, MetaError> {
+    ) -> Result<Attributes, MetaError> {
         let handle = self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
-        let Some(UploadHandle { initiated_ms }) = handle else { return Ok(None) };
+        let Some(UploadHandle { initiated_ms }) = handle else { return Ok(Attributes::default()) };
         let slot = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
-        Ok(self.overlay.load::<UploadRecord>(&slot)?.and_then(|record| ReplicaOf::of(&record.attributes)))
+        Ok(self.overlay.load::<UploadRecord>(&slot)?.map(|record| record.attributes).unwrap_or_default())
     }
 
     /// Applies `Command::PutObject` or `Command::CompleteUpload` for a replica. The upload of a repeat is aborted.
@@ -120,6 +121,7 @@ impl Applier<'_> {
 /// Gives a new version the status and the modification time of a replica.
 fn mark(record: &mut VersionRecord, replica: &ReplicaOf) {
     let status = Status::Replica { origin: replica.origin.clone() };
+    record.attributes.clear_replication();
     record.attributes.set_label(Label::Replication, Some(status.encode()));
     record.modified_ms = record.modified_ms.min(replica.modified_ms.unwrap_or(u64::MAX));
 }

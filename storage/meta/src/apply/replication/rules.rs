@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::Rejection;
-use cairn_storage_api::meta::record::{Label, Setting, VersionRecord};
+use cairn_storage_api::meta::record::{Label, VersionRecord};
 use cairn_storage_api::meta::replication::{
     Change, Configuration, Destination, MAX_DESTINATIONS, MAX_RULES, Rule, Status, has_customer_key,
 };
@@ -10,22 +10,38 @@ use cairn_storage_base::types::BucketId;
 
 use super::super::{Applied, Applier, require};
 use crate::error::MetaError;
-use crate::overlay::Read;
 use crate::schema::replication::QueueId;
-use crate::stored::StoredSetting;
 use crate::stored::replication::{Queue, ScanCursor};
 
 /// The most queues of one bucket, including those of removed destinations that still have entries.
 const MAX_QUEUES: usize = 4 * MAX_DESTINATIONS;
 
-/// Returns the rule by which a version or a delete marker is sent to `destination`, and the kind of its entry.
-pub(super) fn covering<'a>(
+pub(super) fn is_replica(record: &VersionRecord) -> bool {
+    matches!(Status::of(&record.attributes), Some(Status::Replica { .. }))
+}
+
+/// Whether a rule for `destination` selects a version or a delete marker, even if it is disabled or cannot send it.
+pub(super) fn is_in_scope(
+    rules: &Configuration,
+    destination: &Destination,
+    (key, record): (&str, &VersionRecord),
+) -> bool {
+    let tags = record.attributes.label(Label::Tags);
+    let matches = |rule: &&Rule| rule.destination == *destination && rule.matches(key, tags);
+    let rule = rules
+        .rule_for(destination, key, tags)
+        .or_else(|| rules.rules.iter().filter(matches).max_by_key(|rule| rule.priority));
+    rule.is_some_and(|rule| rule.delete_markers || !record.is_delete_marker())
+}
+
+/// Returns the rule by which a version or a delete marker can be sent to `destination`, and the kind of its entry.
+pub(super) fn selecting<'a>(
     rules: &'a Configuration,
     destination: &Destination,
     (key, record): (&str, &VersionRecord),
 ) -> Option<(&'a Rule, Change)> {
     let attributes = &record.attributes;
-    if has_customer_key(attributes) || matches!(Status::of(attributes), Some(Status::Replica { .. })) {
+    if has_customer_key(attributes) {
         return None;
     }
     let rule = rules.rule_for(destination, key, attributes.label(Label::Tags))?;
@@ -38,9 +54,7 @@ pub(super) fn covering<'a>(
 impl Applier<'_> {
     /// Returns a bucket's rules, which are empty if it has no configuration.
     pub(super) fn replication_rules(&self, bucket: BucketId) -> Result<Configuration, MetaError> {
-        let slot = self.keys.setting(bucket, Setting::Replication);
-        let Some(StoredSetting(value)) = self.overlay.load(&slot)? else { return Ok(Configuration::default()) };
-        Configuration::decode(&value).ok_or_else(|| MetaError::corrupt("replication rules", &slot.bytes))
+        crate::replication::rules(&self.overlay, &self.keys, bucket)
     }
 
     /// Creates and retires queues for new rules, before `value` replaces the stored ones. A destination whose rules
@@ -58,6 +72,7 @@ impl Applier<'_> {
             }
             None => Configuration::default(),
         };
+        self.check_level(new.level())?;
         let mut added = new.destinations();
         require(new.rules.len() <= MAX_RULES && added.len() <= MAX_DESTINATIONS)?;
         let old = self.replication_rules(bucket)?;

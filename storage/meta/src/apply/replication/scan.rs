@@ -1,22 +1,23 @@
 //! The background work of replication, in bounded steps: queues existing versions, and empties retired queues.
 //!
-//! A destination orders a key's versions by arrival, so they must be sent oldest first. The scan therefore goes through
-//! a key newest first and stops at a version that was sent already, and no entry of the key is offered until it is done.
+//! A destination may order a key's versions by arrival, so they must be sent oldest first. The scan therefore goes
+//! through a key newest first and stops at a version that was sent already, and no entry of the key is offered until it
+//! is done.
 
 use std::cmp::Reverse;
 
 use cairn_storage_api::meta::command::Outcome;
-use cairn_storage_api::meta::record::VersionRecord;
-use cairn_storage_api::meta::replication::{Configuration, MAX_ENTRIES};
+use cairn_storage_api::meta::record::{Label, VersionRecord};
+use cairn_storage_api::meta::replication::{Change, Configuration, MAX_ENTRIES};
 use cairn_storage_base::types::BucketId;
 
 use super::super::{Applied, Applier};
-use super::rules::covering;
+use super::rules::{is_replica, selecting};
 use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::schema::{current_key, versioned_key};
 use crate::stored;
-use crate::stored::replication::{Queue, QueuedEntry, Replicated, ScanCursor};
+use crate::stored::replication::{Omission, Queue, QueuedEntry, Replicated, ScanCursor};
 
 impl Applier<'_> {
     /// Applies `ReplicationCommand::Scan`: does one step of one queue's work.
@@ -73,6 +74,12 @@ impl Applier<'_> {
                 continue;
             }
             if self.was_sent(queue, key, record.version)? {
+                if self.omission(queue.id, key, record.version)?.is_some()
+                    && selecting(&rules, &queue.destination, (key, record)).is_some()
+                {
+                    self.enqueue(queue, (key, record), Change::Metadata, None)?;
+                    queued.push((key, record.version));
+                }
                 cursor = ScanCursor { key: format!("{key}\0"), examined: None };
                 continue;
             }
@@ -101,13 +108,20 @@ impl Applier<'_> {
             self.overlay.put(slot, &QueuedEntry { first_revision: self.place, revision: self.place, ..entry })?;
             return Ok(false);
         }
-        match covering(rules, &queue.destination, (key, record)) {
-            Some((rule, change)) if rule.existing_objects => {
-                self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
-                Ok(true)
-            }
-            _ => Ok(false),
+        let rule = rules.rule_for(&queue.destination, key, record.attributes.label(Label::Tags));
+        if !rule.is_some_and(|rule| rule.existing_objects) || is_replica(record) && !self.keeps_lineage()? {
+            return Ok(false);
         }
+        let Some((rule, change)) = selecting(rules, &queue.destination, (key, record)) else {
+            if !record.is_delete_marker() {
+                self.omit(queue.id, key, record.version, Omission::Skipped)?;
+            }
+            return Ok(false);
+        };
+        // The destination may be the replica's source, which has lost it.
+        let change = if is_replica(record) { Change::Metadata } else { change };
+        self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
+        Ok(true)
     }
 
     /// Returns the next `limit` versions and delete markers after `cursor`, by key and then newest first.

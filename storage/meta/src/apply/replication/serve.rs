@@ -1,13 +1,16 @@
 //! The lease on a bucket's queues, and the reports of its holder.
 
+use std::cmp::Ordering;
+
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_api::meta::replication::{Change, LEASE_MS, MAX_ENTRIES, MAX_REMOTE_VERSION_LEN, Report, Sent};
-use cairn_storage_base::types::BucketId;
+use cairn_storage_base::types::{BucketId, VersionId};
 
 use super::super::{Applied, Applier, decrease, increase, require};
+use super::audit::DELETED;
 use crate::error::MetaError;
 use crate::overlay::Read;
-use crate::stored::replication::{Queue, QueuedEntry, SentVersion};
+use crate::stored::replication::{Omission, Queue, QueuedEntry, SentVersion};
 
 impl Applier<'_> {
     /// Applies `ReplicationCommand::Serve`.
@@ -57,12 +60,21 @@ impl Applier<'_> {
             self.overlay.put(slot, &entry)?;
             return Ok(true);
         }
-        if let Sent::Done { remote_version } = &report.sent
+        if let Sent::Done { remote_version } | Sent::Refused { remote_version, has_content: true } = &report.sent
             && exists
             && (!is_metadata || remote_version.is_some())
         {
             let id = remote_version.clone().filter(|id| id.len() <= MAX_REMOTE_VERSION_LEN);
             self.overlay.put(self.keys.sent_version(queue.id, key, version), &SentVersion(id))?;
+        }
+        match report.sent {
+            Sent::Refused { .. } if exists && report.revision == entry.revision => {
+                self.omit(queue.id, key, version, Omission::Refused)?
+            }
+            // The version changed during the attempt, so the destination may accept it now.
+            Sent::Refused { has_content: false, .. } if exists => return Ok(false),
+            Sent::Done { .. } => self.record_delivery(queue, (key, version), entry.change)?,
+            _ => {}
         }
         if report.revision == entry.revision || !exists || entry.change == Change::DeleteMarker {
             self.dequeue(queue, (key, version), &entry);
@@ -75,5 +87,22 @@ impl Applier<'_> {
             QueuedEntry { change: Change::Metadata, size: 0, first_revision: entry.revision, failed: false, ..entry };
         self.overlay.put(slot, &entry)?;
         Ok(true)
+    }
+
+    /// Updates the audit for a version that has reached the destination.
+    fn record_delivery(
+        &mut self,
+        queue: &Queue,
+        (key, version): (&str, VersionId),
+        change: Change,
+    ) -> Result<(), MetaError> {
+        self.change_audit(queue.id, |audit| audit.has_sent |= change == Change::Version)?;
+        let newest = self.versions_of((queue.id.bucket, key)).newest()?.map(|(_, record)| record.version);
+        match newest.cmp(&Some(version)) {
+            // It was deleted here while it was being sent.
+            Ordering::Less => self.omit(queue.id, key, DELETED, Omission::Skipped),
+            Ordering::Equal if change != Change::Metadata => self.clear_omission(queue.id, key, DELETED),
+            _ => Ok(()),
+        }
     }
 }

@@ -31,6 +31,8 @@ pub(super) fn rule(target: &str, prefix: &str) -> Rule {
         destination: destination(target),
         storage_class: None,
         form: RuleForm::default(),
+        paused: false,
+        extras: Vec::new(),
     }
 }
 

@@ -1,14 +1,21 @@
 //! Bucket replication: its rules, the status of versions, and the durable queue. Needs cluster level 4. All enums here
 //! are encoded by position: add new variants at the end.
 
+mod audit;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cairn_storage_base::types::{BucketId, UnixMillis, UserId, VersionId};
+use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
+pub use self::audit::{Audit, Verification};
+pub use super::label::{MAX_ORIGIN_LEN, ReplicaOf, Status, origin, split_origin};
+use super::label::{decode, encode};
 use super::lifecycle::has_tags;
-use super::record::{Attributes, Label};
+use super::lineage::{Arrival, Lineage, Revision, SiteId};
+use super::query::ListFrom;
+use super::record::{Attributes, Label, VersionSelector};
 use super::scope::Scope;
 
 /// How long a gateway keeps the exclusive right to send a bucket's queue, in milliseconds of state machine time.
@@ -19,8 +26,6 @@ pub const MAX_ENTRIES: usize = 1_000;
 pub const MAX_RULES: usize = 1_000;
 /// The most distinct destinations in the rules of one bucket.
 pub const MAX_DESTINATIONS: usize = 16;
-/// The longest [`ReplicaOf::origin`], in bytes.
-pub const MAX_ORIGIN_LEN: usize = 128;
 /// The longest version id of another store that is remembered, in bytes.
 pub const MAX_REMOTE_VERSION_LEN: usize = 1_024;
 
@@ -45,6 +50,19 @@ pub struct Rule {
     pub destination: Destination,
     pub storage_class: Option<String>,
     pub form: RuleForm,
+    /// Holds back the queue of this enabled rule's destination. Changes are still queued. Needs cluster level 5.
+    #[serde(skip)]
+    pub paused: bool,
+    /// Names and values of elements that have no effect, and that `form` cannot describe. Needs cluster level 5.
+    #[serde(skip)]
+    pub extras: Vec<(String, String)>,
+}
+
+impl Rule {
+    /// Whether the filter selects a version with the tags label `tags`.
+    pub fn matches(&self, key: &str, tags: Option<&Bytes>) -> bool {
+        key.starts_with(&self.prefix) && has_tags(tags, &self.tags)
+    }
 }
 
 /// How a rule was written. It has no effect, and is kept so that clients read back what they put.
@@ -92,40 +110,40 @@ pub struct Configuration {
     pub rules: Vec<Rule>,
 }
 
-/// The value of `Label::Replication`, shown as `x-amz-replication-status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Status {
-    Pending,
-    Completed,
-    /// The last attempt failed. The entry stays queued and is retried.
-    Failed,
-    /// The version is a replica. `origin` identifies the source cluster and version, so that a repeat is recognized.
-    Replica {
-        origin: String,
-    },
-}
-
-/// The first byte of an encoded [`Configuration`] or [`Status`].
+/// The first byte of an encoded [`Configuration`]. The extended format appends an [`Extension`] for each rule.
 const FORMAT: u8 = 1;
-/// The first byte of an encoded [`ReplicaOf`], which shares its label with [`Status`].
-const REPLICA_OF_FORMAT: u8 = 0x81;
+const EXTENDED_FORMAT: u8 = 2;
 
-fn encode(format: u8, value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![format]).unwrap_or_default().into()
-}
-
-fn decode<T: serde::de::DeserializeOwned>(format: u8, bytes: &[u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[format])?).ok()?;
-    rest.is_empty().then_some(value)
-}
+/// [`Rule::paused`] and [`Rule::extras`].
+type Extension = (bool, Vec<(String, String)>);
 
 impl Configuration {
+    /// The lowest cluster level at which the configuration may be stored.
+    pub fn level(&self) -> Level {
+        if self.rules.iter().any(|rule| rule.paused || !rule.extras.is_empty()) { Level::V5 } else { Level::V4 }
+    }
+
     pub fn encode(&self) -> Bytes {
-        encode(FORMAT, self)
+        if self.level() < Level::V5 {
+            return encode(FORMAT, self);
+        }
+        let extensions: Vec<Extension> = self.rules.iter().map(|rule| (rule.paused, rule.extras.clone())).collect();
+        encode(EXTENDED_FORMAT, &(self, extensions))
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        decode(FORMAT, bytes)
+        decode(FORMAT, bytes).or_else(|| {
+            let (mut own, extensions): (Self, Vec<Extension>) = decode(EXTENDED_FORMAT, bytes)?;
+            for (rule, extension) in own.rules.iter_mut().zip(extensions) {
+                (rule.paused, rule.extras) = extension;
+            }
+            Some(own)
+        })
+    }
+
+    /// Whether the queue of `destination` is held back.
+    pub fn is_paused(&self, destination: &Destination) -> bool {
+        self.enabled(destination).any(|rule| rule.paused)
     }
 
     /// Returns the destinations that the rules name, enabled or not.
@@ -141,62 +159,8 @@ impl Configuration {
     /// Returns the rule that decides about a version with the tags label `tags`: of the enabled rules for `destination`
     /// that match, the one with the highest priority.
     pub fn rule_for(&self, destination: &Destination, key: &str, tags: Option<&Bytes>) -> Option<&Rule> {
-        let matches = |rule: &&Rule| key.starts_with(&rule.prefix) && has_tags(tags, &rule.tags);
-        self.enabled(destination).filter(matches).max_by_key(|rule| rule.priority)
+        self.enabled(destination).filter(|rule| rule.matches(key, tags)).max_by_key(|rule| rule.priority)
     }
-}
-
-impl Status {
-    pub fn encode(&self) -> Bytes {
-        encode(FORMAT, self)
-    }
-
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        decode(FORMAT, bytes)
-    }
-
-    /// Returns the status of a version, if it has one.
-    pub fn of(attributes: &Attributes) -> Option<Self> {
-        Self::decode(attributes.label(Label::Replication)?)
-    }
-
-    /// Returns the value of `x-amz-replication-status`.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Pending => "PENDING",
-            Self::Completed => "COMPLETED",
-            Self::Failed => "FAILED",
-            Self::Replica { .. } => "REPLICA",
-        }
-    }
-}
-
-/// Marks a write as a replica. It is the value of `Label::Replication` in `PutObject` and in a multipart upload; the
-/// state machine turns it into [`Status::Replica`], or returns `Outcome::AlreadyReplicated`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaOf {
-    /// `SOURCE/VERSION`, where `SOURCE` identifies a bucket of another cluster; see [`split_origin`].
-    pub origin: String,
-    /// The source version's modification time, which the replica keeps unless it is in the future.
-    pub modified_ms: Option<UnixMillis>,
-}
-
-impl ReplicaOf {
-    pub fn encode(&self) -> Bytes {
-        encode(REPLICA_OF_FORMAT, self)
-    }
-
-    /// Returns the mark in the attributes of a new version or an upload, if there is one.
-    pub fn of(attributes: &Attributes) -> Option<Self> {
-        decode(REPLICA_OF_FORMAT, attributes.label(Label::Replication)?)
-    }
-}
-
-/// Splits a replica's origin into its source and the version id there. Returns `None` if it is malformed.
-pub fn split_origin(origin: &str) -> Option<(&str, VersionId)> {
-    let (source, version) = origin.rsplit_once('/')?;
-    let is_valid = origin.len() <= MAX_ORIGIN_LEN && !source.is_empty() && source.bytes().all(|b| b.is_ascii_graphic());
-    Some((source, version.parse().ok()?)).filter(|_| is_valid)
 }
 
 /// Whether a version is encrypted with a key that only its client has (SSE-C), and so cannot be replicated. The
@@ -212,7 +176,8 @@ pub enum Change {
     /// The version, with its tags and lock as they are when it is sent.
     Version,
     DeleteMarker,
-    /// The tags and lock of a version that was sent before.
+    /// The tags and lock of a version that the destination may have. Only a destination that orders versions by their
+    /// stamps gets the version itself if it lacks it.
     Metadata,
 }
 
@@ -247,6 +212,12 @@ pub enum Sent {
     Failed,
     /// The version was permanently deleted before it was sent.
     Gone,
+    /// The destination will never accept the entry as it is, so it leaves the queue and counts in [`Audit::refused`].
+    /// `has_content` tells that the destination has the version, without some of its metadata. Needs cluster level 5.
+    Refused {
+        remote_version: Option<String>,
+        has_content: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,12 +238,68 @@ pub enum ReplicationCommand {
     /// Adds the replica of a delete marker. Returns `Outcome::Deletions` with one result, as `Command::DeleteVersions`
     /// does, or `Outcome::AlreadyReplicated`.
     Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaOf },
+    /// Like `Mark`, for a delete marker that is imported or has a lineage. This and all later commands need level 5.
+    ReceiveMarker { bucket: BucketId, key: String, owner: UserId, replica: Option<ReplicaOf>, arrival: Arrival },
+    /// Applies another site's change of a version's metadata, unless the stored value has a later revision.
+    Merge { bucket: BucketId, key: String, version: VersionId, revision: Revision, value: Metadata },
+    /// Gives a version of a bucket that is being restored its original time and lineage.
+    RestoreLineage { bucket: BucketId, key: String, version: VersionId, modified_ms: UnixMillis, lineage: Lineage },
+    /// Queues up to [`MAX_ENTRIES`] versions again, whole unless `Change::Metadata` is given. Ignores those that are
+    /// gone, have a customer key or are under no enabled rule. `Outcome::Progress` counts the others.
+    Resend { bucket: BucketId, destination: Destination, versions: Vec<(String, VersionId, Change)> },
+    /// Makes the state of up to [`MAX_ENTRIES`] keys win over the destination's, and queues it. `owner` owns any new
+    /// delete markers. Ignores and counts as `Resend` does.
+    Supersede { bucket: BucketId, destination: Destination, owner: UserId, conflicts: Vec<Conflict> },
+    /// Records a complete comparison. `skips` is [`Audit::skips`] from before it began: if that still holds and nothing
+    /// differs, the skipped and refused counts return to zero. A version that cannot be sent must count as a difference.
+    Verified { bucket: BucketId, destination: Destination, site: Option<SiteId>, differences: u64, skips: u64 },
+    /// Records the destination's site id, or that it has changed.
+    Observe { bucket: BucketId, destination: Destination, site: SiteId },
+}
+
+/// The new value in [`ReplicationCommand::Merge`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Metadata {
+    /// As in `Command::SetLabel`.
+    Tags {
+        expected: Option<Bytes>,
+        value: Option<Bytes>,
+    },
+    LegalHold(bool),
+}
+
+/// A key whose state at the destination is to be replaced by the source's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conflict {
+    pub key: String,
+    /// The key's newest version, which gets a stamp after `theirs`; `None` to add a delete marker to a key without
+    /// versions. If `theirs` is a copy of this version, it need not be the newest, and only its tags and hold win.
+    pub version: Option<VersionId>,
+    /// The lineage of the destination's version, if it has one.
+    pub theirs: Option<Lineage>,
 }
 
 impl ReplicationCommand {
+    /// See `Command::level`.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Serve { reports, .. } if reports.iter().any(|one| matches!(one.sent, Sent::Refused { .. })) => {
+                Level::V5
+            }
+            Self::Serve { .. } | Self::Scan { .. } | Self::Mark { .. } => Level::V4,
+            Self::ReceiveMarker { .. }
+            | Self::Merge { .. }
+            | Self::RestoreLineage { .. }
+            | Self::Resend { .. }
+            | Self::Supersede { .. }
+            | Self::Verified { .. }
+            | Self::Observe { .. } => Level::V5,
+        }
+    }
+
     /// See `Command::grows`.
     pub fn grows(&self) -> bool {
-        matches!(self, Self::Scan { .. })
+        matches!(self, Self::Scan { .. } | Self::Resend { .. } | Self::Supersede { .. })
     }
 
     /// See `Command::scopes`.
@@ -281,8 +308,14 @@ impl ReplicationCommand {
             Self::Serve { bucket, reports, .. } => {
                 reports.iter().map(|report| Scope::Key(*bucket, &report.id.key)).collect()
             }
-            Self::Scan { bucket, .. } => vec![Scope::Bucket(*bucket)],
-            Self::Mark { bucket, key, .. } => vec![Scope::Key(*bucket, key)],
+            Self::Scan { bucket, .. } | Self::Resend { bucket, .. } | Self::Supersede { bucket, .. } => {
+                vec![Scope::Bucket(*bucket)]
+            }
+            Self::Mark { bucket, key, .. }
+            | Self::ReceiveMarker { bucket, key, .. }
+            | Self::Merge { bucket, key, .. }
+            | Self::RestoreLineage { bucket, key, .. } => vec![Scope::Key(*bucket, key)],
+            Self::Verified { .. } | Self::Observe { .. } => Vec::new(),
         }
     }
 }
@@ -294,6 +327,21 @@ pub enum ReplicationQuery {
     /// [`ReplicationAnswer::Entries`]: a destination's entries after this key and version, in order. While existing
     /// objects are being queued, only the entries of keys that the scan has passed.
     Entries { bucket: BucketId, destination: Destination, after: Option<(String, VersionId)>, limit: u32 },
+    /// [`ReplicationAnswer::Audits`]: one for each destination of each bucket's rules in the group. This and all later
+    /// queries need cluster level 5.
+    Audits,
+    /// Like `Query::Versions`, and with the same response, but the records keep the labels that replication uses: tags,
+    /// lock, status, lineage, and as much of the encryption as [`has_customer_key`] needs.
+    LabeledVersions {
+        bucket: BucketId,
+        prefix: String,
+        delimiter: Option<String>,
+        from: ListFrom,
+        after: Option<VersionSelector>,
+        limit: u32,
+    },
+    /// `Answer::Versions` with this bucket's copy of a version, if it has one.
+    FindCopy { bucket: BucketId, key: String, lineage: Lineage },
 }
 
 /// The state of the replication of one bucket to one destination.
@@ -317,4 +365,5 @@ pub struct Backlog {
 pub enum ReplicationAnswer {
     Backlogs(Vec<Backlog>),
     Entries { entries: Vec<Entry>, more: bool },
+    Audits(Vec<Audit>),
 }

@@ -1,0 +1,103 @@
+//! The headers and listing elements that carry a version's lineage, time and ETag from one store to another. Other
+//! stores ignore the headers, and so do releases before cluster level 5.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use cairn_storage_api::meta::lineage::{Lineage, SiteId};
+use cairn_storage_api::meta::record::{ETag, LockMode, Retention};
+use cairn_storage_base::types::UnixMillis;
+use http::{HeaderMap, HeaderValue};
+
+use crate::error::{Code, S3Error};
+use crate::lock::mode_name;
+
+/// Requests [`SITE`] from HeadBucket, and lineages as well from HeadObject, GetObject and ListObjectVersions.
+pub const READ_LINEAGE: &str = "x-cairn-read-lineage";
+/// The bucket's [`SiteId`]. Only a bucket that orders versions by their stamps returns it.
+pub const SITE: &str = "x-cairn-site";
+/// A version's [`Lineage`]. On a write it places the version, and on a change of tags or legal hold it dates the change.
+pub const LINEAGE: &str = "x-cairn-lineage";
+/// Turns a HeadObject into a search for the copy of the version with this [`Lineage`]. The response is a 200 with
+/// [`SITE`] and, if there is a copy, its version id, lineage and lock.
+pub const FIND_COPY: &str = "x-cairn-find-copy";
+
+/// The start of the names of the two headers below. A signature must cover them.
+pub const IMPORT_PREFIX: &str = "x-cairn-import-";
+/// The modification time that an imported version keeps, in Unix milliseconds.
+pub const IMPORT_MODIFIED: &str = "x-cairn-import-modified";
+/// The ETag that an imported version keeps.
+pub const IMPORT_ETAG: &str = "x-cairn-import-etag";
+/// Returned by HeadBucket with [`SITE`], if the caller may use the import headers.
+pub const IMPORT_ALLOWED: &str = "x-cairn-import-allowed";
+/// The action that the import headers need.
+pub const IMPORT_ACTION: &str = "admin:ImportObject";
+
+/// The elements that [`READ_LINEAGE`] adds to each entry of ListObjectVersions.
+pub const LINEAGE_ELEMENT: &str = "CairnLineage";
+pub const RETENTION_ELEMENT: &str = "CairnRetention";
+
+/// Returns the site id in a response, if the store orders versions by their stamps.
+pub fn site(headers: &HeaderMap) -> Option<SiteId> {
+    headers.get(SITE)?.to_str().ok()?.parse().ok()
+}
+
+/// Parses [`LINEAGE`] or [`FIND_COPY`].
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn from_header(headers: &HeaderMap, name: &'static str) -> Result<Option<Lineage>, S3Error> {
+    parse(headers, name, "a lineage that Cairn returned", |text| text.parse().ok())
+}
+
+/// Parses [`IMPORT_MODIFIED`].
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn imported_time(headers: &HeaderMap) -> Result<Option<UnixMillis>, S3Error> {
+    parse(headers, IMPORT_MODIFIED, "a time in milliseconds since 1970", |text| text.parse().ok())
+}
+
+/// Parses [`IMPORT_ETAG`].
+///
+/// # Errors
+/// `InvalidArgument`.
+pub fn imported_etag(headers: &HeaderMap) -> Result<Option<ETag>, S3Error> {
+    parse(headers, IMPORT_ETAG, "32 hexadecimal digits, and optionally a dash and the number of parts", |text| {
+        let text = text.trim_matches('"');
+        let (digits, parts) = text.split_once('-').map_or((text, None), |(digits, parts)| (digits, Some(parts)));
+        let mut md5 = [0; 16];
+        hex::decode_to_slice(digits, &mut md5).ok()?;
+        Some(ETag { md5, parts: parts.map(u16::from_str).transpose().ok()? })
+    })
+}
+
+fn parse<T>(
+    headers: &HeaderMap,
+    name: &'static str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, S3Error> {
+    let Some(value) = headers.get(name) else { return Ok(None) };
+    let invalid = || S3Error::with(Code::InvalidArgument, format!("{name} must be {expected}."));
+    value.to_str().ok().and_then(parse).map(Some).ok_or_else(|| invalid().detail("ArgumentName", name))
+}
+
+/// Sets one of this module's headers.
+pub fn insert(headers: &mut HeaderMap, name: &'static str, value: impl Display) {
+    if let Ok(value) = HeaderValue::try_from(value.to_string()) {
+        headers.insert(name, value);
+    }
+}
+
+/// Returns the text of [`RETENTION_ELEMENT`].
+pub fn format_retention(retention: Retention) -> String {
+    format!("{} {}", mode_name(retention.mode), retention.until_ms)
+}
+
+/// Parses the text of [`RETENTION_ELEMENT`].
+pub fn parse_retention(text: &str) -> Option<Retention> {
+    let (name, until_ms) = text.split_once(' ')?;
+    let mode = [LockMode::Governance, LockMode::Compliance].into_iter().find(|mode| mode_name(*mode) == name)?;
+    Some(Retention { mode, until_ms: until_ms.parse().ok()? })
+}

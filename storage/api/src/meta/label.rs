@@ -1,0 +1,96 @@
+//! The values of `Label::Replication`, and the versioned encoding that rules and lineages share with them.
+
+use bytes::Bytes;
+use cairn_storage_base::types::{UnixMillis, VersionId};
+use serde::{Deserialize, Serialize};
+
+use super::record::{Attributes, Label};
+
+/// The longest [`ReplicaOf::origin`], in bytes.
+pub const MAX_ORIGIN_LEN: usize = 128;
+
+/// The value of `Label::Replication`, shown as `x-amz-replication-status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Status {
+    Pending,
+    Completed,
+    /// The last attempt failed. The entry stays queued and is retried.
+    Failed,
+    /// The version is a replica. `origin` identifies the source cluster and version, so that a repeat is recognized.
+    Replica {
+        origin: String,
+    },
+}
+
+/// The first byte of an encoded [`Status`].
+const FORMAT: u8 = 1;
+/// The first byte of an encoded [`ReplicaOf`], which shares its label with [`Status`].
+const REPLICA_OF_FORMAT: u8 = 0x81;
+
+pub(super) fn encode(format: u8, value: &impl Serialize) -> Bytes {
+    postcard::to_extend(value, vec![format]).unwrap_or_default().into()
+}
+
+pub(super) fn decode<T: serde::de::DeserializeOwned>(format: u8, bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[format])?).ok()?;
+    rest.is_empty().then_some(value)
+}
+
+impl Status {
+    pub fn encode(&self) -> Bytes {
+        encode(FORMAT, self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        decode(FORMAT, bytes)
+    }
+
+    /// Returns the status of a version, if it has one.
+    pub fn of(attributes: &Attributes) -> Option<Self> {
+        Self::decode(attributes.label(Label::Replication)?)
+    }
+
+    /// Returns the value of `x-amz-replication-status`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Pending => "PENDING",
+            Self::Completed => "COMPLETED",
+            Self::Failed => "FAILED",
+            Self::Replica { .. } => "REPLICA",
+        }
+    }
+}
+
+/// Marks a write as a replica. It is the value of `Label::Replication` in `PutObject` and in a multipart upload; the
+/// state machine turns it into [`Status::Replica`], or returns `Outcome::AlreadyReplicated`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaOf {
+    /// `SOURCE/VERSION`, where `SOURCE` identifies a bucket of another cluster; see [`split_origin`].
+    pub origin: String,
+    /// The source version's modification time, which the replica keeps unless it is in the future.
+    pub modified_ms: Option<UnixMillis>,
+}
+
+impl ReplicaOf {
+    pub fn encode(&self) -> Bytes {
+        encode(REPLICA_OF_FORMAT, self)
+    }
+
+    /// Returns the mark in the attributes of a new version or an upload, if there is one.
+    pub fn of(attributes: &Attributes) -> Option<Self> {
+        decode(REPLICA_OF_FORMAT, attributes.label(Label::Replication)?)
+    }
+}
+
+/// Splits a replica's origin into its source and the version id there. Returns `None` if it is malformed.
+pub fn split_origin(origin: &str) -> Option<(&str, VersionId)> {
+    let (source, version) = origin.rsplit_once('/')?;
+    let is_valid = origin.len() <= MAX_ORIGIN_LEN && !source.is_empty() && source.bytes().all(|b| b.is_ascii_graphic());
+    Some((source, version.parse().ok()?)).filter(|_| is_valid)
+}
+
+/// Returns the source of a replica, and its version id there. `None` if the version is no replica.
+pub fn origin(attributes: &Attributes) -> Option<(String, VersionId)> {
+    let Status::Replica { origin } = Status::of(attributes)? else { return None };
+    split_origin(&origin).map(|(source, version)| (source.to_owned(), version))
+}

@@ -1,0 +1,256 @@
+//! Two sites with different clocks, under writes, deletes, tags, locks, outages, lost responses, delayed requests,
+//! changed rules, imports, restores, failovers and failbacks.
+//!
+//! The checks read no lineage. Each write has its own content, and the test remembers which writes it covered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_storage_api::meta::command::{Command, LockChange};
+use cairn_storage_api::meta::record::{Label, LockMode, Origin, Retention, VersionRecord, VersionSelector};
+use cairn_storage_base::types::GroupId;
+use cairn_storage_testing::scaled;
+use rocksdb::DB;
+
+use super::testing::{Site, content, lock};
+use crate::store::GroupStore;
+use crate::testing::{BUCKET, START_MS, memory_db};
+
+const KEYS: [&str; 2] = ["a", "b"];
+const STEPS: u8 = 50;
+/// Two sites, and a new one for each loss.
+const DATABASES: usize = 5;
+/// How many seeds share their databases.
+const BATCH: u32 = 100;
+
+/// What a client sees of a version: its content, tags, legal hold and retention.
+type Visible = (u8, Option<Bytes>, bool, Option<Retention>);
+
+fn visible(record: &VersionRecord) -> Visible {
+    let lock = lock(record);
+    (content(record), record.attributes.label(Label::Tags).cloned(), lock.legal_hold == Some(true), lock.retention)
+}
+
+struct World<'a> {
+    seed: u32,
+    random: blake3::OutputReader,
+    unused: &'a [Arc<DB>],
+    sites: [Site; 2],
+    backups: [Option<Vec<Vec<u8>>>; 2],
+    /// The site that most clients use.
+    active: usize,
+    /// Requests that may arrive again: the receiver, the sender's name, the key and the version.
+    delayed: Vec<(usize, String, String, VersionRecord)>,
+    /// Pairs of a write and one that it covered, or of a tag and one that it replaced.
+    later: BTreeSet<(u8, u8)>,
+    /// The keys that lost a version to a permanent delete, which makes an older one current on purpose.
+    undone: BTreeSet<&'static str>,
+}
+
+impl<'a> World<'a> {
+    fn new(seed: u32, databases: &'a [Arc<DB>]) -> Self {
+        let sites = [0, 1].map(|at| Site::new(format!("first{at}"), open(&databases[at], seed), None));
+        let random = blake3::Hasher::new().update(&seed.to_be_bytes()).finalize_xof();
+        let (backups, delayed, later, undone) = Default::default();
+        let mut world =
+            Self { seed, random, unused: &databases[2..], sites, backups, active: 0, delayed, later, undone };
+        world.sites[0].configure(|_| {});
+        world
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        let mut bytes = [0; 2];
+        self.random.fill(&mut bytes);
+        usize::from(u16::from_be_bytes(bytes)) % bound
+    }
+
+    fn both(&mut self, first: usize) -> [&mut Site; 2] {
+        self.sites.get_disjoint_mut([first, 1 - first]).unwrap()
+    }
+
+    fn step(&mut self, number: u8) {
+        for at in 0..2 {
+            self.sites[at].bucket.0.now += [0, 0, 1, 1, 2, 700][self.below(6)];
+        }
+        let at = if self.below(4) == 0 { 1 - self.active } else { self.active };
+        let (key, choice) = (KEYS[self.below(KEYS.len())], self.below(120));
+        match self.below(40) {
+            0..10 => {
+                self.later.extend(self.sites[at].contents(key).into_iter().map(|covered| (number, covered)));
+                self.sites[at].write(key, number);
+            }
+            10..13 => drop(self.sites[at].bucket.delete(key, VersionSelector::Current, Origin::Request).unwrap()),
+            13..20 => self.change_metadata(at, key, (number, choice)),
+            20 if self.seed.is_multiple_of(2) => {
+                if let Some(record) = self.sites[at].versions(key).get(choice % 3 / 2)
+                    && self.sites[at].bucket.delete(key, VersionSelector::Id(record.version), Origin::Request).is_ok()
+                {
+                    self.undone.insert(key);
+                }
+            }
+            20..28 => {
+                let [from, to] = self.both(at);
+                from.bucket.scan(3);
+                let (name, sent) = (from.name.clone(), from.send(to, 1 + choice as u32 % 5, choice % 4 > 0));
+                self.delayed.extend(sent.into_iter().map(|(key, record)| (1 - at, name.clone(), key, record)));
+            }
+            28..30 if !self.delayed.is_empty() => {
+                let (to, from, key, record) = &self.delayed[choice % self.delayed.len()];
+                match number % 2 {
+                    0 => self.sites[*to].deliver(from, key, record),
+                    _ => self.sites[*to].receive(from, key, record, true),
+                }
+            }
+            28..33 => self.sites[at].configure(|rule| {
+                (rule.enabled, rule.paused, rule.existing_objects) = (choice % 4 > 0, choice % 4 == 1, choice % 3 > 0);
+            }),
+            33 => drop(self.sites[at].bucket.configure(&[]).unwrap()),
+            34 => {
+                let [from, to] = self.both(at);
+                from.versions(key).iter().rev().for_each(|record| to.receive(&from.name, key, record, false));
+            }
+            35..37 => {
+                self.backups[at] = Some(self.sites[at].bucket.0.store.export_reader().map(Result::unwrap).collect())
+            }
+            37 => self.lose(at),
+            38 => {
+                self.active = 1 - self.active;
+                self.sites[self.active].configure(|rule| rule.existing_objects = choice % 2 > 0);
+            }
+            _ => self.fail_back(),
+        }
+        self.check_order(key);
+    }
+
+    fn change_metadata(&mut self, at: usize, key: &str, (number, choice): (u8, usize)) {
+        let objects = objects(&self.sites[at], key);
+        let Some(record) = objects.get(self.below(3)).or(objects.first()) else { return };
+        let (site, version, own) = (&mut self.sites[at], record.version, lock(record));
+        match choice % 4 {
+            0 => site.set_lock(key, version, LockChange::LegalHold(own.legal_hold != Some(true))),
+            1 => {
+                let mode = if choice % 3 > 0 { LockMode::Governance } else { LockMode::Compliance };
+                let wanted = Retention { mode, until_ms: 2 * START_MS + 1000 * choice as u64 };
+                site.set_lock(key, version, LockChange::Retention(wanted.strengthen(own.retention).or(own.retention)));
+            }
+            _ => {
+                let (expected, value) = (visible(record).1, Some(Bytes::from(vec![number])));
+                self.later.extend(expected.iter().map(|old| (number, old[0])));
+                site.bucket
+                    .0
+                    .run(Command::SetLabel {
+                        bucket: BUCKET,
+                        key: key.into(),
+                        version,
+                        label: Label::Tags,
+                        expected,
+                        value,
+                    })
+                    .unwrap();
+            }
+        }
+    }
+
+    /// Replaces a site by its backup, or by an empty one.
+    fn lose(&mut self, at: usize) {
+        let Some((database, unused)) = self.unused.split_first() else { return };
+        let mut site =
+            Site::new(format!("next{}", unused.len()), open(database, self.seed), self.backups[at].as_deref());
+        site.bucket.0.now = self.sites[at].bucket.0.now;
+        site.configure(|rule| rule.enabled = false);
+        (self.sites[at], self.unused, self.active) = (site, unused, 1 - at);
+    }
+
+    /// Checks that no version lies above one that was written over it, and that none is there twice.
+    fn check_order(&self, key: &str) {
+        for site in self.sites.iter().filter(|_| !self.undone.contains(key)) {
+            let contents: Vec<u8> = objects(site, key).iter().map(content).collect();
+            for (index, above) in contents.iter().enumerate() {
+                let is_covered = |below: &u8| below == above || self.later.contains(&(*below, *above));
+                assert!(!contents[index + 1..].iter().any(is_covered), "seed {}: {key} has {contents:?}", self.seed);
+            }
+        }
+    }
+
+    /// Resyncs in both directions, and checks that the sites agree and hold all that either had.
+    fn fail_back(&mut self) {
+        let before = KEYS.map(|key| self.sites.each_ref().map(|site| site.versions(key)));
+        self.sites.iter_mut().for_each(|site| site.configure(|_| {}));
+        for first in [1, 0, 1] {
+            let [from, to] = self.both(first);
+            from.drain(to);
+            KEYS.iter().for_each(|key| from.resync(to, key, false));
+        }
+        for (key, before) in KEYS.into_iter().zip(before) {
+            let (context, is_undone) = (format!("seed {}, key {key}", self.seed), self.undone.contains(key));
+            if !is_undone {
+                self.check_union(key, &before, &context);
+            }
+            let [primary, standby] = self.both(0);
+            if is_undone {
+                // After a permanent delete, the operator may have to say which site is right.
+                primary.resync(standby, key, true);
+            }
+            assert_eq!(current(&primary.versions(key)), current(&standby.versions(key)), "{context}");
+            assert_eq!(
+                (primary.differences(standby, key), standby.differences(primary, key)),
+                (vec![], vec![]),
+                "{context}"
+            );
+            self.check_order(key);
+        }
+        self.active = 0;
+    }
+
+    fn check_union(&self, key: &str, before: &[Vec<VersionRecord>; 2], context: &str) {
+        let [one, two] = self.sites.each_ref().map(|site| objects(site, key).iter().map(visible).collect::<Vec<_>>());
+        assert_eq!(one, two, "{context}");
+        let newest = |versions: &[VersionRecord]| versions.first().map(content);
+        assert!(before.iter().any(|old| newest(old) == newest(&self.sites[0].versions(key))), "{context}");
+        let mut copies: BTreeMap<u8, Vec<Visible>> = BTreeMap::new();
+        for record in before.iter().flatten().filter(|record| !record.is_delete_marker()) {
+            copies.entry(content(record)).or_default().push(visible(record));
+        }
+        assert_eq!(one.len(), copies.len(), "{context}: a write was lost");
+        for (write, tags, hold, retention) in one {
+            assert!(copies[&write].iter().any(|old| old.2 == hold), "{context}: the hold of {write} is new");
+            for (_, old_tags, _, old_retention) in &copies[&write] {
+                let is_kept = |old: &Bytes| tags.as_ref().is_some_and(|new| !self.later.contains(&(old[0], new[0])));
+                assert!(old_tags.as_ref().is_none_or(is_kept), "{context}: the tags of {write} went back");
+                let is_as_strong = |old: Retention, new: Retention| {
+                    new.until_ms >= old.until_ms && (new.mode == old.mode || new.mode == LockMode::Compliance)
+                };
+                assert!(
+                    old_retention.is_none_or(|old| retention.is_some_and(|new| is_as_strong(old, new))),
+                    "{context}: {write}"
+                );
+            }
+        }
+    }
+}
+
+fn open(database: &Arc<DB>, seed: u32) -> GroupStore {
+    GroupStore::open(database.clone(), GroupId(1 + seed % BATCH)).unwrap()
+}
+
+fn objects(site: &Site, key: &str) -> Vec<VersionRecord> {
+    site.versions(key).into_iter().filter(|record| !record.is_delete_marker()).collect()
+}
+
+fn current(versions: &[VersionRecord]) -> Option<Visible> {
+    versions.first().filter(|record| !record.is_delete_marker()).map(visible)
+}
+
+#[test]
+fn two_sites_converge_and_keep_every_surviving_write() {
+    let seeds = std::env::var("CAIRN_MODEL_SEEDS").map_or(scaled(30, 300), |count| count.parse().unwrap());
+    for first in (0..seeds).step_by(BATCH as usize) {
+        let databases = [(); DATABASES].map(|()| memory_db());
+        for seed in first..u32::min(seeds, first + BATCH) {
+            let mut world = World::new(seed, &databases);
+            (1..=STEPS).for_each(|number| world.step(number));
+            world.fail_back();
+        }
+    }
+}

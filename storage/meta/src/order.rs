@@ -1,0 +1,140 @@
+//! Finds the position of a version from another site among its key's versions.
+//!
+//! Versions are stored in the order of their ids, which clients hold and which therefore never change. A version that
+//! belongs beneath others gets an unused id between those of its neighbors. Two log entries leave about 2^32 of them.
+
+use cairn_storage_api::meta::lineage::{Lineage, Provenance};
+use cairn_storage_api::meta::record::VersionRecord;
+use cairn_storage_base::types::{BucketId, VersionId};
+
+use crate::error::MetaError;
+use crate::overlay::Read;
+use crate::schema::{Key, KeyRange, Keys};
+use crate::stored;
+
+/// How many versions are examined one by one before a binary search skips the newer ones. Lower in tests.
+const LINEAR_SEARCH: usize = if cfg!(test) { 3 } else { 32 };
+/// The most versions that are examined one by one.
+const MAX_EXAMINED: usize = 1_000;
+/// The furthest that a new id lies above the older neighbor's. Versions arrive oldest first, so most of a gap is kept
+/// for later ones.
+const MAX_ID_STEP: u128 = 1 << 16;
+
+/// Where a version belongs.
+pub(crate) enum Position {
+    /// The key has it.
+    Present(Box<VersionRecord>),
+    Newest,
+    /// Beneath a newer version, with this id.
+    Beneath(VersionId),
+    /// Beneath a newer version, but no id is free.
+    Crowded,
+}
+
+/// Reads the first record of a range, from the overlay or from a snapshot.
+pub(crate) trait Seek: Read {
+    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError>;
+}
+
+impl Seek for crate::overlay::Overlay<'_> {
+    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError> {
+        Ok(self.scan(range, 1)?.pop())
+    }
+}
+
+impl Seek for crate::view::View<'_> {
+    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError> {
+        let iter = self.iter(range)?;
+        iter.status()?;
+        Ok(iter.item().map(|(key, value)| (key.to_vec(), value.to_vec())))
+    }
+}
+
+/// The versions and delete markers of one key.
+pub(crate) struct KeyVersions<'a, S> {
+    pub state: &'a S,
+    pub keys: &'a Keys,
+    pub bucket: BucketId,
+    pub key: &'a str,
+}
+
+impl<S: Seek> KeyVersions<'_, S> {
+    /// Returns the newest version or delete marker, with its database key.
+    pub(crate) fn newest(&self) -> Result<Option<(Key, VersionRecord)>, MetaError> {
+        let current = self.keys.current(self.bucket, self.key.as_bytes());
+        if let Some(record) = self.state.load(&current)? {
+            return Ok(Some((current, record)));
+        }
+        Ok(self.noncurrent_up_to(u128::MAX)?.map(|record| (self.slot(record.version), record)))
+    }
+
+    pub(crate) fn position(&self, wanted: &Lineage) -> Result<Position, MetaError> {
+        let (mut next, mut above) = (self.newest()?.map(|(_, record)| record), None);
+        let mut position = None;
+        for examined in 1..=MAX_EXAMINED {
+            let Some(record) = next else {
+                let oldest = free_position(above.map_or(0, |above| above / 2), above, wanted);
+                return Ok(position.or(oldest).unwrap_or(Position::Crowded));
+            };
+            let (lineage, mut id) = (Lineage::of(&record), number(record.version));
+            if lineage.is_same_version(wanted) {
+                return Ok(Position::Present(Box::new(record)));
+            }
+            if lineage.stamp < wanted.stamp {
+                // The versions of one log entry have no free id between them, so the search goes on below them.
+                position = position.or_else(|| free_position(id, above, wanted));
+                // An estimated time may be too early, so the copy of `wanted` may be further down.
+                let may_be_below = lineage.provenance == Provenance::Estimated
+                    && (lineage.site != wanted.site || lineage.stamp.version > wanted.stamp.version);
+                if position.is_some() && !may_be_below {
+                    break;
+                }
+            } else if examined == LINEAR_SEARCH && wanted.provenance != Provenance::Estimated {
+                id = self.oldest_after(wanted, id)?;
+            }
+            above = Some(id);
+            next = id.checked_sub(1).map(|below| self.noncurrent_up_to(below)).transpose()?.flatten();
+        }
+        Ok(position.unwrap_or(Position::Crowded))
+    }
+
+    /// Returns the id of the oldest version that is newer than `wanted`, given the id of one that is.
+    fn oldest_after(&self, wanted: &Lineage, mut high: u128) -> Result<u128, MetaError> {
+        let is_newer = |lineage: Lineage| lineage.stamp > wanted.stamp && !lineage.is_same_version(wanted);
+        let mut low = 0;
+        while low < high {
+            let middle = u128::midpoint(low, high);
+            match self.noncurrent_up_to(middle)? {
+                Some(record) if is_newer(Lineage::of(&record)) => high = number(record.version).min(middle),
+                _ => low = middle + 1,
+            }
+        }
+        Ok(high)
+    }
+
+    fn noncurrent_up_to(&self, id: u128) -> Result<Option<VersionRecord>, MetaError> {
+        let range = self.keys.versions_to(self.bucket, self.key.as_bytes()).starting_at(self.slot(version(id)).bytes);
+        self.state.first(&range)?.map(|(raw, value)| stored::decode(&value, &raw)).transpose()
+    }
+
+    fn slot(&self, version: VersionId) -> Key {
+        self.keys.version(self.bucket, self.key.as_bytes(), version)
+    }
+}
+
+/// Returns a position between two ids, if there is one. The id depends on the stamp, so that the id of a deleted
+/// version is unlikely to be given to another.
+fn free_position(below: u128, above: Option<u128>, wanted: &Lineage) -> Option<Position> {
+    let Some(above) = above else { return Some(Position::Newest) };
+    let most = (above.saturating_sub(below) / 2).min(MAX_ID_STEP);
+    let spread = u128::from(wanted.stamp.time_ms ^ wanted.stamp.digest).checked_rem(most.div_ceil(2))?;
+    Some(Position::Beneath(version(below + most - spread)))
+}
+
+fn number(version: VersionId) -> u128 {
+    u128::from(version.log_index) << 32 | u128::from(version.position)
+}
+
+fn version(number: u128) -> VersionId {
+    VersionId { log_index: (number >> 32) as u64, position: number as u32 }
+}
