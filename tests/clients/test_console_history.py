@@ -150,7 +150,8 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         for bucket in ["invoices", "photos"]:
             go(page, "settings", bucket=bucket, of="replication")
             arn = f"arn:cairn:replication::north:{bucket}"
-            add(page, "Rule", {"Bucket ARN": arn, "Key prefix": "2025/", "Replicate delete markers": True})
+            destination = {"Target": ["north"], "Destination bucket": bucket}
+            add(page, "Rule", destination | {"Key prefix": "2025/", "Replicate delete markers": True})
             press(page, "Save")
         look(page, "settings-replication")
         saved = source.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]

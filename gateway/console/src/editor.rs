@@ -33,6 +33,8 @@ pub(crate) enum Input {
     Number,
     Date,
     Select(&'static [&'static str]),
+    /// A selection among the options that are passed to [`show_as`].
+    Options,
     /// A checkbox, with the element's text when checked and when unchecked. `None` omits the element when unchecked.
     Flag(&'static str, Option<&'static str>),
     /// A text area with a placeholder. Each line becomes one element.
@@ -144,19 +146,27 @@ impl Values {
 
     /// Renders the controls for the values whose names start with `from`. The controls' own names start with `to`
     /// instead, because rows are renumbered.
-    fn controls(&self, fields: &[Field], from: &str, to: &str) -> Markup {
-        html! { div.fields { @for field in fields { (self.control(field, &format!("{from}.{}", field.0), &format!("{to}.{}", field.0))) } } }
+    fn controls(&self, fields: &[Field], options: &[&str], from: &str, to: &str) -> Markup {
+        html! { div.fields { @for field in fields { (self.control(field, options, &format!("{from}.{}", field.0), &format!("{to}.{}", field.0))) } } }
     }
 
-    fn control(&self, Field(_, label, input): &Field, from: &str, name: &str) -> Markup {
+    fn control(&self, Field(_, label, input): &Field, options: &[&str], from: &str, name: &str) -> Markup {
         let (label, all, one) = (t(label), self.all(from), self.one(from));
         let text = |kind: &str, example: &str| {
             html! { label { (label) input type=(kind) name=(name) value=(one) placeholder=(example) autocapitalize="none" spellcheck="false"; } }
         };
         // A stored value that the table does not list remains selectable.
-        let choices = |offered: &'static [&'static str]| {
+        let choices = |offered: &[&str]| -> Vec<String> {
             let others = all.iter().filter(move |value| !value.is_empty() && !offered.contains(&value.as_str()));
-            offered.iter().map(|choice| (*choice).to_owned()).chain(others.cloned())
+            offered.iter().map(|choice| (*choice).to_owned()).chain(others.cloned()).collect()
+        };
+        let select = |offered: &[&str]| {
+            html! {
+                label { (label) select name=(name) {
+                    option value="" { "–" }
+                    @for choice in choices(offered) { option value=(choice) selected[choice == one] { (choice.rsplit('/').next().unwrap_or_default()) } }
+                } }
+            }
         };
         match *input {
             Input::Text(example) => text("text", example),
@@ -168,12 +178,8 @@ impl Values {
             Input::Flag(..) => {
                 html! { label.check { input type="checkbox" name=(name) checked[!all.is_empty()]; (label) } }
             }
-            Input::Select(offered) => html! {
-                label { (label) select name=(name) {
-                    option value="" { "–" }
-                    @for choice in choices(offered) { option value=(choice) selected[choice == one] { (choice.rsplit('/').next().unwrap_or_default()) } }
-                } }
-            },
+            Input::Select(offered) => select(offered),
+            Input::Options => select(options),
             Input::Lines(example) => html! {
                 label { (label) textarea name=(name) rows="2" placeholder=(example) spellcheck="false" { (all.join("\n")) } }
             },
@@ -183,11 +189,13 @@ impl Values {
                     @for choice in choices(offered) { label.check { input type="checkbox" name=(name) value=(choice) checked[all.contains(&choice)]; (choice) } }
                 }
             },
-            Input::Group(fields) => html! { fieldset.group { legend { (label) } (self.controls(fields, from, name)) } },
+            Input::Group(fields) => {
+                html! { fieldset.group { legend { (label) } (self.controls(fields, options, from, name)) } }
+            }
             Input::Rows(fields) => {
                 let rows = self.rows(fields, from);
                 let row = |values: &Self, from: &str, number: usize| {
-                    html! { (hidden(name, &format!("{number:03}"))) (values.controls(fields, from, &format!("{name}.{number:03}"))) }
+                    html! { (hidden(name, &format!("{number:03}"))) (values.controls(fields, options, from, &format!("{name}.{number:03}"))) }
                 };
                 html! {
                     @for (number, (from, _)) in rows.iter().enumerate() {
@@ -276,16 +284,26 @@ fn join_filters(element: &mut Element) {
 
 /// Renders the controls for a stored document or, if `form` holds a posted draft, for the draft.
 pub(crate) fn show(fields: &[Field], stored: &Element, form: &Params) -> Markup {
-    let mut simple = stored.clone();
-    simplify(&mut simple);
+    show_as(fields, stored, stored.clone(), &[], form)
+}
+
+/// Like [`show`], for a form whose fields describe `edited`, a conversion of the stored document.
+pub(crate) fn show_as(
+    fields: &[Field],
+    stored: &Element,
+    mut edited: Element,
+    options: &[&str],
+    form: &Params,
+) -> Markup {
+    simplify(&mut edited);
     let values = match form.has("seen") && !is_too_large(form) {
         true => (!form.has("xml")).then(|| Values::posted(form)),
-        false => Values::of(fields, &simple),
+        false => Values::of(fields, &edited),
     };
     let text = xml(stored);
     html! {
         (seen(form, &text))
-        @if let Some(values) = values { (values.controls(fields, "", "")) } @else {
+        @if let Some(values) = values { (values.controls(fields, options, "", "")) } @else {
             p.notice { (t("The form cannot show all of this configuration. Edit it as XML, so that nothing is lost.")) }
             label { "XML" textarea.code name="xml" rows="18" spellcheck="false" { (form.get("xml").unwrap_or(&text)) } }
         }

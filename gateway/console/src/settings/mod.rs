@@ -5,6 +5,7 @@ mod lifecycle;
 mod policy;
 mod public_read;
 pub(crate) mod quota;
+mod replication;
 mod storage;
 pub(crate) mod table;
 
@@ -72,6 +73,11 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
 /// Authorizes an admin action, for settings that are not part of the S3 API.
 fn admit(visit: &ConsoleRequest<'_>, request: &Request, action: &str) -> Result<Pass, S3Error> {
     Ok(admit_by_minio(visit.gateway, request, &visit.caller, &[action], false)?.0)
+}
+
+/// Returns the names of the replication targets that a bucket may use.
+fn targets<'a>(visit: &'a ConsoleRequest<'_>, bucket: &str) -> Vec<&'a str> {
+    visit.gateway.settings().replication.usable_by(bucket)
 }
 
 /// Returns the URL of the current page.
@@ -205,9 +211,14 @@ impl Setting {
         } else {
             html! {}
         };
+        let controls = match self.name {
+            // Reading the stored rules has authorized the caller for this bucket.
+            "replication" => replication::show(self.fields, &stored, &targets(visit, bucket), draft),
+            _ => editor::show(self.fields, &stored, draft),
+        };
         Ok(html! {
             (above)
-            (form::post(&here(visit), "card", html! { (editor::show(self.fields, &stored, draft)) (buttons(is_lifecycle)) }))
+            (form::post(&here(visit), "card", html! { (controls) (buttons(is_lifecycle)) }))
             @if self.kept != SettingKind::Permanent && !stored.children.is_empty() {
                 details.card {
                     summary { (t("Remove this configuration…")) }
@@ -219,8 +230,9 @@ impl Setting {
 
     /// Stores the posted configuration, and returns its ID if it has one.
     async fn save(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<String, S3Error> {
-        let (document, is_filled) = editor::posted(self.fields, self.root, &visit.form)?;
-        let id = document.get("Id");
+        let (mut document, is_filled) = editor::posted(self.fields, self.root, &visit.form)?;
+        let id = document.get("Id").to_owned();
+        let id = id.as_str();
         if !["", id].contains(&visit.param("id")) {
             let problem = t("The name cannot be changed. Create a new configuration and remove this one.");
             return Err(S3Error::with(Code::InvalidArgument, problem));
@@ -228,6 +240,9 @@ impl Setting {
         let stored = self.stored(visit, bucket, id).await?;
         if id == visit.param("id") || !stored.children.is_empty() {
             editor::check_unchanged(visit, &xml(&stored))?;
+        }
+        if self.name == "replication" && !visit.form.has("xml") {
+            replication::from_form(&mut document, &stored, &targets(visit, bucket))?;
         }
         if self.name == "tagging" && Self::named("abac")?.is_set(visit, bucket).await.unwrap_or(false) {
             retag(visit, bucket, &stored, &document).await?;

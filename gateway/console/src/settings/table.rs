@@ -5,7 +5,9 @@
 use cairn_storage_api::meta::lifecycle::COLDER_CLASSES;
 
 use crate::editor::Field;
-use crate::editor::Input::{Always, Checks, Date, Fixed, Flag, Group, Lines, Number, Rows, Select, Shown, Text};
+use crate::editor::Input::{
+    Always, Checks, Date, Fixed, Flag, Group, Lines, Number, Options, Rows, Select, Shown, Text,
+};
 use crate::language::msg;
 
 pub(super) struct Setting {
@@ -112,11 +114,13 @@ pub(super) const SETTINGS: &[Setting] = &[
                 Field("Priority", msg("Priority"), Number),
                 Field("Filter/Prefix", msg("Key prefix"), Always),
                 TAGGED,
-                Field("Destination/Bucket", msg("Bucket ARN"), Text("arn:cairn:replication::TARGET:BUCKET")),
+                Field("Destination/Target", msg("Target"), Options),
+                Field("Destination/Bucket", msg("Destination bucket"), Text("")),
                 Field("Destination/StorageClass", msg("Storage class"), Text("")),
                 Field("DeleteMarkerReplication/Status", msg("Replicate delete markers"), Flag("Enabled", Some("Disabled"))),
                 Field("ExistingObjectReplication/Status", msg("Replicate existing objects"), Flag("Enabled", None)),
-                Field("Status", msg("Paused"), Flag("Disabled", Some("Enabled"))),
+                Field("CairnPaused", msg("Paused: queues writes and sends them later"), Flag("true", None)),
+                Field("Status", msg("Disabled: skips writes"), Flag("Disabled", Some("Enabled"))),
             ])),
         ],
     },
