@@ -184,6 +184,13 @@ def test_everything_that_stays_behind_is_named_by_every_run_and_in_the_report(st
     assert versions(new, "behind") == versions(old, "behind")
 
 
+def test_the_grants_and_storage_rules_of_a_cairn_source_are_named(stores):
+    stores[0].service.client().create_bucket(Bucket="extended")
+    for command in ["user add reader", "grant reader read s3://extended/a", "bucket set extended --compression zstd"]:
+        stores[0].cairn(stores[0].service, *command.split())
+    assert of_bucket(run(stores, "extended"), "extended") == ["the grants", "the storage rules"]
+
+
 @pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
 @pytest.mark.sample(2)
 def test_throttled_requests_are_retried(stores, side):

@@ -14,6 +14,8 @@ pub enum Plan {
 }
 
 /// Plans the copy of one key. Both lists are oldest first. Older versions that only the target has are kept.
+///
+/// A copy has the time of its original or, if that could not be kept, the later time of the copying.
 pub fn plan(source: &[Version], target: &[Version], overwrite: bool) -> Plan {
     // Find the longest suffix of the target that is a prefix of the source. Lifecycle rules may have expired older
     // versions on either side.
@@ -21,7 +23,14 @@ pub fn plan(source: &[Version], target: &[Version], overwrite: bool) -> Plan {
         let end = &target[target.len() - len..];
         end.iter().zip(source).all(|(there, here)| is_same(here, there))
     };
-    let common = (0..=source.len().min(target.len())).rev().find(fits).unwrap_or(0);
+    // Copies are as old as their originals, so the target may be the first to expire the oldest ones.
+    let is_dated_copy = |(here, there): (&Version, &Version)| here.modified == there.modified && is_same(here, there);
+    let after_expiry = || {
+        target.first()?;
+        let start = source.windows(target.len()).position(|run| run.iter().zip(target).all(is_dated_copy))?;
+        Some(start + target.len())
+    };
+    let common = (1..=source.len().min(target.len())).rev().find(fits).or_else(after_expiry).unwrap_or(0);
     let newest = |versions: &[Version]| versions.last().map_or(i64::MIN, |version| version.modified);
     let is_newer = newest(target) > newest(source) && !overwrite;
     // The target has the source's entire history with something on top, which may be a restored version.
@@ -116,6 +125,14 @@ mod tests {
             ("a1 -2", "a7 -8 a9", Plan::IsNewer),
             ("a1 b2", "a7 b8 a9", Plan::IsNewer),
             ("b5", "b3 a4", Plan::From(0)),
+            // The copies have kept their times.
+            ("a1 b2 -3", "a1 b2", Plan::From(2)),
+            ("a1 b2 c3", "b2", Plan::From(2)),
+            ("a1 b2 c3", "b9", Plan::IsNewer),
+            ("a1", "a1 b9 a1", Plan::Nothing),
+            ("a1", "a1 b2", Plan::IsNewer),
+            // A multipart upload has the time of its start.
+            ("a5 b3", "a5", Plan::From(1)),
         ] {
             assert_eq!(plan(&versions(source), &versions(target), false), expected, "{source} to {target}");
         }

@@ -1,5 +1,5 @@
-//! Copies one object version: streams its bytes, with its metadata, tags, locks, storage class and checksum. A
-//! multipart object is copied with the same parts, so it keeps its ETag.
+//! Copies one object version: streams its bytes, with its time, metadata, tags, locks, storage class and checksum. A
+//! multipart object is copied with the same parts, or else with as many, so it keeps its ETag.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::extras::{Checksum, Extras, STORAGE_CLASS, checksum_mode};
 use super::list::Version;
 use super::locks::Retention;
 use super::omissions::Omissions;
+use super::preserve::Preservation;
 use crate::store::{Backoff, S3Request, Store, code_of, elements};
 
 /// Number of parts of one object that are copied concurrently.
@@ -24,6 +25,9 @@ const CONCURRENT_PARTS: usize = 4;
 
 /// Maximum size in bytes of an object that S3 accepts in a single PUT.
 const MAX_PUT_LEN: u64 = 5 << 30;
+
+/// Minimum size in bytes of every part but the last.
+const MIN_PART_LEN: u64 = 5 << 20;
 
 /// Length of the placeholder retention, which keeps a copy from getting the target bucket's default retention. That
 /// default may be irrevocable, and S3 applies it to every version written without a retention. The copy therefore gets
@@ -72,6 +76,7 @@ pub struct BucketPair {
     pub avoids_default: bool,
     /// Whether the target bucket encrypts new objects by default.
     pub encrypts: bool,
+    pub preservation: Preservation,
     /// The storage classes that the target has rejected.
     pub rejected_classes: Arc<Mutex<BTreeSet<String>>>,
     pub omissions: Arc<Omissions>,
@@ -108,7 +113,8 @@ impl BucketPair {
     /// A store rejects a request, or the copy does not match the bytes that were read.
     pub async fn copy(&self, key: &str, version: &Version, guard: Option<&Guard>) -> Result<Option<Guard>> {
         if version.is_marker {
-            let headers = guard.filter(|guard| guard.0 == header::IF_MATCH).map(Guard::header).into_iter().collect();
+            let mut headers = self.preservation.time_headers(version);
+            headers.extend(guard.filter(|guard| guard.0 == header::IF_MATCH).map(Guard::header));
             let ask = S3Request { method: Method::DELETE, bucket: &self.bucket, key, headers, ..S3Request::default() };
             self.target.send(&ask, b"").await?;
             return Ok(Guard::of(&[]));
@@ -128,11 +134,15 @@ impl BucketPair {
         loop {
             let response = self.source.read(&self.read(key, version, &[], None), version.size).await?;
             let write = self.prepare(key, version, response.headers()).await?;
+            // The ETag differs from the listed one if the object was replaced meanwhile.
+            let read = Some(etag_of(&response)).filter(|etag| !etag.is_empty()).unwrap_or(&version.etag);
+            let read = Version { etag: read.to_owned(), ..version.clone() };
             // An empty multipart object is copied in one piece, which cannot have the checksum of its parts.
             let checksum =
                 write.extras.checksum.clone().filter(|sum| sum.parts.is_none() && !version.etag.contains('-'));
             let (mut headers, class) = self.with_class(&write)?;
             headers.extend(guard.map(Guard::header));
+            headers.extend(self.preservation.etag_header(version, None));
             headers.extend(checksum.as_ref().and_then(Checksum::header));
             let (body, md5) = hashed(response);
             let ask = S3Request { method: Method::PUT, bucket: &self.bucket, key, headers, ..S3Request::default() };
@@ -142,7 +152,7 @@ impl BucketPair {
                 put => put?,
             };
             self.finish(key, write, class, checksum, put.headers()).await;
-            return Ok(Guard::of_etag(check(&put, &md5)?));
+            return Ok(self.written(key, &read, check(&put, &md5)?, put.headers()));
         }
     }
 
@@ -153,7 +163,7 @@ impl BucketPair {
         count: u32,
         guard: Option<&Guard>,
     ) -> Result<Option<Guard>> {
-        let mut parts = self.parts(key, version, count).await?;
+        let mut parts = self.parts(key, version, count).await;
         let head = S3Request { method: Method::HEAD, ..self.read(key, version, &[], None) };
         let head = self.source.send(&head, b"").await?;
         let write = self.prepare(key, version, head.headers()).await?;
@@ -179,6 +189,7 @@ impl BucketPair {
         })?;
         let mut conditions: HeaderMap = guard.map(Guard::header).into_iter().collect();
         conditions.extend(checksum.as_ref().filter(|sum| sum.parts.is_none()).and_then(Checksum::header));
+        conditions.extend(self.preservation.etag_header(version, Some(parts.len())));
         let copied = self.send_parts(key, version, &id, &parts, conditions).await;
         if copied.is_err() {
             let query = vec![("uploadId", id)];
@@ -247,7 +258,13 @@ impl BucketPair {
             }
             Ok(())
         })?;
-        Ok((Guard::of_etag(&etag), response))
+        Ok((self.written(key, version, etag.trim_matches('"'), &response), response))
+    }
+
+    /// Records whether a new copy lacks the time or the ETag of `version`, and returns the guard for the next write.
+    fn written(&self, key: &str, version: &Version, etag: &str, response: &HeaderMap) -> Option<Guard> {
+        self.omissions.add_version(&self.bucket, key, self.preservation.missing_after_write(version, etag, response));
+        Guard::of_etag(etag)
     }
 
     /// Returns whether the target's current object has this version's ETag or, for a delete marker, does not exist.
@@ -273,9 +290,8 @@ impl BucketPair {
         }
     }
 
-    /// Returns the sizes and checksums of a source version's parts. If the source does not report them, assumes equal
-    /// parts of a whole number of MiB, as most clients use.
-    async fn parts(&self, key: &str, version: &Version, count: u32) -> Result<Vec<Part>> {
+    /// Returns the sizes and checksums of a source version's parts. If the source does not report them, guesses the sizes.
+    async fn parts(&self, key: &str, version: &Version, count: u32) -> Vec<Part> {
         let of = |number: u32| async move {
             let ask = self.read(key, version, &[("partNumber", number.to_string())], None);
             // For a HEAD, SeaweedFS reports the length of the whole object. Use a GET and leave its body unread.
@@ -289,12 +305,9 @@ impl BucketPair {
         if let Ok(parts) = parts
             && parts.iter().try_fold(0, |sum, part| part.len.checked_add(sum)) == Some(version.size)
         {
-            return Ok(parts);
+            return parts;
         }
-        let len = version.size.div_ceil(count.into()).next_multiple_of(1 << 20).max(5 << 20);
-        let full = std::iter::repeat_n(len, usize::try_from(version.size / len)?);
-        let lengths = full.chain(Some(version.size % len).filter(|rest| *rest > 0));
-        Ok(lengths.map(|len| Part { len, checksum: None }).collect())
+        guess_parts(version.size, count).map(|len| Part { len, checksum: None }).collect()
     }
 
     fn read<'a>(
@@ -334,6 +347,7 @@ impl BucketPair {
         }
         let extras = std::mem::take(&mut attributes.extras);
         let mut headers = attributes.into_headers()?;
+        headers.extend(self.preservation.time_headers(version));
         // An encrypted object must not be stored as plaintext. Use SSE-S3, because the target may lack the KMS key.
         if response.contains_key(ENCRYPTION) && !self.encrypts {
             headers.insert(ENCRYPTION, HeaderValue::from_static("AES256"));
@@ -383,6 +397,15 @@ impl BucketPair {
     }
 }
 
+/// Cuts `size` bytes into `count` parts, or into fewer if they would be too small. Prefers equal parts of a whole number
+/// of MiB, as most clients use, because the right guess keeps the ETag in any target.
+fn guess_parts(size: u64, count: u32) -> impl Iterator<Item = u64> {
+    let count = u64::from(count.max(1));
+    let even = size.div_ceil(count).max(MIN_PART_LEN);
+    let len = even.checked_next_multiple_of(1 << 20).filter(|round| size.div_ceil(*round) == count).unwrap_or(even);
+    (0..size.div_ceil(len)).map(move |index| len.min(size - index * len))
+}
+
 /// Returns the source object's checksum if a multipart upload of `parts` can reproduce it. Clears the checksums of the
 /// parts, unless the object's checksum is a composite of them.
 fn upload_checksum(of_object: Option<&Checksum>, parts: &mut [Part]) -> Option<Checksum> {
@@ -417,4 +440,22 @@ fn check<'a>(put: &'a Response, md5: &Mutex<Md5>) -> Result<&'a str> {
 fn etag_of(response: &Response) -> &str {
     let etag = response.headers().get(header::ETAG).and_then(|etag| etag.to_str().ok());
     etag.unwrap_or_default().trim_matches('"')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guessed_parts_are_as_many_as_the_etag_states() {
+        for count in [1, 2, 7, 100, 10_000] {
+            for (len, last) in [(MIN_PART_LEN, 1), (MIN_PART_LEN + 7, MIN_PART_LEN), (8_000_000, 12), (64 << 20, 1)] {
+                let size = u64::from(count - 1) * len + last;
+                let parts: Vec<_> = guess_parts(size, count).collect();
+                assert_eq!((parts.len(), parts.iter().sum::<u64>()), (count as usize, size));
+                assert!(parts.iter().rev().skip(1).all(|len| *len >= MIN_PART_LEN));
+            }
+        }
+        assert!(guess_parts(3, 2).eq([3]) && guess_parts(3, 0).eq([3]));
+    }
 }

@@ -12,13 +12,17 @@ mod list;
 mod locks;
 mod omissions;
 mod policy;
+mod preserve;
+mod recognize;
 mod repair;
 mod report;
 mod seaweedfs;
 mod settings;
 mod sort;
 mod summary;
+mod treatment;
 
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -27,10 +31,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::endpoint::session_token;
 use cairn_cli_common::json::show;
+use cairn_gateway_protocol::lineage::LINEAGE;
 use cairn_gateway_remote::plan::{Plan, copies, is_same, plan};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, header};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -43,6 +48,7 @@ use self::copy::{BucketPair, Guard};
 use self::dry_run::{Action, Planned};
 use self::list::{Version, list_both};
 use self::omissions::Omissions;
+use self::preserve::{Preservation, on_top};
 use self::repair::Damage;
 use self::report::Report;
 use self::settings::Settings;
@@ -55,7 +61,7 @@ const MAX_REPORTED: usize = 100;
 const ATTEMPTS: u32 = 4;
 
 /// Describes, for the summary, what no import copies: S3 offers no way to write it, or the import does not read it.
-const NEVER_COPIED: &str = "the owners of buckets, and the times, version ids, owners, ACLs and annotations of objects";
+const NEVER_COPIED: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
 
 const HIDDEN_BY_MINIO: &str = "any objects that MinIO hides from listings: while an object `data` exists, it does not list \
                                `data/part-1`; see docs/migrate/minio.md";
@@ -263,6 +269,13 @@ async fn import(
         Err(error) if status_of(&error) == Some(StatusCode::FORBIDDEN) => true,
         found => found?,
     };
+    let preservation = if target_exists { Preservation::of(target, bucket).await? } else { Preservation::Unknown };
+    if let Some(line) = preservation.omission() {
+        counts.omissions.add(line);
+    }
+    if preservation == Preservation::Allowed {
+        settings.note_own_expirations().await;
+    }
     let way = BucketPair {
         source: source.clone(),
         target: target.clone(),
@@ -275,6 +288,7 @@ async fn import(
             && settings::has_default_retention(configured, bucket).await?
             && settings::has_default_retention(source, bucket).await?,
         encrypts: settings::encrypts(configured, bucket).await?,
+        preservation,
         rejected_classes: Arc::default(),
         omissions: counts.omissions.clone(),
     };
@@ -366,9 +380,7 @@ impl Run {
             return;
         }
         counts.keys.fetch_add(1, Relaxed);
-        let nameless = |version: &Version| Version { etag: String::new(), ..version.clone() };
-        let hidden: Vec<_> = known.iter().filter(|_| self.is_hidden).map(nameless).collect();
-        let compared = if self.is_hidden { &hidden } else { known };
+        let compared = &Box::pin(self.comparable(key, versions, known)).await;
         let first = match plan(versions, compared, self.overwrite) {
             Plan::Nothing => versions.len(),
             Plan::IsNewer => {
@@ -387,8 +399,10 @@ impl Run {
         }
         let here_already = &versions[..if self.quick { 0 } else { first }];
         let first = damage.first().unwrap_or(first);
+        let listed: HashMap<_, _> = known.iter().map(|copy| (&copy.id, copy)).collect();
         for (number, (version, copy)) in (1..=first).zip(here_already.iter().zip(copies(here_already, compared))) {
             if let Some(copy) = copy.filter(|copy| !version.is_marker && is_same(version, copy))
+                && let Some(copy) = listed.get(&copy.id)
                 && let Err(error) = self.update(key, version, copy, number == versions.len()).await
             {
                 counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
@@ -398,7 +412,7 @@ impl Run {
             self.plan(Action::Copy, key);
         }
         let mut guard = if self.overwrite { None } else { Guard::of(known) };
-        for version in versions.iter().skip(first) {
+        for version in &on_top(&versions[first..], known) {
             let copied = match counts.planned {
                 Some(_) => Ok(Some(version.size)),
                 None => self.version(key, version, &mut guard).await,
@@ -421,6 +435,7 @@ impl Run {
     /// object, because an out-of-order listing may still include the key later.
     async fn remove(&self, key: &str, known: &[Version]) -> Result<()> {
         ensure!(!self.way.is_in_source(key).await?, "the source has it but did not list it, so it is not deleted");
+        // This marker has no original, so it gets the time of the deletion.
         let marker = Version { is_marker: true, ..Version::default() };
         if !self.plan(Action::Delete, key) {
             self.way.copy(key, &marker, Guard::of(known).as_ref()).await?;
@@ -442,32 +457,41 @@ impl Run {
         };
         let mut missing = if self.way.has_locks { Vec::new() } else { wanted.drop_locks() };
         missing.extend(wanted.extras.missing_from(&present.extras));
+        missing.extend(self.way.preservation.missing(version, copy));
+        // The source was written again with the same bytes. With its old time, the copy would expire too early.
+        let is_outdated =
+            is_newest && self.way.preservation == Preservation::Allowed && copy.modified < version.modified;
+        let has_metadata = wanted.has_metadata_of(&present) && !is_outdated;
         // If the metadata differs, the version is copied again, and that copy records what is missing.
-        if !self.overwrite || wanted.has_metadata_of(&present) {
+        if !self.overwrite || has_metadata {
             self.way.omissions.add_version(&self.way.bucket, key, missing);
         }
         if !self.delete {
             wanted.keep_locks_of(&present);
         }
-        let Some(difference) = wanted.difference(&present) else { return Ok(()) };
+        let difference = wanted.difference(&present).or(is_outdated.then_some("the source has a later time"));
+        let Some(difference) = difference else { return Ok(()) };
         if !self.overwrite {
             self.counts.problem(format!("{}/{key}: {difference}; see --overwrite", self.way.bucket));
             return Ok(());
         }
-        let has_metadata = wanted.has_metadata_of(&present);
         ensure!(has_metadata || is_newest, "the metadata of an earlier version differs, and cannot be changed");
         match (self.plan(Action::Update, key), has_metadata) {
             (true, _) => {}
             (false, true) => place.update(&present, &wanted).await?,
-            (false, false) => drop(self.version(key, version, &mut None).await?),
+            (false, false) => {
+                for version in on_top(std::slice::from_ref(version), std::slice::from_ref(copy)) {
+                    self.version(key, &version, &mut None).await?;
+                }
+            }
         }
         self.counts.updated.fetch_add(1, Relaxed);
         Ok(())
     }
 
     /// Copies a version and returns its size, or `None` if the source no longer has it. If the source object is
-    /// replaced during the read, it is copied again. Otherwise the stale copy would have the later timestamp and pass
-    /// as current.
+    /// replaced during the read, it is copied again. Otherwise the copy could have the new bytes under the old time,
+    /// or the old bytes under a later time and pass as current.
     async fn version(&self, key: &str, version: &Version, guard: &mut Option<Guard>) -> Result<Option<u64>> {
         let mut version = version.clone();
         for attempt in 1..=ATTEMPTS {
@@ -513,13 +537,14 @@ impl Run {
             return Ok(None);
         }
         let query = if version.id.is_empty() { Vec::new() } else { vec![("versionId", version.id.clone())] };
-        let ask = S3Request { method: Method::HEAD, bucket: &self.way.bucket, key, query, ..S3Request::default() };
+        let headers = preserve::read_lineage();
+        let ask = S3Request { method: Method::HEAD, bucket: &self.way.bucket, key, query, headers };
         let head = match self.way.source.send(&ask, b"").await {
             Ok(head) => head,
             Err(error) => match status_of(&error).map(|status| status.as_u16()) {
                 Some(404) => return Ok(None),
                 // It has become a delete marker.
-                Some(405) => return Ok(Some(Version { is_marker: true, size: 0, ..version.clone() })),
+                Some(405) => return Ok(Some(Version { is_marker: true, ..Version::default() })),
                 _ => return Err(error),
             },
         };
@@ -529,6 +554,10 @@ impl Run {
             return Ok(None);
         }
         let size = text("content-length").parse().unwrap_or(version.size);
-        Ok(Some(Version { etag, size, ..version.clone() }))
+        let modified = preserve::seconds(head.headers(), &header::LAST_MODIFIED).unwrap_or_default();
+        let modified_ms = u64::try_from(modified).unwrap_or_default() * 1000;
+        // The replacement is on top by its lineage only if the version that it replaces was.
+        let lineage = version.lineage.as_ref().map(|_| text(LINEAGE).to_owned());
+        Ok(Some(Version { etag, size, modified, modified_ms, lineage, ..version.clone() }))
     }
 }

@@ -7,30 +7,12 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::settings::{self, Setting};
+use super::settings;
+use super::treatment::{self, Extension};
 use crate::store::{Product, S3Request, Store, code_of};
 
 /// Maximum number of (bucket, attribute) pairs that are counted separately. The rest count as "further attributes".
 const MAX_ATTRIBUTES: usize = 10_000;
-
-/// The bucket settings that are never copied, and their descriptions.
-const SETTINGS: &[(Setting, &str)] = &[
-    (("abac", ">Enabled</Status>"), "access by the bucket's tags (ABAC)"),
-    (("accelerate", ">Enabled</Status>"), "transfer acceleration"),
-    // The first grant is the owner's own, so only a second one counts.
-    (("acl", "</Grant><Grant>"), "the bucket's ACL"),
-    (("analytics", "<AnalyticsConfiguration"), "the analytics configurations"),
-    (("intelligent-tiering", "<IntelligentTieringConfiguration"), "the Intelligent-Tiering configurations"),
-    (("inventory", "<InventoryConfiguration"), "the inventory configurations"),
-    (("metrics", "<MetricsConfiguration"), "the metrics configurations"),
-    (("ownershipControls", ">BucketOwnerPreferred<"), "the object ownership BucketOwnerPreferred"),
-    (("ownershipControls", ">ObjectWriter<"), "the object ownership ObjectWriter"),
-    (("replication", "<Rule>"), "the replication rules"),
-    (("requestPayment", ">Requester<"), "Requester Pays"),
-    (("uploads", "<Upload>"), "the unfinished multipart uploads"),
-    (("versioning", "<ExcludedPrefixes>"), "the prefixes that are excluded from versioning"),
-    (("versioning", "<MfaDelete>Enabled"), "MFA delete"),
-];
 
 #[derive(Default)]
 pub struct Omissions {
@@ -67,18 +49,26 @@ impl Omissions {
     /// Records the never-copied bucket settings that the source has and the target lacks, and those that cannot be
     /// read.
     pub async fn add_settings(&self, source: &Store, target: &Store, bucket: &str, product: Product) {
-        let checks = SETTINGS.iter().map(|(setting, _)| async move {
+        let named = treatment::named();
+        let checks = named.iter().map(|(setting, _)| async move {
             let is_set = settings::read(source, bucket, *setting).await?.is_some();
             anyhow::Ok(is_set && !matches!(settings::read(target, bucket, *setting).await, Ok(Some(_))))
         });
         let mut unreadable = Vec::new();
-        for (((subresource, _), description), is_missing) in
-            SETTINGS.iter().zip(futures::future::join_all(checks).await)
-        {
+        for (((subresource, _), description), is_missing) in named.iter().zip(futures::future::join_all(checks).await) {
             match is_missing {
                 Ok(true) => self.add(format!("{bucket}: {description}")),
                 Ok(false) => {}
                 Err(_) => unreadable.push(*subresource),
+            }
+        }
+        for extension in if product == Product::Cairn { treatment::extensions() } else { Vec::new() } {
+            match has_extension(source, bucket, extension).await {
+                Ok(true) if !matches!(has_extension(target, bucket, extension).await, Ok(true)) => {
+                    self.add(format!("{bucket}: {}", extension.description));
+                }
+                Ok(_) => {}
+                Err(_) => unreadable.push(extension.description),
             }
         }
         match quota(source, bucket, product).await {
@@ -103,6 +93,13 @@ impl Omissions {
         }
         lines
     }
+}
+
+async fn has_extension(store: &Store, bucket: &str, Extension { route, field, .. }: Extension) -> Result<bool> {
+    let key = format!("{route}/{bucket}");
+    let request = S3Request { method: Method::GET, bucket: "_cairn", key: &key, ..S3Request::default() };
+    let response: Value = serde_json::from_slice(&store.document(&request).await?)?;
+    Ok(response[field].as_array().is_some_and(|entries| !entries.is_empty()))
 }
 
 /// Returns a bucket's quota as flags of `cairn quota`, each preceded by a space; empty if the bucket has no quota.

@@ -167,7 +167,8 @@ async fn lines(
                 ensure!(one == other, "the content differs");
             }
             let (wanted, present) = from.attributes_with_copy(to).await?;
-            let missing = wanted.extras.missing_from(&present.extras);
+            let missing =
+                [wanted.extras.missing_from(&present.extras), way.preservation.missing(version, copy)].concat();
             if !missing.is_empty() {
                 line["not_copied"] = json!(missing);
             }
@@ -191,7 +192,7 @@ fn shown(version: &Version) -> Value {
     }
 }
 
-async fn sha256(place: VersionRef<'_>, size: u64) -> Result<String> {
+pub(super) async fn sha256(place: VersionRef<'_>, size: u64) -> Result<String> {
     let mut response = place.store.read(&place.request(Method::GET, None), size).await?;
     let mut hash = digest::Context::new(&SHA256);
     while let Some(bytes) = response.chunk().await? {

@@ -1,42 +1,22 @@
 //! Imports bucket settings. Each document is copied as it is, unless the target already has that setting.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_gateway_policy::Kind;
 use cairn_gateway_protocol::acl::EXACT_OWNER;
-use cairn_gateway_protocol::xml::event_name;
+use cairn_gateway_protocol::xml::{Element, event_name};
 use http::{HeaderMap, HeaderValue, Method};
 
 use super::dry_run::{self, Action, Planned};
 use super::policy::translate;
+use super::treatment::{self, Setting, Stage};
 use crate::store::{S3Request, Store, code_of, with_md5};
 
-/// A subresource, and the text that its document must contain for the setting to count as configured.
-pub type Setting = (&'static str, &'static str);
-
 const VERSIONING: Setting = ("versioning", "<Status>");
-
-/// Settings that protect a bucket. No objects are imported unless these are in place.
-const GUARDS: &[Setting] = &[
-    ("publicAccessBlock", "<PublicAccessBlockConfiguration"),
-    ("encryption", "<Rule>"),
-    // Only a policy that denies protects the bucket. One that only allows is imported with `FIRST`.
-    ("policy", "\"Deny\""),
-];
-
-/// Settings that are applied before the first object is copied.
-const FIRST: &[Setting] = &[("policy", "{"), ("tagging", "<Tag>"), ("cors", "<CORSRule>")];
-
 const DEFAULT_RETENTION: Setting = ("object-lock", "<Rule>");
-
-/// Settings that are applied last, because they should affect future writes and not the imported copies.
-const LAST: &[Setting] = &[
-    DEFAULT_RETENTION,
-    ("lifecycle", "<Rule>"),
-    ("notification", "<Event>"),
-    ("website", "<WebsiteConfiguration"),
-    ("logging", "<LoggingEnabled>"),
-];
+const LIFECYCLE: Setting = ("lifecycle", "<Rule>");
 
 const OTHER_OWNER: &str = "the target bucket belongs to another user; pass --any-owner to write to it anyway";
 
@@ -99,11 +79,11 @@ impl<'a> Settings<'a> {
                 .push("the target bucket already exists without Object Lock: nothing will be locked".to_owned());
         }
         self.keep_versions().await?;
-        if !self.import(GUARDS).await {
+        if !self.import(Stage::Guard).await {
             let why = self.problems.join("; ");
             bail!("{why}; no objects are imported without these settings, unless you pass --without-settings");
         }
-        self.import(FIRST).await;
+        self.import(Stage::First).await;
         Ok(())
     }
 
@@ -143,12 +123,24 @@ impl<'a> Settings<'a> {
         if self.target_exists { read(self.target, self.bucket, setting).await } else { Ok(None) }
     }
 
+    /// Warns if the target bucket expires objects at an age at which the source does not. Copies that keep their times
+    /// may be past that age when they arrive.
+    pub async fn note_own_expirations(&mut self) {
+        let own = expirations(self.target, self.bucket).await;
+        if own.is_empty() || own.is_subset(&expirations(self.source, self.bucket).await) {
+            return;
+        }
+        let note = "lifecycle: the target has expiration rules of its own, which count from the source's times and may \
+                    delete copies at once";
+        self.notes.push(note.to_owned());
+    }
+
     /// Applies the settings that must follow the objects.
     pub async fn end(&mut self) {
         if let Some(document) = self.versioning.take() {
             self.set(VERSIONING.0, &document).await;
         }
-        self.import(LAST).await;
+        self.import(Stage::Last).await;
     }
 
     /// Enables versioning in the target bucket for the duration of the import, if the source bucket is versioned. With
@@ -170,10 +162,10 @@ impl<'a> Settings<'a> {
         Ok(())
     }
 
-    /// Imports these settings, and returns whether every read and write succeeded.
-    async fn import(&mut self, settings: &[Setting]) -> bool {
+    /// Imports the settings of a stage, and returns whether every read and write succeeded.
+    async fn import(&mut self, stage: Stage) -> bool {
         let mut is_done = true;
-        for setting in settings {
+        for setting in &treatment::copied(stage) {
             match (self.read_target(*setting).await, self.wanted(*setting).await) {
                 (Ok(there), Ok(Some(document))) if there.is_none() || self.overwrite => {
                     let document = match (setting.0, document.strip_prefix(b"{\"ID\":")) {
@@ -187,7 +179,7 @@ impl<'a> Settings<'a> {
                         is_done &= self.set(setting.0, &document).await;
                     }
                 }
-                (Ok(Some(_)), Ok(None)) if self.overwrite && !GUARDS.contains(setting) => {
+                (Ok(Some(_)), Ok(None)) if self.overwrite && stage != Stage::Guard => {
                     self.leftovers.push(setting.0);
                 }
                 // A cluster that encrypts everything reports an encryption setting for every bucket.
@@ -253,6 +245,20 @@ impl<'a> Settings<'a> {
         }
         set.is_ok()
     }
+}
+
+/// Returns the prefix, action and days of each enabled expiration by age; none if the rules cannot be read.
+async fn expirations(store: &Store, bucket: &str) -> BTreeSet<[String; 3]> {
+    let document = read(store, bucket, LIFECYCLE).await.ok().flatten().unwrap_or_default();
+    let (rules, mut found) = (Element::parse(&document).unwrap_or_default(), BTreeSet::new());
+    for rule in rules.all("Rule").filter(|rule| rule.get("Status") == "Enabled") {
+        let filter = rule.find("Filter").map_or(rule, |filter| filter.find("And").unwrap_or(filter));
+        for (action, age) in [("Expiration", "Days"), ("NoncurrentVersionExpiration", "NoncurrentDays")] {
+            let days = rule.find(action).and_then(|action| action.find(age));
+            found.extend(days.map(|days| [filter.get("Prefix"), action, &days.text].map(str::to_owned)));
+        }
+    }
+    found
 }
 
 /// Whether versioning is enabled or suspended.

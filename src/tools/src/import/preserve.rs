@@ -1,0 +1,128 @@
+//! Preserves the modification time, ETag and lineage of a version in its copy.
+
+use anyhow::{Context, Result};
+use cairn_gateway_protocol::lineage::{
+    self, IMPORT_ACTION, IMPORT_ALLOWED, IMPORT_ETAG, IMPORT_MODIFIED, LINEAGE, READ_LINEAGE,
+};
+use cairn_storage_api::meta::lineage::Lineage;
+use http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+
+use super::list::Version;
+use crate::store::{S3Request, Store, status_of};
+
+const TIME: &str = "the modification time";
+const ETAG: &str = "the ETag";
+
+/// Whether a target bucket accepts the import headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Preservation {
+    Allowed,
+    /// The importer lacks this action.
+    Denied(&'static str),
+    /// The target is another store, or below cluster level 5.
+    Unsupported,
+    /// A dry run has not created the bucket.
+    Unknown,
+}
+
+impl Preservation {
+    /// # Errors
+    /// HeadBucket fails, other than for lack of permission.
+    pub async fn of(target: &Store, bucket: &str) -> Result<Self> {
+        let request = S3Request { method: Method::HEAD, bucket, headers: read_lineage(), ..S3Request::default() };
+        let response = match target.send(&request, b"").await {
+            Err(error) if status_of(&error) == Some(StatusCode::FORBIDDEN) => return Ok(Self::Denied("s3:ListBucket")),
+            response => response.context("cannot access the bucket in the target")?,
+        };
+        Ok(match lineage::site(response.headers()) {
+            Some(_) if response.headers().contains_key(IMPORT_ALLOWED) => Self::Allowed,
+            Some(_) => Self::Denied(IMPORT_ACTION),
+            None => Self::Unsupported,
+        })
+    }
+
+    /// Returns the line for "Not copied", if no copy keeps its time.
+    pub fn omission(self) -> Option<String> {
+        let cause = match self {
+            Self::Allowed | Self::Unknown => return None,
+            Self::Denied(action) => format!("the keys for the target lack {action}"),
+            Self::Unsupported => "the target is not a Cairn cluster at level 5 or above".to_owned(),
+        };
+        Some(format!("the modification times of objects, because {cause}"))
+    }
+
+    /// Returns the headers for the request that creates the copy of `version`, or starts its upload.
+    pub fn time_headers(self, version: &Version) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        // An unknown time must not become 1970, which every lifecycle rule would expire.
+        if self == Self::Allowed && version.modified_ms > 0 {
+            lineage::insert(&mut headers, IMPORT_MODIFIED, version.modified_ms);
+            if let Some(lineage) = lineage_of(version) {
+                lineage::insert(&mut headers, LINEAGE, lineage);
+            }
+        }
+        headers
+    }
+
+    /// Returns the header that keeps the ETag of `version`, if a copy with this number of parts can have it.
+    pub fn etag_header(self, version: &Version, parts: Option<usize>) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        lineage::insert(&mut headers, IMPORT_ETAG, &version.etag);
+        match lineage::imported_etag(&headers) {
+            Ok(Some(etag)) if self == Self::Allowed && etag.parts.map(usize::from) == parts => headers,
+            _ => HeaderMap::new(),
+        }
+    }
+
+    /// Names the time and the ETag if `copy` lacks them. Omits the time if [`Self::omission`] covers it.
+    pub fn missing(self, version: &Version, copy: &Version) -> Vec<String> {
+        self.names(version.modified == copy.modified, version.is_marker || version.etag == copy.etag)
+    }
+
+    /// Like [`Self::missing`], given the response to the write of the copy.
+    pub fn missing_after_write(self, version: &Version, etag: &str, response: &HeaderMap) -> Vec<String> {
+        // The target replaces a time in its future. `Date` may lag its clock by a second.
+        let is_future = seconds(response, &header::DATE).is_some_and(|now| version.modified > now + 1);
+        self.names(version.modified_ms > 0 && !is_future, version.etag == etag)
+    }
+
+    fn names(self, has_time: bool, has_etag: bool) -> Vec<String> {
+        let missing = [(!has_time && self == Self::Allowed).then_some(TIME), (!has_etag).then_some(ETAG)];
+        missing.into_iter().flatten().map(str::to_owned).collect()
+    }
+}
+
+/// Returns the request header that makes Cairn report its site and a version's lineage.
+pub fn read_lineage() -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    lineage::insert(&mut headers, READ_LINEAGE, true);
+    headers
+}
+
+/// Parses an HTTP date as seconds since 1970.
+pub fn seconds(headers: &HeaderMap, name: &HeaderName) -> Option<i64> {
+    Some(OffsetDateTime::parse(headers.get(name)?.to_str().ok()?, &Rfc2822).ok()?.unix_timestamp())
+}
+
+pub fn lineage_of(version: &Version) -> Option<Lineage> {
+    version.lineage.as_ref()?.parse().ok()
+}
+
+/// Prepares `versions` to be written, oldest first, on top of the `known` versions of the target.
+///
+/// The target places a version by its lineage, and ignores one that it has. A version that would not end up on top
+/// therefore loses its lineage. So do all that follow it, because the target chooses the stamp that they must exceed.
+pub fn on_top(versions: &[Version], known: &[Version]) -> Vec<Version> {
+    let known: Vec<_> = known.iter().filter_map(lineage_of).collect();
+    let mut top = known.iter().map(|lineage| lineage.stamp).max();
+    let mut is_on_top = |version: &Version| {
+        lineage_of(version).is_some_and(|own| {
+            top.replace(own.stamp) < Some(own.stamp) && !known.iter().any(|other| other.is_same_version(&own))
+        })
+    };
+    let mut versions = versions.to_vec();
+    versions.iter_mut().skip_while(|version| is_on_top(version)).for_each(|version| version.lineage = None);
+    versions
+}
