@@ -1,7 +1,7 @@
 //! Checks that removing disks loses nothing, before the cluster map is changed.
 
 use std::collections::{BTreeSet, HashSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -9,6 +9,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::tolerance;
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId};
+use tokio::time::Instant;
 
 use crate::api::copies::{self, Copies};
 use crate::api::health::{self, Observation};
@@ -201,3 +202,7 @@ impl Search<'_> {
         Ok(chunks.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect())
     }
 }
+
+#[cfg(test)]
+#[path = "removal_test.rs"]
+mod tests;
