@@ -111,6 +111,7 @@ async fn chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_
     }
     assert_reported_as_lost(&server, lost).await;
     assert!(refusals > 0 && has_problem(&before, "data-unavailable"), "{refusals} refusals after {before:#}");
+    assert!(before["health"] == "unavailable" && !before["problems"].to_string().contains("--force"), "{before:#}");
     for key in 0..150 {
         s3.delete(BUCKET, &key.to_string()).await;
     }

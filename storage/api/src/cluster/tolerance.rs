@@ -42,19 +42,27 @@ pub fn reached(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> Reached {
 
 /// Whether every complete chunk can be read from the disks that `holds` selects.
 pub fn covers_all_chunks(map: &ClusterMap, holds: impl Fn(DiskId) -> bool) -> bool {
-    Cluster::new(map, holds).chunks().is_some()
+    let cluster = Cluster::new(map, holds);
+    // Rendezvous hashing does not record whether the chunks of a disk that is out or draining have moved.
+    let is_member = |disk: &DiskEntry| disk.state != DiskState::Removed;
+    cluster.chunks().is_some() && (map.layout.uses_ranges() || cluster.by_rendezvous_among(is_member).is_some())
 }
 
-/// Whether some range has too few pieces on the disks that are up, even if all its slots and leavers there are complete.
+/// Whether some range has too few pieces on the disks that are up. If neither this nor [`covers_all_chunks`] holds, the
+/// cluster map does not show whether all chunks can be read.
 pub(super) fn has_unreadable_range(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> bool {
     let cluster = Cluster::new(map, is_up);
     if !map.layout.uses_ranges() {
         return map.copies() > 0 && cluster.by_rendezvous().is_none();
     }
     map.layout.current_tables().any(|(form, table)| {
-        let needed = if let Form::Shards(scheme) = form { scheme.data() } else { 1 };
-        let up = |row: &Row| row.holders().filter(|(disk, _)| cluster.site_if_up(*disk).is_some()).count();
-        table.rows().iter().any(|row| up(row) < needed)
+        table.rows().iter().any(|row| match form {
+            Form::Copies => !cluster.may_serve(row, |_| true),
+            Form::Shards(scheme) => {
+                let served = (0..scheme.width()).filter(|shard| cluster.may_serve(row, |position| position == *shard));
+                served.count() < scheme.data()
+            }
+        })
     })
 }
 
@@ -147,6 +155,21 @@ impl<'a> Cluster<'a> {
         rows.reduce(|all, row| Some(all?.weakest(row?)))?
     }
 
+    /// Whether the disks that are up may have all of the row's pieces for one of the positions that `is_wanted` selects.
+    ///
+    /// A slot that is filling in place of a leaver which is down still lacks pieces. Any other filling slot may belong to
+    /// a disk that has returned with its pieces.
+    fn may_serve(&self, row: &Row, is_wanted: impl Fn(usize) -> bool) -> bool {
+        let is_up = |disk| self.site_if_up(disk).is_some();
+        let is_member =
+            |disk| self.topology.site(disk).is_some_and(|site| self.topology.entry(site).state != DiskState::Removed);
+        let slots = || row.slots.iter().enumerate().filter(|(position, _)| is_wanted(*position)).map(|(_, slot)| slot);
+        let leavers = || row.leaving.iter().filter(|one| is_wanted(one.position.into()) && is_member(one.disk));
+        let may_have_returned = slots().filter(|slot| slot.filling).count() > leavers().count();
+        slots().any(|slot| is_up(slot.disk) && (!slot.filling || may_have_returned))
+            || leavers().any(|one| is_up(one.disk))
+    }
+
     /// Returns the distinct disks that are up and have all of the row's pieces for one slot. A leaver stands in for a
     /// slot that is filling.
     fn holders(&self, row: &Row, form: Form) -> Vec<Site> {
@@ -172,7 +195,12 @@ impl<'a> Cluster<'a> {
     /// The tolerance of the weakest chunk under rendezvous hashing, which puts copies on distinct racks, else distinct
     /// nodes, else distinct disks.
     fn by_rendezvous(&self) -> Option<Tolerance> {
-        let active = self.topology.select(DiskEntry::accepts_chunks);
+        self.by_rendezvous_among(DiskEntry::accepts_chunks)
+    }
+
+    /// Like [`Self::by_rendezvous`], for chunks that were placed while the selected disks were active.
+    fn by_rendezvous_among(&self, was_active: impl Fn(&DiskEntry) -> bool) -> Option<Tolerance> {
+        let active = self.topology.select(was_active);
         let down: Vec<Site> = active.iter().copied().filter(|site| !self.up[site.disk]).collect();
         let copies = self.map.copies();
         // The domains that a chunk's copies span, and the most copies that can be down.

@@ -38,6 +38,14 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
             counted(examined.unreachable, "chunk was", "chunks were")
         );
         findings.add(Health::Degraded, "data-unchecked", cause, "Run `cairn status` again, or `cairn fsck`.");
+    } else if seen.may_need_down_disks() {
+        findings.add(
+            Health::Degraded,
+            "data-unchecked",
+            "It is not known whether all chunks can be read without the disks that are down.",
+            "Bring those disks back, and do not empty them. `cairn fsck` checks every chunk. If the disks are lost for \
+             good, see \"Data is unavailable\" in the runbooks.",
+        );
     }
     if examined.lost > 0 {
         findings.add(

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::Client;
+use cairn_storage_api::cluster::tolerance;
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
@@ -78,6 +79,16 @@ impl Observation {
                 .is_some_and(|it| it.has_unqueued_loss || it.corrupt_copies > it.corrupt_sample.len() as u64)
         });
         refilling.chain(damaged.map(|(disk, _)| *disk)).collect()
+    }
+
+    /// Whether disks are down, and the others are not known to hold enough pieces of every chunk.
+    pub(super) fn may_need_down_disks(&self) -> bool {
+        if self.members().all(|disk| self.is_up(disk.id)) {
+            return false;
+        }
+        let with_gaps = self.disks_with_gaps();
+        let holds = |disk| self.is_up(disk) && !with_gaps.contains(&disk);
+        self.examined.unreachable > 0 || self.has_chunks() && !tolerance::covers_all_chunks(&self.overview.map, holds)
     }
 
     /// Returns why chunks may lack pieces without being queued for repair or named, as the end of a sentence.

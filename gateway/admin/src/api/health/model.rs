@@ -54,7 +54,8 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
             "Run `cairn status` again.",
         );
     }
-    let diagnosed = facts.problems().into_iter().map(|problem| (implied_health(&problem, seen), problem));
+    let diagnosed = facts.problems_given(seen.may_need_down_disks());
+    let diagnosed = diagnosed.into_iter().map(|problem| (implied_health(&problem, seen), problem));
     let (outages, others): (Vec<_>, Vec<_>) = diagnosed.partition(|(health, _)| *health == Health::Unavailable);
     findings.0.extend(outages);
     let is_metadata_down = !findings.0.is_empty();
@@ -83,7 +84,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
         () if findings.has("data-lost") => Condition::DataLost,
         () if seen.lacks_space_for_writes(map) => Condition::WritesFail,
-        () if reached.unknown.is_some() => Condition::ToleranceUnknown,
+        () if reached.unknown.is_some() || findings.has("data-unchecked") => Condition::ToleranceUnknown,
         () if reached.is_exhausted => Condition::NoTolerance,
         () if seen.members().any(|disk| spaces.is_nearly_full(disk.id)) => Condition::NearlyFull,
         () if findings.0.is_empty() && warnings.is_empty() && reached.shortfall.is_none() => Condition::Good,

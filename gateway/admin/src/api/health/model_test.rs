@@ -5,7 +5,7 @@ use cairn_storage_api::cluster::report::{DiskReport, LaggingVoter};
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_api::status::{DiskNews, NodeNews};
 use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{ChunkId, DataLayout, GroupEntry, NodeId, ReplicaId};
+use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, GroupEntry, NodeId, ReplicaId};
 
 use super::*;
 use crate::api::samples::{coded_map, disk};
@@ -129,8 +129,92 @@ fn chunks_that_a_disk_names_as_incomplete_are_looked_up_instead_of_being_unknown
 fn unreadable_data_makes_the_cluster_unavailable_and_no_removal_is_offered() {
     let status = after(|seen| stop(seen, &[3, 4, 5]));
     assert_eq!((status.health, status.condition), (Health::Unavailable, Condition::DataUnavailable));
-    assert!(status.problems.iter().all(|problem| !problem.action.contains("--force")), "{:?}", status.problems);
-    assert!(after(|seen| stop(seen, &[5])).problems.iter().any(|problem| problem.action.contains("--force")));
+    assert!(!offers_removal(&status), "{:?}", status.problems);
+    assert!(offers_removal(&after(|seen| stop(seen, &[5]))));
+}
+
+fn offers_removal(status: &Status) -> bool {
+    status.problems.iter().any(|problem| problem.action.contains("--force"))
+}
+
+/// Changes the state of disks, and takes the balancer's next step. No disk has reported on its new slots yet.
+fn set_state(seen: &mut Observation, disks: &[usize], state: DiskState) {
+    let map = Arc::make_mut(&mut seen.overview.map);
+    disks.iter().for_each(|at| map.disks[*at].state = state);
+    if let Some(next) = cairn_storage_balance::plan(map, &[]) {
+        *map = next;
+    }
+}
+
+/// Stops disks, adds an empty one for each, and gives their slots away.
+fn replace(seen: &mut Observation, dead: &[usize]) {
+    let (map, news) = (Arc::make_mut(&mut seen.overview.map), &mut seen.overview.nodes[0].disks);
+    for id in (6..).map(disk).take(dead.len()) {
+        map.disks.push(DiskEntry { id, node: NodeId(1), weight: 1, state: DiskState::Active });
+        news.push(DiskNews { id, chunks: 0, settled: false, ..news[0].clone() });
+        seen.conditions.insert(id, None);
+    }
+    stop(seen, dead);
+    set_state(seen, dead, DiskState::Out);
+}
+
+#[test]
+fn data_stays_unavailable_when_empty_disks_take_the_slots_of_dead_ones() {
+    let layouts: [fn(&mut DataLayout); 2] = [
+        |layout| *layout = DataLayout { copies: coded_map().layout.copies, ..DataLayout::default() },
+        |layout| {
+            *layout = coded_map().layout;
+            // A copy survives, so that only the shards decide.
+            Arc::make_mut(layout.copies.as_mut().unwrap()).rows_mut()[0].slots[0].disk = disk(5);
+        },
+    ];
+    for set_layout in layouts {
+        let replaced = |dead: &[usize]| {
+            let status = after(|seen| {
+                set_layout(&mut Arc::make_mut(&mut seen.overview.map).layout);
+                replace(seen, dead);
+            });
+            assert!(status.rows_filling > 0 && !kinds(&status).contains(&"data-unchecked"), "{:?}", kinds(&status));
+            (status.health, offers_removal(&status))
+        };
+        assert_eq!(replaced(&[0, 1, 2]), (Health::Unavailable, false));
+        assert_eq!(replaced(&[0, 1]), (Health::Degraded, true));
+    }
+}
+
+#[test]
+fn no_removal_is_offered_once_a_lookup_has_found_an_unreadable_chunk() {
+    let status = after(|seen| {
+        stop(seen, &[4, 5]);
+        seen.examined.unreachable = 1;
+    });
+    assert_eq!((status.health, offers_removal(&status)), (Health::Unavailable, false));
+}
+
+#[test]
+fn data_that_may_need_the_disks_that_are_down_is_unchecked_and_no_removal_is_offered() {
+    let changes: [fn(&mut Observation); 3] = [
+        |seen| seen.reports[0].disks[3].work.is_refilling = true,
+        // A disk has returned, and may have missed writes.
+        |seen| {
+            Arc::make_mut(&mut seen.overview.map).layout = coded_map().layout;
+            set_state(seen, &[3], DiskState::Out);
+            Arc::make_mut(&mut seen.overview.map).disks[3].state = DiskState::Active;
+        },
+        // Rendezvous hashing.
+        |seen| {
+            Arc::make_mut(&mut seen.overview.map).layout = DataLayout::default();
+            replace(seen, &[3, 4, 5]);
+        },
+    ];
+    for change in changes {
+        let status = after(|seen| {
+            change(seen);
+            stop(seen, &[4, 5]);
+        });
+        assert!(kinds(&status).contains(&"data-unchecked") && !offers_removal(&status), "{:?}", status.problems);
+        assert_eq!((status.health, status.condition), (Health::Degraded, Condition::ToleranceUnknown));
+    }
 }
 
 #[test]

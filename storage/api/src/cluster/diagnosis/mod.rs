@@ -52,13 +52,18 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// All problems of the cluster, the most serious first.
     pub fn problems(&self) -> Vec<Problem> {
+        self.problems_given(false)
+    }
+
+    /// Like [`Self::problems`], but advises no removal if the caller has found that chunks `may_need_down_disks`.
+    pub fn problems_given(&self, may_need_down_disks: bool) -> Vec<Problem> {
         let conflicts = self
             .reports
             .iter()
             .filter_map(|report| Some(address_conflict(&self.address(report.node), report.conflict.as_ref()?)));
         let mut problems: Vec<Problem> = conflicts.collect();
         problems.extend(groups::unavailable(self));
-        let may_remove = self.may_remove();
+        let may_remove = !may_need_down_disks && self.may_remove();
         problems.extend(members::nodes(self, may_remove));
         problems.extend(members::disks(self, may_remove));
         problems.extend(groups::voters(self));
