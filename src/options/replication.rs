@@ -52,7 +52,8 @@ pub struct ReplicationArgs {
 
     /// File (mode 0600) of the targets' keys, one `NAME=ACCESS_KEY:SECRET_KEY` per line
     ///
-    /// They are used in addition to those in `CAIRN_REPLICATION_KEYS`.
+    /// They are used in addition to those in `CAIRN_REPLICATION_KEYS`. For temporary keys, add the line
+    /// `NAME.session_token=TOKEN` after them.
     #[arg(long, env = "CAIRN_REPLICATION_KEY_FILE", value_name = "FILE", help_heading = section::REPLICATION)]
     pub replication_key_file: Option<PathBuf>,
 
@@ -61,8 +62,8 @@ pub struct ReplicationArgs {
     pub replication_ca: Option<PathBuf>,
 }
 
-/// A target's name, and its access key and secret key.
-type Keys = (String, (String, String));
+/// A target's name, its access key and secret key, and its session token.
+type Keys = (String, (String, String), Option<String>);
 
 impl ReplicationArgs {
     pub(super) fn or(self, other: Self) -> Self {
@@ -93,10 +94,10 @@ impl ReplicationArgs {
         let names: Vec<&str> = targets.iter().map(|(name, _)| *name).collect();
         let (keys, allowed) = (self.keys(&names)?, self.allowed(&names)?);
         let link = |(name, url): (&str, &str)| {
-            let Some((_, keys)) = keys.iter().find(|(own, _)| own == name) else {
+            let Some((_, keys, token)) = keys.iter().find(|(own, ..)| own == name) else {
                 bail!("it has no keys: add `{name}=ACCESS_KEY:SECRET_KEY` to {KEYS_VARIABLE} or replication_key_file");
             };
-            let store = self.store(url, keys.clone())?;
+            let store = self.store(url, keys.clone())?.with_session_token(token.clone());
             let buckets = allowed.iter().filter(|(own, _)| *own == name).map(|(_, bucket)| (*bucket).to_owned());
             let buckets: Vec<String> = buckets.collect();
             ensure!(!buckets.is_empty(), "no bucket may use it: add `{name}=BUCKET` to replication_allow");
@@ -162,14 +163,23 @@ fn is_bucket_pattern(pattern: &str) -> bool {
 /// Adds the keys in `text` to `keys`. Errors give only a line number, because the line may hold a secret.
 fn read_keys(text: &str, names: &[&str], keys: &mut Vec<Keys>) -> Result<()> {
     for (number, line) in text_file::entries(text) {
+        if let Some((name, token)) = line.split_once('=')
+            && let Some(name) = name.trim().strip_suffix(".session_token")
+        {
+            let Some((.., slot @ None)) = keys.iter_mut().find(|(own, ..)| own == name) else {
+                bail!("the session token on line {number} must follow its target's keys, once");
+            };
+            *slot = Some(token.to_owned());
+            continue;
+        }
         let parts = line.split_once('=').and_then(|(name, pair)| Some((name, pair.split_once(':')?)));
         let parts = parts.map(|(name, (access, secret))| [name, access, secret].map(str::trim));
         let Some([name, access, secret]) = parts.filter(|parts| parts.iter().all(|part| !part.is_empty())) else {
             bail!("line {number} is not NAME=ACCESS_KEY:SECRET_KEY");
         };
         ensure!(names.contains(&name), "the name on line {number} is not in replication_target");
-        ensure!(keys.iter().all(|(own, _)| own != name), "the target on line {number} already has keys");
-        keys.push((name.to_owned(), (access.to_owned(), secret.to_owned())));
+        ensure!(keys.iter().all(|(own, ..)| own != name), "the target on line {number} already has keys");
+        keys.push((name.to_owned(), (access.to_owned(), secret.to_owned()), None));
     }
     Ok(())
 }
@@ -220,6 +230,7 @@ mod tests {
             (load(&[TARGET], &["near=photos"], KEYS), "not in replication_target"),
             (load(&[TARGET], &["far=*"], ""), "has no keys"),
             (load(&[TARGET], &["far=*"], "far=s3cret"), "line 1 is not"),
+            (load(&[TARGET], &["far=*"], "far.session_token=s3cret"), "must follow"),
             (load(&[TARGET], &["far=*"], "s3cret=a:b"), "not in replication_target"),
             (load(&[TARGET], &["far=*"], &format!("{KEYS}\n{KEYS}")), "already has keys"),
         ] {

@@ -126,12 +126,12 @@ def test_a_name_that_the_certificate_does_not_have_is_not_trusted(cluster, direc
     assert "is not trusted" in said and "not valid for name" in said, said
 
 
-def test_a_ca_that_serves_itself_is_told_what_it_lacks(cluster, directory):
+def test_a_ca_that_serves_itself_must_have_the_hosts_name(cluster, directory):
     port = free_port()
     files = f"ssl_certificate {directory}/ours.pem; ssl_certificate_key {directory}/ours.key;"
     with nginx(directory, f"server {{ listen 127.0.0.1:{port} ssl; {files} }}", [port]):
         said = status(cluster, f"https://localhost:{port}", "--ca", directory / "ours.pem", ok=False).stderr
-    assert "a CA certificate instead of a server certificate signed by a CA" in said, said
+    assert "is not trusted" in said and "not valid for name" in said, said
 
 
 def test_what_is_no_certificate_is_said_so(cluster, directory, tls):

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
-
+use crate::errors::is_throttled;
 use crate::response::ErrorResponse;
 
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -12,12 +11,6 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 /// Maximum retries of a throttled request. The delays add up to about three minutes, which outlasts a rate limit that
 /// is counted per minute.
 const MAX_RETRIES: u32 = 12;
-
-/// Returns whether the store rejected a request for exceeding its rate limit: 429, or S3's 503 `SlowDown`.
-pub fn is_throttled(error: &anyhow::Error) -> bool {
-    let refusal = error.downcast_ref::<ErrorResponse>();
-    refusal.is_some_and(|refusal| refusal.status == StatusCode::TOO_MANY_REQUESTS || refusal.code == "SlowDown")
-}
 
 /// Exponential backoff for one throttled request.
 #[derive(Default)]
@@ -47,6 +40,8 @@ impl Backoff {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     fn delays(status: u16, code: &str, retry_after: Option<Duration>) -> Vec<Duration> {

@@ -2,12 +2,16 @@
 //! needs no AWS SDK.
 
 mod backoff;
+mod errors;
+mod idle;
 pub mod list;
 pub mod plan;
 mod response;
 mod store;
 
-pub use self::backoff::{Backoff, is_throttled};
+pub use self::backoff::Backoff;
+pub use self::errors::{is_permanent, is_throttled, is_transient, is_transport_error};
+pub use self::idle::IDLE_TIMEOUT;
 pub use self::response::{
     ErrorResponse, Product, body_up_to, code_of, elements, read_bucket_names, short_body, status_of,
 };

@@ -14,24 +14,26 @@ use cairn_gateway_protocol::auth::sign::{
 };
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, header};
 use md5::{Digest, Md5};
 use parking_lot::RwLock;
 use reqwest::{Body, Client, RequestBuilder, Response, Url};
 use zeroize::Zeroizing;
 
-use crate::backoff::{Backoff, is_throttled};
-use crate::response::{ErrorResponse, Product, code_of, read_bucket_names, short_body, status_of};
+use crate::backoff::Backoff;
+use crate::errors::{is_throttled, is_transient};
+use crate::idle::Transfers;
+use crate::response::{ErrorResponse, Product, body_up_to, code_of, read_bucket_names, short_body};
 
-/// Maximum attempts of a request that gets a server error or no response. `PAUSE` is the first retry delay.
+/// Maximum attempts of a request that fails with a transient error. `PAUSE` is the first retry delay.
 const ATTEMPTS: u32 = 6;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Timeout for a response that carries no object data.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
-
 /// Timeout for a request that is not retried.
 const NO_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Maximum size of a document, in bytes. It allows for [`MAX_BUCKETS`] in one page.
+const MAX_DOCUMENT_LEN: usize = 256 << 20;
 
 /// The most buckets that an account can have in S3.
 pub const MAX_BUCKETS: usize = 1_000_000;
@@ -73,7 +75,8 @@ pub trait Transport: Send + Sync {
     fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<http::Response<Bytes>>>;
 }
 
-/// A store's address and the credentials for it. Requests are path-style.
+/// A store's address and the credentials for it. Requests are path-style. Unless a method has a timeout of its own, a
+/// request fails only when it has made no progress for [`crate::IDLE_TIMEOUT`].
 pub struct Store {
     client: Client,
     base: Url,
@@ -81,11 +84,11 @@ pub struct Store {
     secret_key: Zeroizing<String>,
     session_token: Option<String>,
     region: RwLock<String>,
-    /// Whether the latest response came from Cairn.
     is_cairn: AtomicBool,
     /// Whether to sign without the path of `base`, because a proxy strips it.
     strips_prefix: AtomicBool,
     transport: Option<Box<dyn Transport>>,
+    transfers: Transfers,
 }
 
 impl Store {
@@ -103,6 +106,7 @@ impl Store {
             is_cairn,
             strips_prefix,
             transport: None,
+            transfers: Transfers::default(),
         }
     }
 
@@ -131,7 +135,12 @@ impl Store {
             loop {
                 let (headers, hash) = (with_host(request.headers.clone(), &url)?, payload_hash(&request.body));
                 let sent = self
-                    .sign_and_send((&request.method, url.clone(), headers), within, hash, request.body.clone().into())
+                    .sign_and_send(
+                        (&request.method, url.clone(), headers),
+                        Some(within),
+                        hash,
+                        request.body.clone().into(),
+                    )
                     .await;
                 match sent.as_ref().err().and_then(code_of) {
                     Some("AuthorizationHeaderMalformed") if std::mem::take(&mut may_learn_region) => {}
@@ -154,48 +163,9 @@ impl Store {
     /// # Errors
     /// An [`ErrorResponse`], or a transport error.
     pub async fn send(&self, request: &S3Request<'_>, body: &[u8]) -> Result<Response> {
-        self.send_with_retries(request, body, RESPONSE_TIMEOUT).await
-    }
-
-    /// Requests `len` bytes of an object. The timeout allows for a rate as low as 64 KiB per second.
-    ///
-    /// # Errors
-    /// As [`Self::send`], or the response has a different length.
-    pub async fn read(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
-        let response = self.send_with_retries(request, b"", RESPONSE_TIMEOUT + Duration::from_secs(len >> 16)).await?;
-        ensure!(
-            response.content_length().is_none_or(|reported| reported == len),
-            "the object was replaced while it was being read"
-        );
-        Ok(response)
-    }
-
-    /// Like [`Self::read`], without retries.
-    ///
-    /// # Errors
-    /// As [`Self::send`].
-    pub async fn read_once(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
-        self.send_signed(request, RESPONSE_TIMEOUT + Duration::from_secs(len >> 16), payload_hash(b""), Body::default())
-            .await
-    }
-
-    /// Fetches a document, and retries if the response is truncated.
-    ///
-    /// # Errors
-    /// As [`Self::send`].
-    pub async fn document(&self, request: &S3Request<'_>) -> Result<Bytes> {
-        for _ in 1..ATTEMPTS {
-            if let Ok(text) = self.send(request, b"").await?.bytes().await {
-                return Ok(text);
-            }
-        }
-        Ok(self.send(request, b"").await?.bytes().await?)
-    }
-
-    async fn send_with_retries(&self, request: &S3Request<'_>, body: &[u8], within: Duration) -> Result<Response> {
         let (mut failures, mut backoff, mut may_learn_region) = (0, Backoff::default(), true);
         loop {
-            let error = match self.send_signed(request, within, payload_hash(body), body.to_vec().into()).await {
+            let error = match self.send_signed(request, None, payload_hash(body), body.to_vec().into()).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -204,13 +174,47 @@ impl Store {
             if (is_wrong_region && std::mem::take(&mut may_learn_region)) || backoff.wait_if_throttled(&error).await {
                 continue;
             }
-            let is_transient = |status: StatusCode| status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-            if !status_of(&error).is_none_or(is_transient) || is_throttled(&error) || failures + 1 == ATTEMPTS {
+            if !is_transient(&error) || is_throttled(&error) || failures + 1 == ATTEMPTS {
                 return Err(error);
             }
             tokio::time::sleep(PAUSE * (1 << failures)).await;
             failures += 1;
         }
+    }
+
+    /// Requests `len` bytes of an object.
+    ///
+    /// # Errors
+    /// As [`Self::send`], or the response has a different length.
+    pub async fn read(&self, request: &S3Request<'_>, len: u64) -> Result<Response> {
+        let response = self.send(request, b"").await?;
+        ensure!(
+            response.content_length().is_none_or(|reported| reported == len),
+            "the object was replaced while it was being read"
+        );
+        Ok(response)
+    }
+
+    /// Like [`Self::read`], without retries and without checking the length.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn read_once(&self, request: &S3Request<'_>, _len: u64) -> Result<Response> {
+        self.send_signed(request, None, payload_hash(b""), Body::default()).await
+    }
+
+    /// Fetches a document of up to 256 MiB, and retries if the response is truncated.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn document(&self, request: &S3Request<'_>) -> Result<Bytes> {
+        for _ in 1..ATTEMPTS {
+            match body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await {
+                Err(error) if is_transient(&error) => {}
+                result => return Ok(result?.into()),
+            }
+        }
+        Ok(body_up_to(self.send(request, b"").await?, MAX_DOCUMENT_LEN).await?.into())
     }
 
     /// Sends a request with a streaming body, which cannot be retried.
@@ -219,8 +223,7 @@ impl Store {
     /// As [`Self::send`].
     pub async fn put(&self, mut request: S3Request<'_>, len: u64, body: Body) -> Result<Response> {
         request.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
-        let within = RESPONSE_TIMEOUT + Duration::from_secs(len >> 16);
-        self.send_signed(&request, within, UNSIGNED_PAYLOAD.to_owned(), body).await
+        self.send_signed(&request, None, UNSIGNED_PAYLOAD.to_owned(), body).await
     }
 
     /// Sends a request with an in-memory body, without retries. The store has `within` to respond in full.
@@ -228,7 +231,7 @@ impl Store {
     /// # Errors
     /// As [`Self::send`].
     pub async fn send_once(&self, request: &S3Request<'_>, body: Vec<u8>, within: Duration) -> Result<Response> {
-        self.send_signed(request, within, payload_hash(&body), body.into()).await
+        self.send_signed(request, Some(within), payload_hash(&body), body.into()).await
     }
 
     /// Sends a request without a body and without retries.
@@ -236,7 +239,7 @@ impl Store {
     /// # Errors
     /// As [`Self::send`].
     pub async fn once(&self, request: &S3Request<'_>) -> Result<Response> {
-        self.send_signed(request, NO_RETRY_TIMEOUT, UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
+        self.send_signed(request, Some(NO_RETRY_TIMEOUT), UNSIGNED_PAYLOAD.to_owned(), Body::default()).await
     }
 
     /// Like [`Self::once`], using a presigned URL.
@@ -252,7 +255,7 @@ impl Store {
         };
         let query = presign(&unsigned, self.credentials(), &self.rules(), now_ms(), NO_RETRY_TIMEOUT.as_secs());
         url.set_query(Some(&query));
-        self.response(self.client.request(request.method.clone(), url).headers(headers).timeout(NO_RETRY_TIMEOUT)).await
+        self.response(self.client.request(request.method.clone(), url).headers(headers), Some(NO_RETRY_TIMEOUT)).await
     }
 
     /// Returns a client for the same store with other credentials, and with another region if one is given.
@@ -271,6 +274,11 @@ impl Store {
     /// Returns the store's URL without any embedded credentials.
     pub fn name(&self) -> String {
         self.base.origin().ascii_serialization() + self.base.path().trim_end_matches('/')
+    }
+
+    /// Whether the store is Cairn, according to its responses so far.
+    pub fn is_cairn(&self) -> bool {
+        self.is_cairn.load(Ordering::Relaxed)
     }
 
     pub fn credentials(&self) -> Credentials<'_> {
@@ -304,7 +312,7 @@ impl Store {
     async fn send_signed(
         &self,
         request: &S3Request<'_>,
-        within: Duration,
+        within: Option<Duration>,
         hash: String,
         body: Body,
     ) -> Result<Response> {
@@ -315,7 +323,7 @@ impl Store {
     async fn sign_and_send(
         &self,
         (method, url, mut headers): (&Method, Url, HeaderMap),
-        within: Duration,
+        within: Option<Duration>,
         hash: String,
         body: Body,
     ) -> Result<Response> {
@@ -332,20 +340,27 @@ impl Store {
         let signed = sign_headers(&unsigned, &hash, self.credentials(), &self.rules(), now_ms())?;
         headers.extend(signed);
         headers.extend(len.map(|len| (header::CONTENT_LENGTH, len)));
-        self.response(self.client.request(method.clone(), url).headers(headers).body(body).timeout(within)).await
+        self.response(self.client.request(method.clone(), url).headers(headers).body(body), within).await
     }
 
-    async fn response(&self, request: RequestBuilder) -> Result<Response> {
-        let response = match &self.transport {
-            Some(transport) => transport.send(in_process(request.build()?)?).await?.into(),
+    /// Sends a request that has `within` to complete, or else an idle timeout.
+    async fn response(&self, request: RequestBuilder, within: Option<Duration>) -> Result<Response> {
+        let no_response = || format!("no response from {}", self.base);
+        let response = match (&self.transport, within) {
+            (Some(transport), _) => transport.send(in_process(request.build()?)?).await?.into(),
             // Strip the URL from errors, because it may hold a signature.
-            None => request
-                .send()
-                .await
-                .map_err(reqwest::Error::without_url)
-                .with_context(|| format!("no response from {}", self.base))?,
+            (None, Some(within)) => {
+                request.timeout(within).send().await.map_err(reqwest::Error::without_url).with_context(no_response)?
+            }
+            (None, None) => {
+                Box::pin(self.transfers.send(&self.client, request.build()?)).await.with_context(no_response)?
+            }
         };
-        self.is_cairn.store(Product::of(response.headers()) == Product::Cairn, Ordering::Relaxed);
+        // An error may come from a proxy in front of Cairn.
+        let is_cairn = Product::of(response.headers()) == Product::Cairn;
+        if is_cairn || response.status().is_success() {
+            self.is_cairn.store(is_cairn, Ordering::Relaxed);
+        }
         if response.status().is_success() {
             return Ok(response);
         }

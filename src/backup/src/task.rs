@@ -14,12 +14,20 @@ const MAX_DELAY: Duration = Duration::from_secs(15);
 /// the HTTP status of an error, if it has one.
 pub async fn retry<T, F: Future<Output = Result<T>>>(
     status_of: fn(&Error) -> Option<StatusCode>,
+    request: impl FnMut() -> F,
+) -> Result<T> {
+    retry_if(move |error| status_of(error).is_none_or(is_transient), request).await
+}
+
+/// Repeats an idempotent request while `may_pass` holds for its error.
+pub(crate) async fn retry_if<T, F: Future<Output = Result<T>>>(
+    may_pass: impl Fn(&Error) -> bool,
     mut request: impl FnMut() -> F,
 ) -> Result<T> {
     let mut delay = FIRST_DELAY;
     for _ in 1..ATTEMPTS {
         match request().await {
-            Err(error) if status_of(&error).is_none_or(is_transient) => {}
+            Err(error) if may_pass(&error) => {}
             result => return result,
         }
         // Jitter keeps the workers from retrying all at once.

@@ -4,8 +4,8 @@
 use anyhow::Result;
 use cairn_cli_common::endpoint::{ConnectOptions, client, parse};
 pub use cairn_gateway_remote::{
-    Backoff, ErrorResponse, MAX_BUCKETS, Product, S3Request, Store, code_of, elements, is_throttled, read_bucket_names,
-    status_of, with_md5,
+    Backoff, ErrorResponse, MAX_BUCKETS, Product, S3Request, Store, code_of, elements, is_throttled, is_transient,
+    read_bucket_names, status_of, with_md5,
 };
 
 /// Creates a client for the store at `url`. Sends no request.

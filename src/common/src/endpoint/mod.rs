@@ -1,22 +1,23 @@
 //! The connection of the admin commands: TLS trust, timeouts, typed calls and error messages.
 
 mod environment;
+mod trust;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
 use cairn_gateway_admin_types::call::{self, Call};
+use cairn_gateway_admin_types::identities::Secret;
 use cairn_gateway_remote::{ErrorResponse, RawRequest, Store};
-use cairn_storage_base::text_file;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::StatusCode;
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Client, Url};
 use serde::de::DeserializeOwned;
 
 use self::environment::default_url;
@@ -69,6 +70,10 @@ pub struct Endpoint {
     /// Created by the first request. It remembers the region that the endpoint requires.
     #[arg(skip)]
     store: SharedStore,
+
+    /// Replaces the keys from the environment.
+    #[arg(skip)]
+    keys: Option<(String, Secret)>,
 }
 
 #[derive(Clone, Default)]
@@ -81,6 +86,19 @@ impl fmt::Debug for SharedStore {
 }
 
 impl Endpoint {
+    /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use `keys`.
+    #[must_use]
+    pub fn other(&self, url: &str, (access_key, secret_key): (String, String), ca: Option<PathBuf>) -> Self {
+        Self {
+            endpoint: url.to_owned(),
+            region: None,
+            connection: ConnectOptions { ca, ..self.connection.clone() },
+            json: self.json,
+            store: SharedStore::default(),
+            keys: Some((access_key, Secret(secret_key))),
+        }
+    }
+
     /// Sends a signed request and decodes its response.
     ///
     /// # Errors
@@ -113,7 +131,8 @@ impl Endpoint {
     /// # Errors
     /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
     pub fn connect(&self) -> Result<Store> {
-        let (keys, name) = (credentials()?, &self.endpoint);
+        let keys = self.keys.clone().map_or_else(credentials, |(access, Secret(secret))| Ok((access, secret)))?;
+        let name = &self.endpoint;
         let base = parse(name)?;
         ensure!(
             base.username().is_empty() && base.password().is_none(),
@@ -192,21 +211,17 @@ pub fn client(url: &Url, connection: &ConnectOptions) -> Result<Client> {
     // Use HTTP/1.1, because HTTP/2 would put all transfers of an import on one connection, and send the signed `Host`
     // header in addition to `:authority`.
     let builder = builder.http1_only();
+    // The default of 30 seconds would end a connection that is only waiting for its share of a slow link.
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(cairn_gateway_remote::IDLE_TIMEOUT);
     let builder = if is_loopback(url) { builder.no_proxy() } else { builder };
     let builder = match (&connection.ca, url.scheme()) {
         // Plain HTTP must work on machines that have no trust store.
         (_, "http") => builder.tls_certs_only([]),
-        (Some(file), _) => builder.tls_certs_only(certificates(file)?),
+        (Some(file), _) => builder.tls_backend_preconfigured(trust::config(file)?),
         (None, _) => builder,
     };
     builder.build().context("failed to set up HTTPS; if the system has no trust store, pass `--ca FILE`")
-}
-
-fn certificates(file: &Path) -> Result<Vec<Certificate>> {
-    let text = text_file::read_pem(file)?;
-    let certificates = Certificate::from_pem_bundle(text.as_bytes()).unwrap_or_default();
-    ensure!(!certificates.is_empty(), "{} contains no PEM certificate", file.display());
-    Ok(certificates)
 }
 
 /// Returns whether the URL refers to this machine, which must not be reached through a proxy.
@@ -229,8 +244,6 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
         format!("cannot reach {address}: no connection within {}", humantime::format_duration(CONNECT_TIMEOUT))
     } else if error.is_timeout() {
         format!("{address} did not respond within {within} (raise `--timeout` to wait longer)")
-    } else if cause.contains("CaUsedAsEndEntity") {
-        format!("{address} presented a CA certificate instead of a server certificate signed by a CA")
     } else if cause.contains("invalid peer certificate") {
         format!("the certificate of {address} is not trusted (pass its CA with `--ca FILE`)")
     } else if cause.contains("InvalidContentType") {

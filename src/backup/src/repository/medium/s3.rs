@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_cli_common::endpoint::{ConnectOptions, parse};
-use cairn_cli_tools::store::{S3Request, Store, code_of, elements, status_of, with_md5};
+use cairn_cli_tools::store::{S3Request, Store, code_of, elements, is_transient, status_of, with_md5};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use http::{HeaderValue, Method, StatusCode, header};
@@ -15,7 +15,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::Entry;
 use crate::repository::RepositoryOptions;
-use crate::task::{blocking, retry};
+use crate::task::{blocking, retry_if};
 
 const MAX_PAGE_LEN: usize = 8 << 20;
 
@@ -96,7 +96,9 @@ impl Bucket {
             headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
         let request = S3Request { headers, ..self.request(Method::PUT, &key) };
-        retry(status_of, || self.store.put(request.clone(), bytes.len() as u64, bytes.clone().into())).await.map(drop)
+        retry_if(is_transient, || self.store.put(request.clone(), bytes.len() as u64, bytes.clone().into()))
+            .await
+            .map(drop)
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {

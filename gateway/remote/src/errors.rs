@@ -1,0 +1,115 @@
+//! Classifies a failed request: worth repeating at once, never worth repeating, or neither.
+//!
+//! An error that is neither, such as a missing bucket or permission, lasts until an operator corrects its cause.
+//!
+//! Source: AWS SDKs and Tools Reference Guide, "Retry behavior"; Amazon S3 API Reference, "Error responses".
+
+use http::StatusCode;
+
+use crate::idle::Stalled;
+use crate::response::ErrorResponse;
+
+const THROTTLING_CODES: &[&str] = &[
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+    "ThrottledException",
+    "RequestThrottled",
+    "RequestThrottledException",
+    "TooManyRequestsException",
+    "RequestLimitExceeded",
+    "BandwidthLimitExceeded",
+];
+
+/// Client errors that are caused by the network or by a concurrent request.
+const TRANSIENT_CODES: &[&str] = &[
+    "RequestTimeout",
+    "RequestTimeoutException",
+    "PriorRequestNotComplete",
+    "IncompleteBody",
+    "BadDigest",
+    "OperationAborted",
+    "ConditionalRequestConflict",
+];
+
+/// Parts of the codes of those 400 errors that concern the credentials or the bucket, and not the request.
+const SETUP_CODE_PARTS: &[&str] =
+    &["Token", "Authorization", "Expired", "Region", "Location", "Bucket", "Quota", "KMS"];
+
+/// Returns whether the store rejected a request for exceeding its rate limit: 429, or a code such as S3's `SlowDown`.
+pub fn is_throttled(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ErrorResponse>().is_some_and(|response| {
+        response.status == StatusCode::TOO_MANY_REQUESTS || THROTTLING_CODES.contains(&response.code.as_str())
+    })
+}
+
+/// Returns whether the connection failed or stalled. The store may have carried out the request, or may yet do so.
+pub fn is_transport_error(error: &anyhow::Error) -> bool {
+    error.is::<reqwest::Error>() || error.is::<Stalled>()
+}
+
+/// Returns whether the same request may succeed in a moment.
+pub fn is_transient(error: &anyhow::Error) -> bool {
+    let Some(ErrorResponse { status, code, .. }) = error.downcast_ref() else {
+        let is_untrusted = error.root_cause().to_string().contains("invalid peer certificate");
+        return is_transport_error(error) && !is_untrusted;
+    };
+    match *status {
+        StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE => false,
+        StatusCode::REQUEST_TIMEOUT => true,
+        _ => status.is_server_error() || is_throttled(error) || TRANSIENT_CODES.contains(&code.as_str()),
+    }
+}
+
+/// Returns whether the store rejected the request for its key, headers or size, and would do so again.
+pub fn is_permanent(error: &anyhow::Error) -> bool {
+    let Some(ErrorResponse { status, code, message, .. }) = error.downcast_ref() else { return false };
+    // An error without an S3 code may come from a proxy, or from a web server at the wrong address.
+    let is_of_store = *code != status.to_string();
+    match *status {
+        StatusCode::NOT_IMPLEMENTED
+        | StatusCode::PAYLOAD_TOO_LARGE
+        | StatusCode::URI_TOO_LONG
+        | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => true,
+        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if is_of_store => {
+            // Cairn reports an unsuitable bucket or cluster as `InvalidRequest`.
+            let concerns_setup = SETUP_CODE_PARTS.iter().any(|part| code.contains(part))
+                || ["versioning enabled", "cluster level"].iter().any(|words| message.contains(words));
+            !concerns_setup && !is_transient(error)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderMap;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_transient_permanent_or_left_to_the_operator() {
+        let (transient, permanent, neither) = ((true, false), (false, true), (false, false));
+        for (status, code, message, expected) in [
+            (400, "RequestTimeout", "", transient),
+            (400, "Throttling", "", transient),
+            (408, "", "", transient),
+            (409, "ConditionalRequestConflict", "", transient),
+            (502, "", "", transient),
+            (501, "NotImplemented", "", permanent),
+            (400, "XMinioInvalidObjectName", "", permanent),
+            (413, "", "", permanent),
+            (400, "", "", neither),
+            (400, "ExpiredToken", "", neither),
+            (400, "XMinioAdminBucketQuotaExceeded", "", neither),
+            (400, "InvalidRequest", "Destination bucket must have versioning enabled.", neither),
+            (403, "AccessDenied", "", neither),
+            (507, "XMinioStorageFull", "", neither),
+        ] {
+            let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+            let status = StatusCode::from_u16(status).unwrap();
+            let error = ErrorResponse::parse(status, &HeaderMap::new(), body.as_bytes()).0.into();
+            assert_eq!((is_transient(&error), is_permanent(&error)), expected, "{status} {code}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Idle timeouts: a transfer may take any time, as long as data keeps moving.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use parking_lot::Mutex;
+use reqwest::{Body, Client, Request, Response};
+use tokio::time::{Instant, Sleep, sleep, timeout_at};
+
+/// How long a transfer may make no progress.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// An upload is handed to the connection in pieces of at most this many bytes, so that its progress is visible.
+const PIECE_LEN: usize = 256 << 10;
+
+/// Sockets and proxies buffer up to this many bytes of an upload, whose progress is then invisible. They get the time
+/// that they need at `MIN_LINK_RATE` bytes per second, shared among the store's uploads.
+const MAX_BUFFERED_LEN: u64 = 8 << 20;
+const MIN_LINK_RATE: u64 = 64 << 10;
+
+/// A transfer made no progress for [`IDLE_TIMEOUT`].
+#[derive(Debug, thiserror::Error)]
+#[error("timed out: no data was transferred for {} seconds", IDLE_TIMEOUT.as_secs())]
+pub(crate) struct Stalled;
+
+/// Sends the requests to one store. Each upload in flight holds a reference, by which they are counted.
+#[derive(Default)]
+pub(crate) struct Transfers(Arc<()>);
+
+impl Transfers {
+    /// Sends `request`. Fails, as does reading the response's body, if the transfer stalls.
+    pub(crate) async fn send(&self, client: &Client, mut request: Request) -> anyhow::Result<Response> {
+        let body = request.body_mut().take();
+        let send = |body| {
+            *request.body_mut() = body;
+            client.execute(request)
+        };
+        let response = self.watch(body, send).await?.map_err(reqwest::Error::without_url)?;
+        Ok(http::Response::from(response).map(|body| Body::wrap(Download { body, idle: None })).into())
+    }
+
+    /// Runs `send` on `body` for as long as it keeps reading that.
+    async fn watch<F: Future>(
+        &self,
+        mut body: Option<Body>,
+        send: impl FnOnce(Option<Body>) -> F,
+    ) -> Result<F::Output, Stalled> {
+        let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), len: 0 }));
+        let upload = body.take_if(|body| !body.is_end_stream());
+        let _in_flight = upload.is_some().then(|| self.0.clone());
+        let upload = upload.map(|body| Body::wrap(Upload { body, rest: Bytes::new(), progress: progress.clone() }));
+        let (mut sending, mut most_uploads) = (pin!(send(upload.or(body))), 0);
+        loop {
+            most_uploads = most_uploads.max(Arc::strong_count(&self.0) as u64 - 1);
+            let Progress { at, len } = *progress.lock();
+            let draining = Duration::from_secs(len.min(MAX_BUFFERED_LEN) * most_uploads / MIN_LINK_RATE);
+            let deadline = at + IDLE_TIMEOUT + draining;
+            if deadline <= Instant::now() {
+                return Err(Stalled);
+            }
+            if let Ok(output) = timeout_at(deadline, &mut sending).await {
+                return Ok(output);
+            }
+        }
+    }
+}
+
+/// When the connection last took a piece of an upload, and how many bytes it has taken.
+#[derive(Clone, Copy)]
+struct Progress {
+    at: Instant,
+    len: u64,
+}
+
+/// A request body that records its progress.
+struct Upload {
+    body: Body,
+    rest: Bytes,
+    progress: Arc<Mutex<Progress>>,
+}
+
+type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
+
+impl HttpBody for Upload {
+    type Data = Bytes;
+    type Error = reqwest::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
+        if self.rest.is_empty() {
+            match ready!(Pin::new(&mut self.body).poll_frame(context)?).map(Frame::into_data) {
+                Some(Ok(data)) => self.rest = data,
+                Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
+                None => return Poll::Ready(None),
+            }
+        }
+        let len = self.rest.len().min(PIECE_LEN);
+        let piece = self.rest.split_to(len);
+        let mut progress = self.progress.lock();
+        *progress = Progress { at: Instant::now(), len: progress.len + len as u64 };
+        Poll::Ready(Some(Ok(Frame::data(piece))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let len = self.body.size_hint().exact();
+        len.map(|len| SizeHint::with_exact(len + self.rest.len() as u64)).unwrap_or_default()
+    }
+}
+
+/// A response body that fails if it stalls. Only the time for which its reader waits is counted.
+struct Download {
+    body: Body,
+    idle: Option<Pin<Box<Sleep>>>,
+}
+
+impl HttpBody for Download {
+    type Data = Bytes;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            self.idle = None;
+            return Poll::Ready(frame).map_err(Into::into);
+        }
+        ready!(self.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT))).as_mut().poll(context));
+        Poll::Ready(Some(Err(Stalled.into())))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{join_all, pending, poll_fn};
+    use futures::{StreamExt, stream};
+
+    use super::*;
+
+    /// Reads `body` with a pause after each piece, and returns its length.
+    async fn read(mut body: Body, pause: Duration) -> reqwest::Result<usize> {
+        let mut len = 0;
+        while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+            len += frame?.into_data().unwrap().len();
+            sleep(pause).await;
+        }
+        Ok(len)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_ends_only_when_it_stalls() {
+        let (transfers, body) = (Transfers::default(), || Some(Body::from(vec![0; 8 << 20])));
+        let slow = transfers.watch(body(), |body| read(body.unwrap(), IDLE_TIMEOUT / 2));
+        assert_eq!(slow.await.unwrap().unwrap(), 8 << 20);
+        let started = Instant::now();
+        assert!(transfers.watch(body(), |_| pending::<()>()).await.is_err());
+        assert_eq!(started.elapsed().as_secs(), IDLE_TIMEOUT.as_secs());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn buffered_uploads_get_the_time_to_share_a_slow_link() {
+        let (transfers, chunk) = (Transfers::default(), Bytes::from(vec![0; 8 << 20]));
+        let upload = || {
+            transfers.watch(Some(chunk.clone().into()), |body| async {
+                read(body.unwrap(), Duration::ZERO).await.unwrap();
+                // 16 chunks at 2 Mbit/s.
+                sleep(Duration::from_secs(540)).await;
+            })
+        };
+        assert!(join_all((0..16).map(|_| upload())).await.iter().all(Result::is_ok));
+        assert!(upload().await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_ends_only_when_it_stalls() {
+        let download = |gap| {
+            let pieces = stream::iter(0..10).then(move |_| sleep(gap)).map(|()| std::io::Result::Ok("x"));
+            Body::wrap(Download { body: Body::wrap_stream(pieces), idle: None })
+        };
+        assert_eq!(read(download(IDLE_TIMEOUT / 2), 2 * IDLE_TIMEOUT).await.unwrap(), 10);
+        assert!(read(download(2 * IDLE_TIMEOUT), Duration::ZERO).await.is_err());
+    }
+}
