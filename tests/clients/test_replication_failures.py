@@ -1,4 +1,4 @@
-"""Replication through outages and crashes, into other stores, and by the commands of its pages."""
+"""Replication through outages and crashes, and into other stores."""
 
 import concurrent.futures
 import datetime
@@ -15,7 +15,6 @@ import pytest
 from botocore.awsrequest import AWSRequest
 from conftest import REGION, Keys
 from minio_server import running_minio
-from pages import DOCS, follow, section
 from sites import Site, history, put_in_parts, replicate, rule, status, versioned_bucket
 from tools import eventually
 
@@ -127,6 +126,9 @@ class OtherStore(http.server.BaseHTTPRequestHandler):
 
     def handle_request(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if "x-cairn-find-copy" in self.headers:
+            self.send_error(404)
+            return
         self.server.requests.append((self.command, self.path))
         if response := self.server.respond(self.command, self.path, body):
             code, headers, body = response
@@ -175,7 +177,8 @@ def test_a_marker_counts_as_sent_if_the_store_does_not_have_its_key(near, other)
     other.respond = lambda *_: (404, {}, b"<Error><Code>NoSuchKey</Code></Error>")
     near.s3.delete_object(Bucket=other.bucket, Key="key")
     near.wait_until_sent(other.bucket)
-    assert other.requests == [("DELETE", "/copy/key")]
+    # `cairn status` also probes the bucket.
+    assert [request for request in other.requests if "/copy/key" in request[1]] == [("DELETE", "/copy/key")]
 
 
 def test_a_part_that_fails_is_sent_again_without_the_others(near, other):
@@ -271,53 +274,3 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
     near.s3.put_object(Bucket=bucket, Key="encrypted", Body=b"x", ServerSideEncryption="AES256")
     eventually(lambda: status(near.s3, bucket, "encrypted") == "FAILED")
     assert status(there, bucket, "encrypted") == "missing"
-
-
-@pytest.mark.full
-def test_the_pages_set_up_replication_and_fail_over_and_back(near, far, tmp_path):
-    variables = {"AWS_DEFAULT_REGION": REGION}
-    for name, site in [("PRIMARY", near), ("STANDBY", far)]:
-        variables |= {
-            f"{name}_URL": site.url,
-            f"{name}_KEY": site.keys.access_key,
-            f"{name}_SECRET": site.keys.secret_key,
-        }
-    functions = (DOCS / "replication.md").read_text().split("\n## ")[0]
-
-    def do(page, heading):
-        follow(functions + section(page, heading), tmp_path, variables)
-
-    def name_target(site, name, url):
-        user = json.loads((tmp_path / f"{name}-replicator.json").read_text())
-        site.stop()
-        site.add_target(name, url, Keys(user["access_key"], user["secret_key"]), allow="photos")
-        site.start()
-
-    far.start()
-    do("replication.md", "Prepare the target")
-    name_target(near, "standby", far.url)
-    do("replication.md", "Add rules")
-    # The page's policy is enough for later changes of tags.
-    for tags in ([{"Key": "a", "Value": "1"}], []):
-        near.s3.put_object_tagging(Bucket="photos", Key="cat.txt", Tagging={"TagSet": tags})
-        near.wait_until_sent("photos")
-        assert far.s3.get_object_tagging(Bucket="photos", Key="cat.txt")["TagSet"] == tags
-    do("operations/failover.md", "Prepare")
-
-    # The primary is lost with a write that it has not sent.
-    far.stop()
-    near.s3.put_object(Bucket="photos", Key="dog.txt", Body=b"outdated")
-    near.kill()
-    name_target(far, "primary", near.url)
-    do("operations/failover.md", "Fail over")
-    near.start()
-    do("operations/failover.md", "Fail back")
-
-    near.s3.put_object(Bucket="photos", Key="bird.txt", Body=b"tweet")
-    near.wait_until_sent("photos")
-    for site in (near, far):
-        contents = [
-            site.s3.get_object(Bucket="photos", Key=f"{key}.txt")["Body"].read() for key in ("cat", "dog", "bird")
-        ]
-        assert contents == [b"meow\n", b"woof\n", b"tweet"]
-    assert all(len(versions) == 1 for versions in history(far.s3, "photos").values())

@@ -1,16 +1,43 @@
 //! Why an entry could not be sent, grouped by what the queue must do about it.
 
 use std::fmt;
+use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_remote::{code_of, is_throttled, status_of};
+use cairn_gateway_remote::{
+    ErrorResponse, code_of, is_permanent, is_throttled, is_transient, is_transport_error, status_of,
+};
 use http::StatusCode;
 
 /// Error codes that concern every object of a destination.
-const OUTAGE_CODES: [&str; 4] = ["NoSuchBucket", "InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed"];
+const OUTAGE_CODES: [&str; 6] = [
+    "ExpiredToken",
+    "InvalidToken",
+    "NoSuchBucket",
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+    "RequestTimeTooSkewed",
+];
 
 /// Maximum length of a failure's description, in characters. A target chooses much of its text.
 const MAX_DESCRIPTION_LEN: usize = 400;
+
+/// How often [`retry`] repeats a request, and its first delay, which doubles.
+const RETRIES: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Repeats `request` after transient failures. For the steps of a transfer whose failure would restart it: without
+/// this, a large object might never pass an unreliable link.
+pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(request: impl Fn() -> F) -> Result<T, Failure> {
+    for retries in 0..RETRIES {
+        match request().await {
+            Err(failure) if failure.is_transient() => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_DELAY * (1 << retries)).await;
+    }
+    request().await
+}
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -18,11 +45,34 @@ pub(crate) enum Failure {
     Source(S3Error),
     /// The target refused a request, or did not respond.
     Target(anyhow::Error),
+    /// The target cannot store the version as it is, although it reports no error.
+    Unsupported(String),
+    /// The entry was not tried, because it recently failed permanently.
+    Postponed,
     /// This process may no longer send the queue.
     LeaseLost,
 }
 
 impl Failure {
+    pub(crate) fn unsupported(cause: &str) -> Self {
+        Self::Unsupported(cause.to_owned())
+    }
+
+    /// Whether sending the entry again would fail in the same way.
+    pub(crate) fn is_permanent(&self) -> bool {
+        match self {
+            Self::Target(error) => is_permanent(error),
+            Self::Unsupported(_) => true,
+            Self::Source(_) | Self::Postponed | Self::LeaseLost => false,
+        }
+    }
+
+    /// Whether the target's error message contains `word`, which is in lower case.
+    pub(crate) fn mentions(&self, word: &str) -> bool {
+        let Self::Target(error) = self else { return false };
+        error.downcast_ref::<ErrorResponse>().is_some_and(|response| response.message.to_lowercase().contains(word))
+    }
+
     /// Whether other keys would probably fail as well.
     pub(crate) fn suggests_outage(&self) -> bool {
         let Self::Target(error) = self else { return false };
@@ -36,7 +86,7 @@ impl Failure {
         let Self::Target(error) = self else { return false };
         match status_of(error) {
             Some(status) => status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED,
-            None => error.downcast_ref::<reqwest::Error>().is_some(),
+            None => is_transport_error(error),
         }
     }
 
@@ -44,8 +94,8 @@ impl Failure {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Source(error) => matches!(error.code, Code::ServiceUnavailable | Code::SlowDown),
-            Self::Target(error) => is_throttled(error) || self.is_ambiguous(),
-            Self::LeaseLost => false,
+            Self::Target(error) => is_transient(error),
+            Self::Unsupported(_) | Self::Postponed | Self::LeaseLost => false,
         }
     }
 
@@ -82,6 +132,8 @@ impl fmt::Display for Failure {
         let text = match self {
             Self::Source(error) => format!("failed to read the version as the bucket's owner: {error}"),
             Self::Target(error) => format!("failed to write to the target: {error:#}"),
+            Self::Unsupported(cause) => cause.clone(),
+            Self::Postponed => "the target refused the version; it is retried within an hour".to_owned(),
             Self::LeaseLost => "the lease on the queue has expired".to_owned(),
         };
         let printable = text.chars().map(|character| if character.is_control() { ' ' } else { character });
@@ -91,8 +143,6 @@ impl fmt::Display for Failure {
 
 #[cfg(test)]
 mod tests {
-    use cairn_gateway_remote::ErrorResponse;
-
     use super::*;
 
     fn refusal(status: u16, code: &str, message: &str) -> Failure {

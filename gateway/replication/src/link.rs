@@ -5,6 +5,7 @@ use cairn_gateway_remote::Store;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::failure::Failure;
+use crate::recent::Recent;
 
 /// Maximum concurrent requests to one target with a small body or none, and with a large body. The limits are separate,
 /// so that small objects do not wait for large ones.
@@ -18,6 +19,12 @@ const MAX_SMALL_LEN: u64 = 256 << 10;
 pub struct Link {
     pub(crate) target: Target,
     pub(crate) store: Store,
+    /// The protections that each destination bucket has been seen to apply.
+    pub(crate) abilities: Recent,
+    /// The optional properties of an upload that each destination bucket has rejected.
+    pub(crate) limits: Recent,
+    /// The entries that failed permanently, but cannot leave their queue below cluster level 5.
+    pub(crate) postponed: Recent,
     small: Semaphore,
     large: Semaphore,
 }
@@ -26,7 +33,16 @@ impl Link {
     /// `buckets` may use the target; see [`Target::buckets`].
     pub fn new(name: String, buckets: Vec<String>, store: Store) -> Self {
         let target = Target { name, endpoint: store.name(), buckets };
-        Self { target, store, small: Semaphore::new(SMALL_REQUESTS), large: Semaphore::new(LARGE_REQUESTS) }
+        let (abilities, limits, postponed) = Default::default();
+        Self {
+            target,
+            store,
+            abilities,
+            limits,
+            postponed,
+            small: Semaphore::new(SMALL_REQUESTS),
+            large: Semaphore::new(LARGE_REQUESTS),
+        }
     }
 
     /// Waits until a request with a body of `len` bytes may be sent.

@@ -10,8 +10,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::entry::{self, KeyResult};
+use crate::entry;
 use crate::failure::Failure;
+use crate::key::{KeyResult, send_key};
 use crate::lease::MARGIN;
 use crate::overtaking::{SETTLE_TIME, Suspect, Watchlist};
 use crate::route::Route;
@@ -53,12 +54,15 @@ struct Queue {
     wasted: Duration,
     rest_until: Instant,
     warned_at: Option<Instant>,
+    /// The cause of the latest permanent failure, which stays the last error after the queue has ended.
+    refusal: Option<String>,
 }
 
 /// Sends the queue of `route` until it is empty, its destination is no longer in `backlogs`, or the process shuts down.
 pub(crate) async fn run(route: Route, mut backlogs: watch::Receiver<Vec<Backlog>>) {
     let now = Instant::now();
     let mut queue = Queue {
+        refusal: route.shared.targets().last_error(route.bucket.id, &route.destination),
         route: Arc::new(route),
         schedule: Schedule::new(now),
         watchlist: Watchlist::default(),
@@ -119,8 +123,7 @@ impl Queue {
         }
         while let Some(entries) = self.schedule.start(now) {
             let (route, key) = (self.route.clone(), entries.first().map(|entry| entry.id.key.clone()));
-            self.tasks
-                .spawn(async move { Finished::Sent(key.unwrap_or_default(), entry::send_key(&route, entries).await) });
+            self.tasks.spawn(async move { Finished::Sent(key.unwrap_or_default(), send_key(&route, entries).await) });
             self.wasted = Duration::ZERO;
         }
         if now < self.rest_until {
@@ -157,7 +160,7 @@ impl Queue {
     fn finish(&mut self, finished: Finished) {
         let now = Instant::now();
         match finished {
-            Finished::Sent(key, KeyResult { written, failed }) => {
+            Finished::Sent(key, KeyResult { written, refused, failed }) => {
                 for (index, (entry, written)) in written.into_iter().enumerate().filter(|(_, (_, own))| !own.is_cairn) {
                     let is_repeat = entry.failed || index == 0 && self.was_open_to_predecessor(&entry);
                     self.watchlist.record(entry, written.etag, is_repeat, now);
@@ -168,7 +171,7 @@ impl Queue {
                     Some(_) => Ending::Refused,
                 };
                 self.schedule.end(&key, ending, now);
-                if let Some((_, failure)) = failed {
+                for failure in refused.into_iter().chain(failed.map(|(_, failure)| failure)) {
                     self.record_failure(&key, &failure);
                 }
             }
@@ -191,14 +194,18 @@ impl Queue {
     }
 
     fn record_failure(&mut self, key: &str, error: &Failure) {
-        if matches!(error, Failure::LeaseLost) {
+        if matches!(error, Failure::LeaseLost | Failure::Postponed) {
             return;
+        }
+        let is_permanent = error.is_permanent();
+        if is_permanent {
+            self.refusal = Some(error.to_string());
         }
         self.set_last_error(Some(error.to_string()));
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             let (bucket, target) = (&self.route.bucket.name, &self.route.destination.target);
-            tracing::warn!(bucket, target, key, %error, "failed to replicate an object; queued entries are retried");
+            tracing::warn!(bucket, target, key, is_permanent, %error, "failed to replicate an object");
         }
     }
 
@@ -209,7 +216,7 @@ impl Queue {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.set_last_error(None);
+        self.set_last_error(self.refusal.clone());
     }
 }
 

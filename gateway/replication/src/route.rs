@@ -7,6 +7,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::Targets;
 use cairn_gateway_remote::S3Request;
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::record::BucketRecord;
 use cairn_storage_api::meta::replication::Destination;
 use cairn_storage_base::types::{GroupId, UnixMillis};
@@ -20,6 +21,9 @@ use crate::link::Link;
 
 /// How long a target may take to respond to a request without object data.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A key at the destination, and a version id unless the current version is meant.
+pub(crate) type Place<'a> = (&'a str, Option<&'a str>);
 
 /// The state of a process's sender.
 pub(crate) struct Shared {
@@ -56,9 +60,20 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    /// Returns the id of the source bucket's incarnation.
+    pub(crate) fn site(&self) -> SiteId {
+        SiteId::of(&self.shared.client.map(), self.bucket.id)
+    }
+
     /// Starts a request for `key` in the destination bucket.
     pub(crate) fn request<'a>(&'a self, method: Method, key: &'a str) -> S3Request<'a> {
         S3Request { method, bucket: &self.destination.bucket, key, ..S3Request::default() }
+    }
+
+    /// Starts a request for a subresource of a version, such as `tagging`.
+    pub(crate) fn subresource<'a>(&'a self, method: Method, (key, version): Place<'a>, name: &'a str) -> S3Request<'a> {
+        let query = [Some((name, String::new())), version.map(|version| ("versionId", version.to_owned()))];
+        S3Request { query: query.into_iter().flatten().collect(), ..self.request(method, key) }
     }
 
     /// Sends a request without object data, once.

@@ -6,7 +6,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use cairn_storage_api::meta::replication::Entry;
+use cairn_storage_api::meta::replication::{Change, Entry};
 use tokio::time::Instant;
 
 /// How many keys of one queue are sent at once.
@@ -115,10 +115,13 @@ impl Schedule {
     /// every page begins with a key's oldest entry.
     pub(crate) fn add_page(&mut self, entries: &[Entry], more: bool, now: Instant) {
         for of_key in entries.chunk_by(|one, next| one.id.key == next.id.key) {
-            let Some(first) = of_key.first() else { continue };
-            self.saw_failed |= first.failed;
-            if !self.busy.contains(&first.id.key) && (self.is_retry_pass || !first.failed) {
-                self.ready.push_back(of_key.to_vec());
+            self.saw_failed |= of_key.iter().any(|entry| entry.failed);
+            // A failed change of tags or lock creates no version, so later entries need not wait for it.
+            let is_due = |entry: &&Entry| self.is_retry_pass || !entry.failed;
+            let ordered = of_key.iter().filter(|entry| is_due(entry) || entry.change != Change::Metadata);
+            let due: Vec<Entry> = ordered.take_while(is_due).cloned().collect();
+            if due.first().is_some_and(|first| !self.busy.contains(&first.id.key)) {
+                self.ready.push_back(due);
             }
         }
         self.cursor = entries.last().filter(|_| more).map(|last| last.id.key.clone());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use cairn_gateway_core::encryption::SSE;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::{Document, MAX_PARTS};
@@ -12,11 +13,11 @@ use cairn_gateway_remote::{ErrorResponse, Product, S3Request, elements, short_bo
 use cairn_storage_api::meta::record::{ChecksumAlgorithm, ChecksumKind};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{CONTENT_LENGTH, ETAG};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use reqwest::{Body, Response};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, retry};
 use crate::route::{Route, header};
 use crate::source::{Object, Source, digest_value};
 
@@ -29,11 +30,6 @@ const PART_LEN: u64 = 64 << 20;
 
 /// How many parts of one object are uploaded at once.
 const CONCURRENT_PARTS: usize = 4;
-
-/// How often a part is sent again after a transient failure, and the first delay, which doubles. An upload that fails
-/// starts again from its first part, so without these a large object might never pass an unreliable link.
-const PART_RETRIES: u32 = 5;
-const PART_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a target may take to assemble the parts.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -48,7 +44,7 @@ const COMMON_CHECKSUMS: [ChecksumAlgorithm; 5] = [
 ];
 
 /// What a destination reported about a new version or delete marker.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Written {
     /// `None` if the destination bucket is not versioned.
     pub(crate) version: Option<String>,
@@ -56,6 +52,10 @@ pub(crate) struct Written {
     pub(crate) etag: Option<String>,
     /// Whether the destination is Cairn, which recognizes repeats and late requests.
     pub(crate) is_cairn: bool,
+    /// Whether the response confirms server-side encryption.
+    pub(crate) is_encrypted: bool,
+    /// Why the copy is incomplete although it has its content.
+    pub(crate) shortfall: Option<String>,
 }
 
 impl Written {
@@ -64,30 +64,63 @@ impl Written {
             version: header(headers, "x-amz-version-id").filter(|version| version != "null" && !version.is_empty()),
             etag: header(headers, "etag").map(|etag| etag.trim_matches('"').to_owned()),
             is_cairn: Product::of(headers) == Product::Cairn,
+            is_encrypted: headers.contains_key(SSE),
+            shortfall: None,
         }
     }
 }
 
-/// Uploads `object` with `headers`. Its own parts are kept if S3 allows them, so that the copy has the same ETag.
+/// The requests in which an object is uploaded.
+pub(crate) struct Form {
+    pub(crate) headers: HeaderMap,
+    /// The checksum header, for an upload in one request.
+    pub(crate) checksum: Option<(HeaderName, HeaderValue)>,
+    /// The offset and length of each part, for a multipart upload.
+    pub(crate) parts: Option<Vec<(u64, u64)>>,
+}
+
+impl Form {
+    /// Keeps the object's own parts if S3 allows them, so that the copy has the same ETag.
+    pub(crate) async fn of(source: &Source<'_>, object: &Object, headers: HeaderMap) -> Result<Self, Failure> {
+        let record = &object.record;
+        let own_parts = if record.etag.parts.is_some() { source.part_sizes().await? } else { Vec::new() };
+        let mut form = Self { headers, checksum: None, parts: part_ranges(record.size, &own_parts) };
+        if let Some(own) = &record.checksum
+            && form.parts.is_none()
+            && own.kind == ChecksumKind::FullObject
+            && COMMON_CHECKSUMS.contains(&own.algorithm)
+        {
+            form.checksum = Some((checksum::header(own.algorithm), digest_value(&own.value)?));
+        }
+        Ok(form)
+    }
+
+    /// Whether the parts differ in length, other than by a shorter last one.
+    pub(crate) fn has_uneven_parts(&self) -> bool {
+        let Some([(_, first), middle @ .., (_, last)]) = self.parts.as_deref() else { return false };
+        last > first || middle.iter().any(|(_, len)| len != first)
+    }
+
+    /// Splits the object, of `size` bytes, into parts of one length.
+    pub(crate) fn even_out(&mut self, size: u64) {
+        self.parts = Some(even_ranges(size));
+    }
+}
+
+/// Uploads `object` in `form`.
 pub(crate) async fn upload(
     route: &Route,
     source: &Source<'_>,
     object: &Object,
-    mut headers: HeaderMap,
+    form: &Form,
 ) -> Result<Written, Failure> {
-    let record = &object.record;
-    let own_parts = if record.etag.parts.is_some() { source.part_sizes().await? } else { Vec::new() };
-    if let Some(ranges) = part_ranges(record.size, &own_parts) {
+    let mut headers = form.headers.clone();
+    if let Some(ranges) = form.parts.clone() {
         return upload_parts(route, source, headers, ranges).await;
     }
-    if let Some(own) = &record.checksum
-        && own.kind == ChecksumKind::FullObject
-        && COMMON_CHECKSUMS.contains(&own.algorithm)
-    {
-        headers.insert(checksum::header(own.algorithm), digest_value(&own.value)?);
-    }
+    headers.extend(form.checksum.clone());
     let request = S3Request { headers, ..route.request(Method::PUT, source.key()) };
-    Ok(Written::of(put(route, source, request, (0, record.size), object.md5).await?.headers()))
+    Ok(Written::of(put(route, source, request, (0, object.record.size), object.md5).await?.headers()))
 }
 
 /// Returns the offset and length of each part to upload, or `None` to upload the object in one request. `own_parts` is
@@ -97,15 +130,16 @@ fn part_ranges(size: u64, own_parts: &[u64]) -> Option<Vec<(u64, u64)>> {
     let are_valid = own_parts.split_last().is_some_and(|(last, others)| {
         total == size && *last <= MAX_PUT_LEN && others.iter().all(|len| (MIN_PART_LEN..=MAX_PUT_LEN).contains(len))
     });
-    let lens = if are_valid {
-        own_parts.to_vec()
-    } else if size <= if own_parts.is_empty() { MAX_PUT_LEN } else { PART_LEN } {
-        return None;
-    } else {
-        let len = PART_LEN.max(size.div_ceil(MAX_PARTS as u64));
-        (0..size.div_ceil(len)).map(|index| len.min(size - index * len)).collect()
-    };
-    Some(lens.into_iter().scan(0, |offset, len| Some((std::mem::replace(offset, *offset + len), len))).collect())
+    if !are_valid {
+        let max_whole_len = if own_parts.is_empty() { MAX_PUT_LEN } else { PART_LEN };
+        return (size > max_whole_len).then(|| even_ranges(size));
+    }
+    Some(own_parts.iter().scan(0, |offset, len| Some((std::mem::replace(offset, *offset + len), *len))).collect())
+}
+
+fn even_ranges(size: u64) -> Vec<(u64, u64)> {
+    let len = PART_LEN.max(size.div_ceil(MAX_PARTS as u64));
+    (0..size.div_ceil(len)).map(|index| (index * len, len.min(size - index * len))).collect()
 }
 
 /// Sends a range, given as offset and length, as the body of `request`. Unless `md5` is known, the range is read twice,
@@ -143,18 +177,41 @@ async fn put(
     Ok(response)
 }
 
+/// A multipart upload, as the target described it.
+pub(crate) struct Created {
+    pub(crate) id: String,
+    pub(crate) key: Option<String>,
+    pub(crate) is_encrypted: bool,
+}
+
+/// Starts a multipart upload.
+pub(crate) async fn create(route: &Route, key: &str, mut headers: HeaderMap) -> Result<Created, Failure> {
+    // Some stores and proxies refuse a POST without a length.
+    headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    let request = S3Request { headers, ..route.subresource(Method::POST, (key, None), "uploads") };
+    let response = route.send(&request, Vec::new()).await?;
+    let is_encrypted = response.headers().contains_key(SSE);
+    let body = short_body(response).await?;
+    let field = |name| element(&body, "InitiateMultipartUploadResult", name);
+    Ok(Created { id: field("UploadId")?, key: field("Key").ok(), is_encrypted })
+}
+
+/// Aborts a multipart upload, or else leaves it to the destination's lifecycle.
+pub(crate) async fn abort(route: &Route, key: &str, id: &str) {
+    let request = S3Request { query: vec![("uploadId", id.to_owned())], ..route.request(Method::DELETE, key) };
+    if let Err(error) = route.send(&request, Vec::new()).await {
+        tracing::debug!(target = route.destination.target, key, %error, "failed to abort an upload at the target");
+    }
+}
+
 async fn upload_parts(
     route: &Route,
     source: &Source<'_>,
-    mut headers: HeaderMap,
+    headers: HeaderMap,
     ranges: Vec<(u64, u64)>,
 ) -> Result<Written, Failure> {
     let key = source.key();
-    // Some stores and proxies refuse a POST without a length.
-    headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-    let create = S3Request { headers, query: vec![("uploads", String::new())], ..route.request(Method::POST, key) };
-    let created = short_body(route.send(&create, Vec::new()).await?).await?;
-    let id = element(&created, "InitiateMultipartUploadResult", "UploadId")?;
+    let id = create(route, key, headers).await?.id;
     let uploaded = async {
         let parts =
             stream::iter((1..).zip(ranges)).map(|(number, range)| upload_part(route, source, &id, number, range));
@@ -163,10 +220,7 @@ async fn upload_parts(
     };
     let uploaded = uploaded.await;
     if uploaded.is_err() {
-        let abort = S3Request { query: vec![("uploadId", id.clone())], ..route.request(Method::DELETE, key) };
-        if let Err(error) = route.send(&abort, Vec::new()).await {
-            tracing::debug!(target = route.destination.target, key, %error, "failed to abort an upload at the target");
-        }
+        abort(route, key, &id).await;
     }
     uploaded
 }
@@ -181,15 +235,7 @@ async fn upload_part(
 ) -> Result<String, Failure> {
     let query = vec![("partNumber", number.to_string()), ("uploadId", id.to_owned())];
     let request = S3Request { query, ..route.request(Method::PUT, source.key()) };
-    let mut retries = 0;
-    let response = loop {
-        match put(route, source, request.clone(), range, None).await {
-            Err(failure) if failure.is_transient() && retries < PART_RETRIES => {}
-            result => break result?,
-        }
-        tokio::time::sleep(PART_RETRY_DELAY * (1 << retries)).await;
-        retries += 1;
-    };
+    let response = retry(|| put(route, source, request.clone(), range, None)).await?;
     Ok(header(response.headers(), "etag").context("the response to UploadPart has no ETag")?)
 }
 
@@ -204,7 +250,11 @@ async fn complete(route: &Route, key: &str, id: &str, etags: &[String]) -> Resul
     let body = short_body(response).await?;
     // A store that takes long sends its 200 first, and may then report an error in the body.
     let Ok(etag) = element(&body, "CompleteMultipartUploadResult", "ETag") else {
-        return Err(anyhow!(ErrorResponse::parse(StatusCode::INTERNAL_SERVER_ERROR, &headers, &body).0).into());
+        let (mut error, _) = ErrorResponse::parse(StatusCode::INTERNAL_SERVER_ERROR, &headers, &body);
+        if error.code.starts_with("Invalid") || error.code.starts_with("EntityToo") {
+            error.status = StatusCode::BAD_REQUEST;
+        }
+        return Err(anyhow!(error).into());
     };
     let mut written = Written { etag: Some(etag.trim_matches('"').to_owned()), ..Written::of(&headers) };
     // Such an early response has no version id.
