@@ -147,19 +147,34 @@ def test_a_configuration_is_read_back_as_it_was_put_until_it_is_deleted(owner, s
             owner.get_bucket_replication(Bucket=source)
 
 
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"Destination": TO | {"Account": "123456789012"}},
+        {"Destination": {"Bucket": "arn:cairn:replication::site:absent", "Account": "123456789012"}},
+        {"Destination": TO | {"AccessControlTranslation": {"Owner": "Destination"}}},
+        {"Destination": TO | {"Metrics": ON}},
+        {"Destination": TO | {"Metrics": OFF | {"EventThreshold": {"Minutes": 15}}}},
+        {"Destination": TO | {"ReplicationTime": OFF | {"Time": {"Minutes": 15}}}},
+        {"SourceSelectionCriteria": {"SseKmsEncryptedObjects": OFF}},
+    ],
+)
+def test_the_rules_of_terraform_modules_are_read_back_unchanged(owner, source, changes):
+    configure(owner, source, rule(**changes))
+    assert owner.get_bucket_replication(Bucket=source)["ReplicationConfiguration"]["Rules"] == [rule(**changes)]
+
+
 def test_invalid_and_unsupported_rules_are_refused_with_their_cause(owner, source):
     minutes = {"Minutes": 15}
     unsupported = {
         "ReplicationTime": ON | {"Time": minutes},
-        "Metrics": ON | {"EventThreshold": minutes},
-        "AccessControlTranslation": {"Owner": "Destination"},
         "EncryptionConfiguration": {"ReplicaKmsKeyID": "key"},
     }
     cases = [
         ([rule(Destination=TO | {name: value})], "NotImplemented", name) for name, value in unsupported.items()
     ] + [
         ([rule(SourceSelectionCriteria={"ReplicaModifications": ON})], "NotImplemented", "ReplicaModifications"),
-        ([rule(SourceSelectionCriteria={"SseKmsEncryptedObjects": OFF})], "NotImplemented", "SSE-KMS"),
+        ([rule(Destination=TO | {"Metrics": ON | {"EventThreshold": {"Minutes": -1}}})], "MalformedXML", "Minutes"),
         ([], "MalformedXML", "Rule"),
         ([rule(Status="enabled")], "MalformedXML", "Status"),
         ([rule(Prefix="a")], "MalformedXML", "Filter"),

@@ -37,6 +37,14 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
         let document = request.read_document(gateway).await?;
         read_replication(&document, &gateway.settings().replication.usable_by(access.bucket()))?
     };
+    let feature = if configuration.rules.iter().any(|rule| rule.paused) {
+        "Pausing replication".to_owned()
+    } else {
+        let extra = configuration.rules.iter().find_map(|rule| rule.extras.first());
+        format!("This value of {}", extra.map_or("Rule", |(path, _)| path))
+    };
+    let allowed = gateway.level().require(configuration.level(), &feature);
+    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
     let value = configuration.encode();
     check_setting(Some(&value))?;
     for _ in 0..MAX_TRIES {

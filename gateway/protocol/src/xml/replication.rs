@@ -33,6 +33,15 @@ const STORAGE_CLASSES: &[&str] = &[
     "GLACIER_IR",
 ];
 
+/// The names in [`Rule::extras`], which are stored. Each is the path of an element below `Rule`.
+const ACCOUNT_ID: &str = "Destination/Account";
+const OWNER: &str = "Destination/AccessControlTranslation/Owner";
+const TIME_STATUS: &str = "Destination/ReplicationTime/Status";
+const TIME_MINUTES: &str = "Destination/ReplicationTime/Time/Minutes";
+const METRICS_STATUS: &str = "Destination/Metrics/Status";
+const METRICS_MINUTES: &str = "Destination/Metrics/EventThreshold/Minutes";
+const KMS_STATUS: &str = "SourceSelectionCriteria/SseKmsEncryptedObjects/Status";
+
 const STATUS: Schema = Schema("Status", Once, OneOf(&["Enabled", "Disabled"]));
 const SWITCH: Content = Children(&[STATUS]);
 const MINUTES: Content = Children(&[Schema("Minutes", Optional, Text)]);
@@ -52,6 +61,7 @@ const SCHEMA: Schema = Schema("ReplicationConfiguration", Once, Children(&[
             Schema("And", Optional, Children(&[PREFIX, Schema("Tag", Any, TAG)])),
         ])),
         STATUS,
+        Schema("CairnPaused", Optional, OneOf(&["true", "false"])),
         Schema("SourceSelectionCriteria", Optional, Children(&[
             Schema("SseKmsEncryptedObjects", Optional, SWITCH),
             Schema("ReplicaModifications", Optional, SWITCH),
@@ -61,7 +71,7 @@ const SCHEMA: Schema = Schema("ReplicationConfiguration", Once, Children(&[
             Schema("Bucket", Once, Text),
             Schema("Account", Optional, Text),
             Schema("StorageClass", Optional, OneOf(STORAGE_CLASSES)),
-            Schema("AccessControlTranslation", Optional, Children(&[Schema("Owner", Once, Text)])),
+            Schema("AccessControlTranslation", Optional, Children(&[Schema("Owner", Once, OneOf(&["Destination"]))])),
             Schema("EncryptionConfiguration", Optional, Children(&[Schema("ReplicaKmsKeyID", Optional, Text)])),
             Schema("ReplicationTime", Optional, Children(&[STATUS, Schema("Time", Optional, MINUTES)])),
             Schema("Metrics", Optional, Children(&[STATUS, Schema("EventThreshold", Optional, MINUTES)])),
@@ -122,24 +132,24 @@ fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
     let to = rule.find("Destination").ok_or_else(|| invalid_element("Rule/Destination"))?;
     let criterion = |name| rule.find("SourceSelectionCriteria").and_then(|criteria| switch(criteria, name));
     let (kms_objects, modifications) = (criterion("SseKmsEncryptedObjects"), criterion("ReplicaModifications"));
-    let threshold = to.find("Metrics").and_then(|metrics| metrics.find("EventThreshold"));
     let unsupported = [
-        (kms_objects == Some(false), "SseKmsEncryptedObjects Disabled (objects with SSE-KMS are always replicated)"),
         (modifications == Some(true), "ReplicaModifications"),
-        (to.find("AccessControlTranslation").is_some(), "AccessControlTranslation"),
         (to.find("EncryptionConfiguration").is_some(), "EncryptionConfiguration"),
-        (to.find("ReplicationTime").is_some(), "ReplicationTime"),
-        (switch(to, "Metrics") == Some(true) || threshold.is_some(), "Metrics"),
+        (switch(to, "ReplicationTime") == Some(true), "ReplicationTime"),
     ];
     if let Some((_, name)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
         return Err(S3Error::with(Code::NotImplemented, format!("Cairn does not implement this yet: {name}")));
     }
     let (named_by, destination) = read_destination(to, usable)?;
     let existing_objects = switch(rule, "ExistingObjectReplication");
+    // Clients that do not know the element see a paused rule as disabled, and enabling it resumes it.
+    let paused = rule.get("Status") == "Disabled" && rule.get("CairnPaused") == "true";
     Ok(Rule {
         id,
         priority: priority.transpose()?.unwrap_or(0),
-        enabled: rule.get("Status") == "Enabled",
+        enabled: paused || rule.get("Status") == "Enabled",
+        paused,
+        extras: read_extras(rule, named_by)?,
         prefix,
         tags,
         delete_markers,
@@ -155,6 +165,23 @@ fn read_rule(rule: &Element, usable: &[&str]) -> Result<Rule, S3Error> {
             metrics: to.find("Metrics").is_some(),
         },
     })
+}
+
+/// Returns the elements that are switched off or request what Cairn always does, unless [`RuleForm`] describes them.
+fn read_extras(rule: &Element, named_by: DestinationForm) -> Result<Vec<(String, String)>, S3Error> {
+    let mut extras = Vec::new();
+    for path in [ACCOUNT_ID, OWNER, TIME_STATUS, TIME_MINUTES, METRICS_STATUS, METRICS_MINUTES, KMS_STATUS] {
+        let Some(element) = path.split('/').try_fold(rule, |parent, name| parent.find(name)) else { continue };
+        match (path, trim(&element.text)) {
+            (ACCOUNT_ID, _) if named_by == DestinationForm::Account => {}
+            (METRICS_STATUS, "Disabled") | (KMS_STATUS, "Enabled") => {}
+            (TIME_MINUTES | METRICS_MINUTES, text) if text.parse::<u16>().is_err() => {
+                return Err(invalid_element(&format!("Rule/{path}")));
+            }
+            (_, text) => extras.push((path.to_owned(), text.to_owned())),
+        }
+    }
+    Ok(extras)
 }
 
 /// Returns whether the child `name` has the status `Enabled`; `None` if there is no such child.
@@ -184,6 +211,9 @@ fn read_filter(rule: &Element) -> Result<Filter, S3Error> {
 
 fn read_destination(to: &Element, usable: &[&str]) -> Result<(DestinationForm, Destination), S3Error> {
     let (arn, account) = (trim(to.get("Bucket")), to.find("Account").map(|account| trim(&account.text)));
+    // An AWS account id names no target: the target's keys determine the account.
+    let is_account_id = |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
+    let account = account.filter(|account| usable.contains(account) || !is_account_id(account));
     let own = arn.strip_prefix(CAIRN_ARN).and_then(|rest| rest.split_once(':'));
     let (form, target, bucket) = match (own, arn.strip_prefix(S3_ARN), account) {
         (Some((target, bucket)), _, None) => (DestinationForm::Arn, Some(target), bucket),
@@ -256,6 +286,7 @@ pub fn write_replication(configuration: &Configuration) -> Document {
 
 fn write_rule(document: &mut Document, rule: &Rule) {
     let form = rule.form;
+    let extra = |path| rule.extras.iter().find(|(own, _)| own == path).map(|(_, text)| text.as_str());
     document.text("ID", &rule.id);
     if form.filter == FilterForm::Legacy {
         document.text("Prefix", &rule.prefix);
@@ -263,10 +294,11 @@ fn write_rule(document: &mut Document, rule: &Rule) {
         write_filter(document.display("Priority", rule.priority).open("Filter"), rule);
         document.close();
     }
-    document.word("Status", status(rule.enabled));
+    document.word("Status", status(rule.enabled && !rule.paused));
+    document.text_opt("CairnPaused", rule.paused.then_some("true"));
     if form.kms_objects || form.replica_modifications {
         document.open("SourceSelectionCriteria");
-        write_switch(document, "SseKmsEncryptedObjects", form.kms_objects.then_some(true));
+        write_switch(document, "SseKmsEncryptedObjects", form.kms_objects.then_some(extra(KMS_STATUS).is_none()));
         write_switch(document, "ReplicaModifications", form.replica_modifications.then_some(false));
         document.close();
     }
@@ -278,9 +310,23 @@ fn write_rule(document: &mut Document, rule: &Rule) {
         DestinationForm::Account | DestinationForm::Implied => format!("{S3_ARN}{bucket}"),
     };
     let account = (form.destination == DestinationForm::Account).then_some(target.as_str());
-    document.open("Destination").text("Bucket", &arn).text_opt("Account", account);
+    document.open("Destination").text("Bucket", &arn).text_opt("Account", account.or(extra(ACCOUNT_ID)));
     document.text_opt("StorageClass", rule.storage_class.as_deref());
-    write_switch(document, "Metrics", form.metrics.then_some(false));
+    if let Some(owner) = extra(OWNER) {
+        document.open("AccessControlTranslation").text("Owner", owner).close();
+    }
+    let metrics = extra(METRICS_STATUS).or(form.metrics.then_some("Disabled"));
+    for (name, status, limit, minutes) in [
+        ("ReplicationTime", extra(TIME_STATUS), "Time", extra(TIME_MINUTES)),
+        ("Metrics", metrics, "EventThreshold", extra(METRICS_MINUTES)),
+    ] {
+        let Some(status) = status else { continue };
+        document.open(name).text("Status", status);
+        if let Some(minutes) = minutes {
+            document.open(limit).text("Minutes", minutes).close();
+        }
+        document.close();
+    }
     document.close();
     write_switch(
         document,
@@ -346,6 +392,7 @@ mod tests {
         };
         for rule in [
             "<ID>a</ID><Prefix>p&amp;</Prefix>OFFTO".to_owned(),
+            "<ID>a</ID><Prefix>p</Prefix>OFF<CairnPaused>true</CairnPaused>TO".to_owned(),
             filtered("", "<ExistingObjectReplication>OFF</ExistingObjectReplication>TO"),
             filtered("<Prefix></Prefix>", "<Destination><Bucket>arn:cairn:replication::t:bbb</Bucket></Destination>"),
             filtered(
