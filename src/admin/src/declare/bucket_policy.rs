@@ -23,6 +23,11 @@ pub(super) fn allows_public_reads(text: &str) -> bool {
     policy.is_ok_and(|policy| is_public(&policy) && policy.could_allow(&Principal::Anonymous, "s3:GetObject"))
 }
 
+/// Returns whether Block Public Access counts the policy as public.
+pub(super) fn is_public_policy(text: &str) -> bool {
+    Policy::parse(text.as_bytes(), Kind::Bucket).is_ok_and(|policy| is_public(&policy))
+}
+
 /// Returns whether two JSON documents are equal but for white space and the order of fields.
 pub(super) fn is_same_json(left: &str, right: &str) -> bool {
     let parse = |text: &str| serde_json::from_str::<Value>(text).ok();

@@ -29,7 +29,7 @@ const UNKNOWN_KEY_RETRIES: u32 = 5;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An unsigned request. Repeating one has no further effect. The body may hold a secret.
-pub(super) struct Call {
+pub(crate) struct Call {
     pub method: Method,
     pub path: String,
     pub query: String,
@@ -80,6 +80,12 @@ impl Client {
         })
     }
 
+    /// Like [`Self::connect`], for root's keys, which have no session token.
+    pub(crate) fn as_root(endpoint: &Endpoint) -> Result<Self> {
+        let client = Self::connect(endpoint)?;
+        Ok(Self { store: client.store.with_session_token(None), ..client })
+    }
+
     /// Creates a client for the gateway of a starting process, with root's access key and secret key.
     ///
     /// # Errors
@@ -93,7 +99,7 @@ impl Client {
     }
 
     /// Sends a request, and retries on throttling and transient failures. Returns the response body.
-    pub(super) async fn send(&self, call: &Call) -> Result<Bytes> {
+    pub(crate) async fn send(&self, call: &Call) -> Result<Bytes> {
         let (mut failures, mut backoff) = (0, Backoff::default());
         loop {
             let error = match self.send_once(call).await {

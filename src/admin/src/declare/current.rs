@@ -7,10 +7,11 @@ use bytes::Bytes;
 use cairn_gateway_admin_types::identities::{Proof, UserDetails, Verified};
 use cairn_gateway_admin_types::{call, routes};
 use cairn_gateway_protocol::auth::sign::{payload_hash, uri_encode};
+use cairn_gateway_protocol::bucket_settings::{describe, is_configured};
 use cairn_gateway_protocol::lock::read_configuration;
 use cairn_gateway_protocol::xml::{read_cors, read_lifecycle, read_public_access_block, read_versioning};
 use cairn_gateway_remote::{MAX_BUCKETS, code_of, read_bucket_names, status_of};
-use cairn_storage_api::meta::record::{Quota, Versioning};
+use cairn_storage_api::meta::record::{Quota, Setting, Versioning};
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
@@ -59,7 +60,7 @@ pub(super) async fn read_all(client: &Client) -> Result<Current> {
     Ok(current)
 }
 
-async fn call_api<R: DeserializeOwned>(client: &Client, request: call::Call<R>) -> Result<R> {
+pub(crate) async fn call_api<R: DeserializeOwned>(client: &Client, request: call::Call<R>) -> Result<R> {
     call::decode(&client.send(&request.into()).await?)
         .context("the response is not the expected JSON: is the endpoint a Cairn gateway?")
 }
@@ -143,7 +144,9 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
             Err(error) => return Err(error),
         }
     }
-    if declared.is_some_and(|bucket| bucket.public_read.is_some() || bucket.policy.is_some()) {
+    if declared
+        .is_some_and(|bucket| bucket.block.is_none() && (bucket.public_read.is_some() || bucket.policy.is_some()))
+    {
         match get_setting(client, name, "publicAccessBlock").await {
             Ok(Some(document)) => state.block = read_public_access_block(&document)?,
             // A policy that locks the caller out must remain replaceable. The server enforces the block anyway.
@@ -167,7 +170,53 @@ async fn read_settings(client: &Client, name: &str, declared: Option<&Bucket>) -
             storage => state.storage = storage?.rules,
         }
     }
+    if declared.is_none() {
+        for setting in Setting::ALL {
+            match is_left_out(client, name, setting).await {
+                Err(error) if is_denied(&error) => state.denied.push(describe(setting).name),
+                // An older server does not have the setting.
+                Err(error) if matches!(code_of(&error), Some("NotImplemented" | "MethodNotAllowed")) => {}
+                found => state.undeclarable.extend(found?.then_some(setting)),
+            }
+        }
+    }
     Ok(state)
+}
+
+/// Returns whether the bucket has `setting` and a file cannot declare it, so that an export must name it.
+async fn is_left_out(client: &Client, bucket: &str, setting: Setting) -> Result<bool> {
+    match setting {
+        // These are exported.
+        Setting::Policy
+        | Setting::PublicAccessBlock
+        | Setting::Cors
+        | Setting::Versioning
+        | Setting::ObjectLock
+        | Setting::Lifecycle
+        | Setting::StorageRules
+        // Each cluster manages these itself.
+        | Setting::Keys
+        | Setting::Listened
+        | Setting::Fork => Ok(false),
+        Setting::Grants => Ok(!call_api(client, routes::grants(bucket)).await?.grants.is_empty()),
+        Setting::OwnershipControls
+        | Setting::Acl
+        | Setting::Tagging
+        | Setting::Encryption
+        | Setting::Logging
+        | Setting::Website
+        | Setting::Notification
+        | Setting::Inventory
+        | Setting::Metrics
+        | Setting::Analytics
+        | Setting::Abac
+        | Setting::Replication => {
+            let subresource = describe(setting).subresource.context("the setting has no subresource")?;
+            let document = get_setting(client, bucket, subresource).await?;
+            // A new bucket has ownership controls. Their absence enables ACLs.
+            Ok(document.map_or(setting == Setting::OwnershipControls, |document| is_configured(setting, &document)))
+        }
+    }
 }
 
 fn parse_setting(setting: Subresource, document: &Bytes, state: &mut BucketState) -> Result<()> {
@@ -179,6 +228,7 @@ fn parse_setting(setting: Subresource, document: &Bytes, state: &mut BucketState
         Subresource::Lock => state.lock = Some(read_configuration(document)?),
         Subresource::Lifecycle => state.lifecycle = read_lifecycle(document)?,
         Subresource::Cors => state.cors = read_cors(document)?.0,
+        Subresource::Block => state.block = read_public_access_block(document)?,
     }
     Ok(())
 }

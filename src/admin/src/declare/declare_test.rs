@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use cairn_gateway_admin_types::identities;
+use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::record::{ObjectLock, Quota, Versioning};
 
 use super::model::{BucketState, Current, Declared, HolderState, KeyState};
@@ -107,4 +108,32 @@ fn an_export_plans_no_change() {
     let exported = export::render(&current);
     assert_eq!(changes(&exported, &current), Ok(Vec::new()), "{exported}");
     assert_eq!(changes(&exported, &Current::default()).unwrap().len(), 6, "{exported}");
+}
+
+#[test]
+fn a_block_is_tightened_before_the_policy_changes_and_loosened_after() {
+    let policy = bucket_policy::with_public_read(None, "photos", true).unwrap();
+    let blocked = with_bucket(BucketState { policy, block: PublicAccessBlock::ALL, ..BucketState::default() });
+    let exported = export::render(&blocked);
+    assert_eq!(changes(&exported, &blocked), Ok(Vec::new()));
+    let steps = changes(&exported, &Current::default()).unwrap();
+    assert!(steps[1].contains("restrict_public_buckets") && !steps[1].contains("block_public_policy"), "{steps:?}");
+    assert_eq!(steps[2], "buckets.photos.policy: set the bucket policy");
+    assert!(steps[3].contains("block_public_policy = true, restrict_public_buckets"), "{steps:?}");
+
+    let steps = changes("[buckets.photos]\npublic_read = false\npublic_access_block = false", &blocked).unwrap();
+    assert_eq!(steps, ["buckets.photos.public_read: stop public reads", "buckets.photos.public_access_block: remove"]);
+    assert!(parse("[buckets.photos]\npublic_read = true\npublic_access_block = true").is_err());
+}
+
+#[test]
+fn a_public_policy_is_not_exported_if_the_block_cannot_be_read() {
+    let policy = bucket_policy::with_public_read(None, "photos", true).unwrap();
+    let exported = export::render(&with_bucket(BucketState {
+        policy,
+        denied: vec!["publicAccessBlock"],
+        ..BucketState::default()
+    }));
+    assert!(exported.contains("# Not exported: the public policy"), "{exported}");
+    assert_eq!(changes(&exported, &Current::default()).unwrap(), ["buckets.photos: create"]);
 }

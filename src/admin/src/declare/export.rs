@@ -2,18 +2,19 @@
 
 use anyhow::Result;
 use cairn_gateway_core::identity::{NO_KEY, NO_KEY_NOR_BUCKETS};
-use cairn_storage_api::meta::record::Versioning;
+use cairn_gateway_protocol::bucket_settings::describe;
+use cairn_storage_api::meta::record::{Setting, Versioning};
 
-use super::model::{BucketState, Current, HolderState};
+use super::model::{BucketState, Current, HolderState, Subresource};
 use super::rules::{self, Settings, quote, quote_list, quote_retention, quote_size};
 use super::section::join;
-use super::{bucket_policy, names, storage_rules};
+use super::{bucket_policy, names, public_access, storage_rules};
 
 const HEADER: &str = "\
 # Written by `cairn export`, for `cairn apply` and `cairn server --apply`.
 # Secrets are not exported: to create a key in another cluster, add its `secret_env` or `secret_file`.
-# Also not exported: the root user, roles, identity providers, user quotas and tags, and the owner, ACL, tags, default
-# encryption, public access block, website, logging, notifications and inventories of a bucket.
+# Also not exported: the root user, roles, identity providers, user quotas and tags, and the owner, history window and
+# snapshots of a bucket. A comment under each bucket names any other setting that is left out.
 ";
 
 pub(super) fn render(current: &Current) -> String {
@@ -33,6 +34,33 @@ pub(super) fn render(current: &Current) -> String {
         }
     }
     file.0
+}
+
+/// Describes the settings of a bucket that the file leaves out.
+pub(super) fn omissions(bucket: &BucketState) -> Vec<String> {
+    let mut omissions = Vec::new();
+    if !bucket.denied.is_empty() {
+        omissions.push(format!("the settings that the caller may not read ({})", bucket.denied.join(", ")));
+    }
+    if !bucket.undeclarable.is_empty() {
+        let names: Vec<_> = bucket.undeclarable.iter().map(|setting| describe(*setting).name).collect();
+        omissions.push(format!("the settings that a file cannot declare ({})", names.join(", ")));
+    }
+    if is_policy_withheld(bucket) {
+        omissions.push("the public policy, because a setting that is left out may restrict it".to_owned());
+    }
+    if bucket.lifecycle.iter().any(|rule| rules::lifecycle_settings(rule).is_none()) {
+        omissions.push("the lifecycle rules, because one has a transition, a date or no effect".to_owned());
+    }
+    omissions
+}
+
+/// Returns whether the policy could make a copy of the bucket more public than the bucket is.
+fn is_policy_withheld(bucket: &BucketState) -> bool {
+    let is_unknown =
+        [Subresource::Block.query(), describe(Setting::Abac).name].iter().any(|name| bucket.denied.contains(name));
+    (is_unknown || bucket.undeclarable.contains(&Setting::Abac))
+        && bucket.policy.as_deref().is_some_and(bucket_policy::is_public_policy)
 }
 
 struct File(String);
@@ -62,8 +90,10 @@ impl File {
     }
 
     fn bucket(&mut self, name: &str, bucket: &BucketState) {
-        let policy = bucket.policy.as_deref();
-        let rest = bucket_policy::with_public_read(policy, name, false).unwrap_or_else(|_| bucket.policy.clone());
+        let policy = bucket.policy.as_deref().filter(|_| !is_policy_withheld(bucket));
+        let is_blocked = bucket.block.block_public_policy || bucket.block.restrict_public_buckets;
+        let rest = bucket_policy::with_public_read(policy, name, false).ok().filter(|_| !is_blocked);
+        let rest = rest.as_ref().map_or(policy, Option::as_deref);
         let is_versioned = bucket.versioning == Versioning::Enabled;
         let settings = vec![
             ("versioning", (bucket.versioning != Versioning::Unversioned).then(|| is_versioned.to_string())),
@@ -72,23 +102,25 @@ impl File {
             ("quota", bucket.quota.bytes.map(quote_size)),
             // TOML's integers are signed.
             ("quota_objects", bucket.quota.objects.and_then(|count| i64::try_from(count).ok()).map(|n| n.to_string())),
-            ("public_read", flag(rest != bucket.policy)),
+            ("public_access_block", public_access::quote(bucket.block)),
+            ("public_read", flag(rest != policy)),
             ("policy", policy.filter(|_| rest.is_some()).map(document)),
         ];
         if !self.named("buckets", name, names::bucket, settings) {
             return;
         }
-        if !bucket.denied.is_empty() {
-            self.omitted(&format!("the settings that the caller may not read ({})", bucket.denied.join(", ")));
+        for omission in omissions(bucket) {
+            self.omitted(&omission);
         }
         let path = join("buckets", name);
         for rule in bucket.storage.rules() {
             self.table(&format!("[[{path}.storage]]"), storage_rules::settings(rule));
         }
         // A partial list would remove the other rules.
-        match bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>() {
-            Some(list) => list.into_iter().for_each(|rule| self.table(&format!("[[{path}.lifecycle]]"), rule)),
-            None => self.omitted("the lifecycle rules, because one has a transition, a date or no effect"),
+        for rule in
+            bucket.lifecycle.iter().map(rules::lifecycle_settings).collect::<Option<Vec<_>>>().unwrap_or_default()
+        {
+            self.table(&format!("[[{path}.lifecycle]]"), rule);
         }
         for rule in &bucket.cors {
             self.table(&format!("[[{path}.cors]]"), rules::cors_settings(rule));

@@ -11,7 +11,7 @@ mod model;
 mod names;
 mod parse;
 mod plan;
-
+mod public_access;
 mod rules;
 mod section;
 mod startup;
@@ -32,7 +32,9 @@ use serde_json::json;
 
 pub use cairn_gateway_remote::Transport;
 
+pub(crate) use self::client::Call;
 pub use self::client::{Client, MAX_RESPONSE_LEN};
+pub(crate) use self::current::call_api;
 pub use self::model::Declared;
 pub use self::plan::Change;
 pub use self::startup::STARTUP_ADDRESS;
@@ -127,9 +129,10 @@ pub fn export(arguments: Export) -> BoxFuture<'static, Result<()>> {
 async fn export_unboxed(arguments: Export) -> Result<()> {
     let client = Client::connect(&arguments.endpoint)?;
     let current = current::read_all(&client).await?;
-    for (name, bucket) in current.buckets.iter().filter(|(_, bucket)| !bucket.denied.is_empty()) {
-        let (path, denied) = (section::join("buckets", name), bucket.denied.join(", "));
-        warn(&format!("{path}: the settings that the caller may not read are not exported ({denied})"));
+    for (name, bucket) in &current.buckets {
+        for omission in export::omissions(bucket) {
+            warn(&format!("{}: not exported: {omission}", section::join("buckets", name)));
+        }
     }
     let mut text = export::render(&current);
     if arguments.endpoint.json {

@@ -6,7 +6,7 @@ use cairn_gateway_admin_types::identities::{self, Permissions};
 use cairn_gateway_protocol::cors;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::lifecycle;
-use cairn_storage_api::meta::record::{DefaultRetention, ObjectLock, Quota, Versioning};
+use cairn_storage_api::meta::record::{DefaultRetention, ObjectLock, Quota, Setting, Versioning};
 use cairn_storage_base::types::BucketRules;
 use zeroize::Zeroizing;
 
@@ -30,6 +30,7 @@ pub(super) struct Bucket {
     pub quota_bytes: Option<Option<u64>>,
     pub quota_objects: Option<Option<u64>>,
     pub public_read: Option<bool>,
+    pub block: Option<PublicAccessBlock>,
     pub policy: Option<String>,
     pub lifecycle: Option<Vec<lifecycle::Rule>>,
     pub cors: Option<Vec<cors::Rule>>,
@@ -44,6 +45,7 @@ impl Bucket {
             Subresource::Lock => self.lock.is_some() || self.retention.is_some() || self.versioning == Some(false),
             Subresource::Lifecycle => self.lifecycle.is_some(),
             Subresource::Cors => self.cors.is_some(),
+            Subresource::Block => self.block.is_some(),
         }
     }
 }
@@ -55,10 +57,11 @@ pub(super) enum Subresource {
     Lock,
     Lifecycle,
     Cors,
+    Block,
 }
 
 impl Subresource {
-    pub const ALL: [Self; 4] = [Self::Versioning, Self::Lock, Self::Lifecycle, Self::Cors];
+    pub const ALL: [Self; 5] = [Self::Versioning, Self::Lock, Self::Lifecycle, Self::Cors, Self::Block];
 
     /// Returns the query that reads the setting.
     pub fn query(self) -> &'static str {
@@ -67,6 +70,7 @@ impl Subresource {
             Self::Lock => "object-lock",
             Self::Lifecycle => "lifecycle",
             Self::Cors => "cors",
+            Self::Block => "publicAccessBlock",
         }
     }
 
@@ -77,6 +81,7 @@ impl Subresource {
             Self::Lock => "s3:GetBucketObjectLockConfiguration",
             Self::Lifecycle => "s3:GetLifecycleConfiguration",
             Self::Cors => "s3:GetBucketCORS",
+            Self::Block => "s3:GetBucketPublicAccessBlock",
         }
     }
 }
@@ -117,6 +122,8 @@ pub(super) struct BucketState {
     pub storage: BucketRules,
     /// The settings that the caller was not allowed to read. Their fields have the default value.
     pub denied: Vec<&'static str>,
+    /// The settings that the bucket has and a file cannot declare. Read only for an export.
+    pub undeclarable: Vec<Setting>,
 }
 
 /// A user or group. The default is the state of a new one.

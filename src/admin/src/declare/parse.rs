@@ -27,6 +27,7 @@ const BUCKET_SETTINGS: &[&str] = &[
     "quota",
     "quota_objects",
     "public_read",
+    "public_access_block",
     "policy",
     "policy_file",
     "lifecycle",
@@ -132,6 +133,7 @@ fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
         quota_bytes: table.take("quota", "a size such as \"10GiB\", a number of bytes, or \"none\"", limit)?,
         quota_objects: table.take("quota_objects", "a number of objects, or \"none\"", count)?,
         public_read: table.boolean("public_read")?,
+        block: super::public_access::parse(&mut table)?,
         policy: policy.map(|(_, text)| text),
         lifecycle: rules::parse_lifecycle(&mut table)?,
         cors: rules::parse_cors(&mut table)?,
@@ -147,6 +149,11 @@ fn bucket(name: &str, mut table: Section, directory: &Path) -> Result<Bucket> {
         && bucket_policy::allows_public_reads(text)
     {
         return Err(table.error("public_read", "it is false, but the declared policy allows public reads"));
+    }
+    if bucket.public_read == Some(true)
+        && bucket.block.is_some_and(|block| block.block_public_policy || block.restrict_public_buckets)
+    {
+        return Err(table.error("public_read", "it is true, but `public_access_block` forbids a public policy"));
     }
     Ok(bucket)
 }

@@ -11,6 +11,7 @@ use cairn_gateway_admin_types::identities::{DeclaredKey, Secret};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::NewRules;
 use cairn_gateway_policy::is_public;
+use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_gateway_protocol::xml::{Document, write_lifecycle};
 use cairn_storage_api::meta::lifecycle::{Expiration, Rule};
 use cairn_storage_api::meta::record::{
@@ -22,8 +23,8 @@ use http::Method;
 use super::bucket_policy::{self, is_same_json};
 use super::client::Call;
 use super::model::{Bucket, BucketState, Current, Declared, Holder, HolderState, Key};
-use super::rules;
 use super::section::{ensure_none, join};
+use super::{public_access, rules};
 
 /// One step towards the declared state.
 pub struct Change {
@@ -318,15 +319,22 @@ impl Plan<'_> {
             (old, new) => old == new,
         };
         if is_same {
+            if old.denied.is_empty() {
+                self.block(name, path, old.block, wanted.block);
+            }
             return Ok(());
         }
+        let is_new_public = new.as_deref().is_some_and(bucket_policy::is_public_policy);
+        // A policy that locks the caller out may deny changing the block too. A private one can safely go first.
+        let block = wanted.block.filter(|_| old.denied.is_empty() || is_new_public);
+        let interim = block.map(|block| public_access::during_change(old.block, block, is_new_public));
         let call = match new {
             None => Call::s3(Method::DELETE, name, "policy"),
             Some(text) => {
                 let policy = bucket_policy::validate(&text, name).map_err(|fault| anyhow!("{setting}: {fault}"))?;
                 let is_restricted = old.block.restrict_public_buckets && wanted.public_read == Some(true);
                 ensure!(
-                    !(is_restricted || old.block.block_public_policy && is_public(&policy)),
+                    block.is_some() || !(is_restricted || old.block.block_public_policy && is_public(&policy)),
                     "{setting}: the bucket's public access block forbids a public policy; remove the block first"
                 );
                 Call::s3(Method::PUT, name, "policy").with_body(text)
@@ -338,8 +346,17 @@ impl Plan<'_> {
             (None, Some(true)) => "let everyone read objects",
             (None, _) => "stop public reads",
         };
+        self.block(name, path, old.block, interim);
         self.push(&setting, description, call);
+        self.block(name, path, interim.unwrap_or(old.block), block);
         Ok(())
+    }
+
+    fn block(&mut self, name: &str, path: &str, old: PublicAccessBlock, new: Option<PublicAccessBlock>) {
+        if let Some(new) = new.filter(|new| *new != old) {
+            let description = transition(None, public_access::quote(new), |text| text);
+            self.push(&format!("{path}.public_access_block"), description, public_access::call(name, new));
+        }
     }
 }
 
