@@ -204,8 +204,10 @@ def test_a_part_that_fails_is_sent_again_without_the_others(near, other):
 def test_a_delayed_put_that_overtakes_its_successor_is_corrected(near, other):
     puts = []
 
-    def respond(method, _, body):
+    def respond(method, path, body):
         """The first PUT gets no response, and is carried out after the third."""
+        if path != "/copy/key":
+            return 200, {}, b""
         if method == "HEAD":
             return 200, etag(puts[0] if len(puts) == 3 else puts[-1]), b""
         puts.append(body)
