@@ -83,6 +83,24 @@ def test_a_standby_that_was_seeded_by_import_does_not_revert_the_primary(sites):
     assert history(primary.s3, bucket) == before
 
 
+def test_an_object_that_was_deleted_and_purged_does_not_come_back(sites):
+    primary, standby = sites
+    bucket = versioned_bucket(primary.s3, standby.s3)
+    put(standby, bucket, key=b"written during a failover")
+    send_all(standby, "primary", bucket)
+    written = primary.s3.head_object(Bucket=bucket, Key="key")["VersionId"]
+    marker = primary.s3.delete_object(Bucket=bucket, Key="key")["VersionId"]
+    send_all(primary, "standby", bucket)
+    for version in (written, marker):
+        primary.s3.delete_object(Bucket=bucket, Key="key", VersionId=version)
+
+    standby.s3.delete_bucket_replication(Bucket=bucket)
+    send_all(standby, "primary", bucket)
+    assert contents(primary, bucket) == {}
+    standby.cairn("replication", "resync", bucket)
+    assert contents(primary, bucket) == contents(standby, bucket) == {}
+
+
 def test_tags_and_locks_of_older_objects_arrive_after_the_rule_was_created_again(sites):
     primary, standby = sites
     bucket = versioned_bucket(primary.s3, standby.s3, lock=True)

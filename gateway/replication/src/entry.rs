@@ -1,7 +1,7 @@
 //! Sends one queue entry: a version, a delete marker, or a change of tags or lock.
 
 use cairn_gateway_remote::S3Request;
-use cairn_storage_api::meta::lineage::Lineage;
+use cairn_storage_api::meta::lineage::{Lineage, SiteId};
 use cairn_storage_api::meta::replication::{Change, Entry, Sent};
 use cairn_storage_base::types::VersionId;
 use http::Method;
@@ -34,8 +34,12 @@ async fn read_and_send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Wri
             }
             return Ok((Sent::Done { remote_version: copy.version }, None));
         }
-        // The version was written there, so it has been deleted on purpose.
-        Found::Absent(site) if stored.lineage.is_some_and(|own| own.site == Some(site)) => {
+        Found::Absent(site) if is_deleted_there(route, &source, entry, (&stored, site)).await? => {
+            if source.is_current().await? {
+                return Err(Failure::unsupported(
+                    "the version was written at the target, and permanently deleted there",
+                ));
+            }
             return Ok((Sent::Done { remote_version: None }, None));
         }
         Found::Unknown if entry.change == Change::Metadata => {
@@ -49,10 +53,26 @@ async fn read_and_send(route: &Route, entry: &Entry) -> Result<(Sent, Option<Wri
         Found::Absent(_) | Found::Unknown => {}
     }
     let written = match stored.is_marker {
-        true => send_marker(route, &source, &stored).await?,
+        true => send_marker(route, &source, entry, &stored).await?,
         false => send_object(route, &source, entry, &stored).await?,
     };
     Ok((Sent::Done { remote_version: written.version.clone() }, Some(written)))
+}
+
+/// Whether the destination, which lacks a version, has deleted it on purpose. It has if it wrote the version. If it wrote
+/// and deleted the key's newest version, this one is withheld too, because it would take that one's place.
+async fn is_deleted_there(
+    route: &Route,
+    source: &Source<'_>,
+    entry: &Entry,
+    (stored, site): (&Stored, SiteId),
+) -> Result<bool, Failure> {
+    let is_theirs = |own: &Lineage| own.site == Some(site);
+    if stored.lineage.as_ref().is_some_and(is_theirs) {
+        return Ok(true);
+    }
+    let newest = source.newest().await?.as_ref().map(Lineage::of).filter(is_theirs);
+    Ok(matches!(lookup::find(route, entry, newest.as_ref()).await?, Found::Absent(_)))
 }
 
 async fn send_object(route: &Route, source: &Source<'_>, entry: &Entry, stored: &Stored) -> Result<Written, Failure> {
@@ -60,7 +80,7 @@ async fn send_object(route: &Route, source: &Source<'_>, entry: &Entry, stored: 
     // The revisions must be those of the tags and lock that are sent.
     let lineage = stored.lineage.map(|_| Lineage::of(&object.record));
     let mut headers = object.headers(entry.storage_class.as_deref())?;
-    headers.extend(source.origin_headers(object.record.modified_ms, lineage)?);
+    headers.extend(source.origin_headers(entry, object.record.modified_ms, lineage).await?);
     let written = Box::pin(deliver(route, source, &object, entry, headers)).await?;
     // Cairn ignores a repeat, along with any tags or lock that have changed since the version first arrived. It is
     // recognized here by its version ids, because a proxy may replace the `Server` header.
@@ -77,8 +97,8 @@ async fn send_object(route: &Route, source: &Source<'_>, entry: &Entry, stored: 
     Ok(written)
 }
 
-async fn send_marker(route: &Route, source: &Source<'_>, stored: &Stored) -> Result<Written, Failure> {
-    let headers = source.origin_headers(stored.modified_ms, stored.lineage)?;
+async fn send_marker(route: &Route, source: &Source<'_>, entry: &Entry, stored: &Stored) -> Result<Written, Failure> {
+    let headers = source.origin_headers(entry, stored.modified_ms, stored.lineage).await?;
     let request = S3Request { headers, ..route.request(Method::DELETE, source.key()) };
     match route.send(&request, Vec::new()).await {
         Ok(response) => Ok(Written { etag: None, ..Written::of(response.headers()) }),

@@ -18,7 +18,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::queries::Lookup;
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Attributes, Label, Lock, VersionRecord, VersionSelector};
-use cairn_storage_api::meta::replication::{EntryId, Status};
+use cairn_storage_api::meta::replication::{Entry, EntryId, Status};
 use cairn_storage_base::types::{Level, UnixMillis, VersionId, now_ms};
 use futures::stream::{BoxStream, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -112,6 +112,15 @@ impl<'a> Source<'a> {
     async fn listed(&self) -> Result<Option<VersionRecord>, S3Error> {
         let (position, carry) = self.version.position.overflowing_add(1);
         let next = VersionId { log_index: self.version.log_index.saturating_add(carry.into()), position };
+        Ok(self.newest_before(next).await?.filter(|record| record.version == self.version))
+    }
+
+    /// Returns the key's newest version or delete marker. Needs cluster level 5.
+    pub(crate) async fn newest(&self) -> Result<Option<VersionRecord>, S3Error> {
+        self.newest_before(VersionId { log_index: u64::MAX, position: u32::MAX }).await
+    }
+
+    async fn newest_before(&self, next: VersionId) -> Result<Option<VersionRecord>, S3Error> {
         let query = |bucket| queries::LabeledVersions {
             bucket,
             prefix: self.key().to_owned(),
@@ -123,9 +132,7 @@ impl<'a> Source<'a> {
         let first = self.access.read(query).await?.1.entries.pop();
         self.check_bucket()?;
         Ok(match first {
-            Some(VersionEntry::Version { key, record, .. }) if key == self.key() && record.version == self.version => {
-                Some(*record)
-            }
+            Some(VersionEntry::Version { key, record, .. }) if key == self.key() => Some(*record),
             _ => None,
         })
     }
@@ -201,9 +208,17 @@ impl<'a> Source<'a> {
     }
 
     /// Returns the headers by which a Cairn target recognizes a replica. Other stores ignore them.
-    pub(crate) fn origin_headers(&self, modified_ms: UnixMillis, own: Option<Lineage>) -> Result<HeaderMap, S3Error> {
+    pub(crate) async fn origin_headers(
+        &self,
+        entry: &Entry,
+        modified_ms: UnixMillis,
+        own: Option<Lineage>,
+    ) -> Result<HeaderMap, S3Error> {
         let site = site_name(&self.route.shared.client.map(), self.route.bucket.id);
-        let origin = value(format!("{site}/{}", self.version))?;
+        // A target below level 5 would ignore a version that is the newest again, unless it has a later id.
+        let is_newest_again = own.is_some_and(|own| own.stamp.step > 0)
+            && self.newest().await?.is_some_and(|newest| newest.version == self.version);
+        let origin = value(format!("{site}/{}", if is_newest_again { entry.revision } else { self.version }))?;
         let mut headers = HeaderMap::from_iter([(REPLICA_OF, origin), (REPLICA_MODIFIED, modified_ms.into())]);
         if let Some(own) = own {
             lineage::insert(&mut headers, lineage::LINEAGE, own.at(SiteId::named(&site)));

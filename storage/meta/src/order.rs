@@ -16,9 +16,12 @@ use crate::stored;
 const LINEAR_SEARCH: usize = if cfg!(test) { 3 } else { 32 };
 /// The most versions that are examined one by one.
 const MAX_EXAMINED: usize = 1_000;
-/// The furthest that a new id lies above the older neighbor's. Versions arrive oldest first, so most of a gap is kept
-/// for later ones.
-const MAX_ID_STEP: u128 = 1 << 16;
+/// A new id leaves this fraction of its gap free on either side. Below it, [`MAX_MARGIN`] ids are enough.
+const MARGIN_DIVISOR: u128 = 256;
+const MAX_MARGIN: u128 = 1 << 14;
+
+/// The id of a version as a number, and the time of its stamp.
+type Neighbor = (u128, u64);
 
 /// Where a version belongs.
 pub(crate) enum Position {
@@ -73,16 +76,17 @@ impl<S: Seek> KeyVersions<'_, S> {
         let mut position = None;
         for examined in 1..=MAX_EXAMINED {
             let Some(record) = next else {
-                let oldest = free_position(above.map_or(0, |above| above / 2), above, wanted);
+                let oldest = free_position((0, 0), above, wanted);
                 return Ok(position.or(oldest).unwrap_or(Position::Crowded));
             };
-            let (lineage, mut id) = (Lineage::of(&record), number(record.version));
+            let lineage = Lineage::of(&record);
+            let mut own = (number(record.version), lineage.stamp.time_ms);
             if lineage.is_same_version(wanted) {
                 return Ok(Position::Present(Box::new(record)));
             }
             if lineage.stamp < wanted.stamp {
                 // The versions of one log entry have no free id between them, so the search goes on below them.
-                position = position.or_else(|| free_position(id, above, wanted));
+                position = position.or_else(|| free_position(own, above, wanted));
                 // An estimated time may be too early, so the copy of `wanted` may be further down.
                 let may_be_below = lineage.provenance == Provenance::Estimated
                     && (lineage.site != wanted.site || lineage.stamp.version > wanted.stamp.version);
@@ -90,22 +94,24 @@ impl<S: Seek> KeyVersions<'_, S> {
                     break;
                 }
             } else if examined == LINEAR_SEARCH && wanted.provenance != Provenance::Estimated {
-                id = self.oldest_after(wanted, id)?;
+                own = self.oldest_after(wanted, own)?;
             }
-            above = Some(id);
-            next = id.checked_sub(1).map(|below| self.noncurrent_up_to(below)).transpose()?.flatten();
+            above = Some(own);
+            next = own.0.checked_sub(1).map(|below| self.noncurrent_up_to(below)).transpose()?.flatten();
         }
         Ok(position.unwrap_or(Position::Crowded))
     }
 
-    /// Returns the id of the oldest version that is newer than `wanted`, given the id of one that is.
-    fn oldest_after(&self, wanted: &Lineage, mut high: u128) -> Result<u128, MetaError> {
+    /// Returns the oldest version that is newer than `wanted`, given one that is.
+    fn oldest_after(&self, wanted: &Lineage, mut high: Neighbor) -> Result<Neighbor, MetaError> {
         let is_newer = |lineage: Lineage| lineage.stamp > wanted.stamp && !lineage.is_same_version(wanted);
         let mut low = 0;
-        while low < high {
-            let middle = u128::midpoint(low, high);
+        while low < high.0 {
+            let middle = u128::midpoint(low, high.0);
             match self.noncurrent_up_to(middle)? {
-                Some(record) if is_newer(Lineage::of(&record)) => high = number(record.version).min(middle),
+                Some(record) if is_newer(Lineage::of(&record)) => {
+                    high = (number(record.version).min(middle), Lineage::of(&record).stamp.time_ms)
+                }
                 _ => low = middle + 1,
             }
         }
@@ -122,13 +128,18 @@ impl<S: Seek> KeyVersions<'_, S> {
     }
 }
 
-/// Returns a position between two ids, if there is one. The id depends on the stamp, so that the id of a deleted
-/// version is unlikely to be given to another.
-fn free_position(below: u128, above: Option<u128>, wanted: &Lineage) -> Option<Position> {
-    let Some(above) = above else { return Some(Position::Newest) };
-    let most = (above.saturating_sub(below) / 2).min(MAX_ID_STEP);
-    let spread = u128::from(wanted.stamp.time_ms ^ wanted.stamp.digest).checked_rem(most.div_ceil(2))?;
-    Some(Position::Beneath(version(below + most - spread)))
+/// Returns a position between two versions, if there is one. It divides their ids as its time divides their times, so
+/// that others find room in whatever order they arrive, and the id of a deleted version is unlikely to recur.
+fn free_position((low, low_ms): Neighbor, above: Option<Neighbor>, wanted: &Lineage) -> Option<Position> {
+    let Some((high, high_ms)) = above else { return Some(Position::Newest) };
+    let gap = high.checked_sub(low).filter(|gap| *gap > 1)?;
+    let [elapsed, whole] = [wanted.stamp.time_ms, high_ms].map(|time| u128::from(time.saturating_sub(low_ms)));
+    let share = gap.saturating_mul(elapsed + 1) / (whole + 2);
+    let margin = (gap / MARGIN_DIVISOR).max(1);
+    // Versions mostly arrive oldest first, so the lower margin is used most often.
+    let offset = share.clamp(margin.min(MAX_MARGIN), gap - margin);
+    let spread = u128::from(wanted.stamp.digest) % margin.min(MAX_MARGIN).div_ceil(2);
+    Some(Position::Beneath(version(low + offset - spread)))
 }
 
 fn number(version: VersionId) -> u128 {

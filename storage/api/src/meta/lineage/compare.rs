@@ -66,6 +66,8 @@ pub fn compare(source: &[Summary], target: &[Summary], target_site: SiteId) -> V
     };
 
     let mut differences = Vec::from_iter((is_extra && is_visible).then_some(Difference::Extra));
+    // If the target has deleted the newest version on purpose, an older one would take its place there.
+    let is_purged = source.first().is_some_and(|own| own.lineage.site == Some(target_site) && find(own).is_none());
     let mut lacks_object = false;
     for (index, own) in source.iter().enumerate().rev().filter(|(_, own)| own.is_covered) {
         let decides_state = index == 0 && is_visible && !is_extra;
@@ -73,14 +75,16 @@ pub fn compare(source: &[Summary], target: &[Summary], target_site: SiteId) -> V
             Some(found) => {
                 let copy = &target[found];
                 let is_weaker = own.retention.is_some_and(|wanted| wanted.strengthen(copy.retention).is_some());
-                if is_weaker || has_later_metadata(own, copy) {
+                let revisions =
+                    [(own.lineage.tags, copy.lineage.tags), (own.lineage.legal_hold, copy.lineage.legal_hold)];
+                if is_weaker || revisions.iter().any(|(ours, theirs)| ours.replaces(*theirs)) {
                     differences.push(Difference::Stale { source: index });
                 }
-                if has_later_metadata(copy, own) {
+                if revisions.iter().any(|(ours, theirs)| theirs.changes(*ours)) {
                     differences.push(Difference::ChangedAtTarget { source: index, target: found });
                 }
             }
-            None if own.lineage.site == Some(target_site) => {
+            None if is_purged || own.lineage.site == Some(target_site) => {
                 differences.extend(decides_state.then_some(Difference::DeletedAtTarget));
             }
             None if !own.is_marker || lacks_object || decides_state => {
@@ -91,8 +95,4 @@ pub fn compare(source: &[Summary], target: &[Summary], target_site: SiteId) -> V
         }
     }
     differences
-}
-
-fn has_later_metadata(one: &Summary, other: &Summary) -> bool {
-    one.lineage.tags.replaces(other.lineage.tags) || one.lineage.legal_hold.replaces(other.lineage.legal_hold)
 }

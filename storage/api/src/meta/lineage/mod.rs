@@ -17,7 +17,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-use cairn_storage_base::types::{BucketId, ClusterMap, UnixMillis, VersionId};
+use cairn_storage_base::types::{BucketId, ClusterMap, UnixMillis, VersionId, now_ms};
 use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Difference, Summary, compare};
@@ -27,8 +27,8 @@ use super::record::{Attributes, Label, Lock, Retention, VersionRecord};
 /// The first byte of an encoded [`Lineage`], and of an [`Arrival`], which shares its label.
 const FORMAT: u8 = 1;
 const ARRIVAL_FORMAT: u8 = 0x81;
-/// The latest time that is accepted from another site, in the year 2248. It leaves room for later changes.
-const MAX_TIME_MS: UnixMillis = 1 << 43;
+/// How far ahead another site's times may be: a century. The bound moves, so that every accepted time can be surpassed.
+const MAX_AHEAD_MS: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
 
 /// The text is not a lineage, a site id or a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +115,12 @@ impl Revision {
 
     /// Whether the value with this revision has to replace the one with `other`.
     pub fn replaces(self, other: Self) -> bool {
-        self > other && (self.is_change() || (self.0 ^ other.0) & Self::HASH_MASK != 0)
+        self > other && self.is_change() || self.changes(other)
+    }
+
+    /// Whether this revision is later than `other`, and has another value.
+    fn changes(self, other: Self) -> bool {
+        self > other && (self.0 ^ other.0) & Self::HASH_MASK != 0
     }
 }
 
@@ -229,7 +234,9 @@ impl FromStr for Lineage {
         let len = BASE64.decode_slice(text, &mut bytes).map_err(|_| Malformed)?;
         let lineage: Self = decode(FORMAT, &bytes[..len]).ok_or(Malformed)?;
         let latest_ms = lineage.stamp.time_ms.max(lineage.tags.time_ms()).max(lineage.legal_hold.time_ms());
-        let is_valid = lineage.site.is_some() && latest_ms <= MAX_TIME_MS && lineage.stamp.step <= u32::MAX / 2;
+        let is_valid = lineage.site.is_some()
+            && latest_ms.saturating_sub(now_ms()) <= MAX_AHEAD_MS
+            && lineage.stamp.step <= u32::MAX / 2;
         is_valid.then_some(lineage).ok_or(Malformed)
     }
 }

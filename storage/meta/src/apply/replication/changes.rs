@@ -96,12 +96,22 @@ impl Applier<'_> {
         field: Field,
         changed_ms: Option<UnixMillis>,
     ) -> Applied<Outcome> {
+        let before = if self.keeps_lineage()? { self.load_version(place, version)? } else { None };
         let outcome = self.command(command)?;
-        if self.keeps_lineage()?
+        if let Some((_, before)) = before
             && let Some((slot, mut record)) = self.load_version(place, version)?
         {
-            self.revise(&mut record, field, changed_ms);
-            self.overlay.put(slot, &record)?;
+            // Two sites that may not read each other's retentions would otherwise send this back and forth.
+            if matches!(field, Field::Retention) && before == record {
+                return Ok(outcome);
+            }
+            // A source below level 5 sends its changes undated. They must not count as later than its own values.
+            let may_be_forwarded =
+                changed_ms.is_none() && is_replica(&record) && record.attributes.label(Label::Lineage).is_none();
+            if !may_be_forwarded || before != record && self.replicated(place.0)?.is_some() {
+                self.revise(&mut record, field, changed_ms);
+                self.overlay.put(slot, &record)?;
+            }
         }
         self.queue_metadata(place, version)?;
         Ok(outcome)

@@ -77,7 +77,7 @@ impl Applier<'_> {
                         let change = if uncovered.is_delete_marker() { Change::DeleteMarker } else { Change::Version };
                         self.enqueue_whole(queue, (key, &uncovered), change, None)?;
                     } else if is_in_scope(&rules, &queue.destination, (key, &uncovered)) {
-                        self.omit(queue.id, key, DELETED, Omission::Skipped)?;
+                        self.omit(queue.id, key, uncovered.version, Omission::Skipped)?;
                     }
                 }
                 self.update_status(&replicated.queues, place, uncovered.version)?;

@@ -1,8 +1,8 @@
 //! The background work of replication, in bounded steps: queues existing versions, and empties retired queues.
 //!
 //! A destination may order a key's versions by arrival, so they must be sent oldest first. The scan therefore goes
-//! through a key newest first and stops at a version that was sent already, and no entry of the key is offered until it
-//! is done.
+//! through a key newest first, and no entry of the key is offered until it is done. Versions beneath one that was sent
+//! already are queued only for a destination that orders by stamp, and below cluster level 5 not at all.
 
 use std::cmp::Reverse;
 
@@ -69,24 +69,28 @@ impl Applier<'_> {
         let more = versions.len() > limit;
         versions.truncate(limit);
         let mut queued = Vec::new();
+        // Whether the destination has a newer version of the cursor's key.
+        let mut is_beneath = self.is_sent_or_offered(queue, &cursor)?;
         for (key, record) in &versions {
             if *key < cursor.key {
                 continue;
             }
-            if self.was_sent(queue, key, record.version)? {
-                if self.omission(queue.id, key, record.version)?.is_some()
-                    && selecting(&rules, &queue.destination, (key, record)).is_some()
-                {
-                    self.enqueue(queue, (key, record), Change::Metadata, None)?;
-                    queued.push((key, record.version));
-                }
+            let was_sent = self.was_sent(queue, key, record.version)?;
+            if was_sent && !self.keeps_lineage()? {
                 cursor = ScanCursor { key: format!("{key}\0"), examined: None };
                 continue;
             }
-            if self.queue_if_existing(queue, &rules, (key, record))? {
+            is_beneath = was_sent || is_beneath && *key == cursor.key;
+            if (!was_sent || self.omission(queue.id, key, record.version)?.is_some())
+                && self.queue_if_existing(queue, &rules, (key, record), is_beneath)?
+            {
                 queued.push((key, record.version));
             }
             cursor = ScanCursor { key: key.clone(), examined: Some(record.version) };
+        }
+        if is_beneath && !self.is_sent_or_offered(queue, &cursor)? {
+            // The next step could not tell that the key's remaining versions lie beneath one that was sent.
+            cursor = ScanCursor { key: format!("{}\0", cursor.key), examined: None };
         }
         queue.scan = more.then_some(cursor);
         for (key, version) in queued {
@@ -95,12 +99,21 @@ impl Applier<'_> {
         Ok(versions.len())
     }
 
+    /// Whether the last examined version was sent, or is queued as `Change::Metadata`. Never below level 5.
+    fn is_sent_or_offered(&self, queue: &Queue, ScanCursor { key, examined }: &ScanCursor) -> Result<bool, MetaError> {
+        let Some(version) = *examined else { return Ok(false) };
+        let entry: Option<QueuedEntry> = self.overlay.load(&queue.entry(&self.keys, key, version))?;
+        Ok(self.keeps_lineage()?
+            && (entry.is_some_and(|entry| entry.change == Change::Metadata) || self.was_sent(queue, key, version)?))
+    }
+
     /// Queues a version if a rule for existing objects covers it. Returns whether it added an entry.
     fn queue_if_existing(
         &mut self,
         queue: &mut Queue,
         rules: &Configuration,
         (key, record): (&str, &VersionRecord),
+        is_beneath: bool,
     ) -> Result<bool, MetaError> {
         let slot = queue.entry(&self.keys, key, record.version);
         if let Some(entry) = self.overlay.load::<QueuedEntry>(&slot)? {
@@ -119,7 +132,7 @@ impl Applier<'_> {
             return Ok(false);
         };
         // The destination may be the replica's source, which has lost it.
-        let change = if is_replica(record) { Change::Metadata } else { change };
+        let change = if is_beneath || is_replica(record) { Change::Metadata } else { change };
         self.enqueue(queue, (key, record), change, rule.storage_class.as_ref())?;
         Ok(true)
     }

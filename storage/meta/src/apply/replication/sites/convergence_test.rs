@@ -44,6 +44,8 @@ struct World<'a> {
     delayed: Vec<(usize, String, String, VersionRecord)>,
     /// Pairs of a write and one that it covered, or of a tag and one that it replaced.
     later: BTreeSet<(u8, u8)>,
+    /// The tag that each site last showed for each write.
+    tags: BTreeMap<(String, u8), u8>,
     /// The keys that lost a version to a permanent delete, which makes an older one current on purpose.
     undone: BTreeSet<&'static str>,
 }
@@ -52,10 +54,13 @@ impl<'a> World<'a> {
     fn new(seed: u32, databases: &'a [Arc<DB>]) -> Self {
         let sites = [0, 1].map(|at| Site::new(format!("first{at}"), open(&databases[at], seed), None));
         let random = blake3::Hasher::new().update(&seed.to_be_bytes()).finalize_xof();
-        let (backups, delayed, later, undone) = Default::default();
+        let (backups, delayed, later, tags, undone) = Default::default();
         let mut world =
-            Self { seed, random, unused: &databases[2..], sites, backups, active: 0, delayed, later, undone };
+            Self { seed, random, unused: &databases[2..], sites, backups, active: 0, delayed, later, tags, undone };
         world.sites[0].configure(|_| {});
+        if let Some(ahead) = world.sites.get_mut(seed as usize % 3) {
+            ahead.bucket.0.now += 60_000;
+        }
         world
     }
 
@@ -136,7 +141,7 @@ impl<'a> World<'a> {
             }
             _ => {
                 let (expected, value) = (visible(record).1, Some(Bytes::from(vec![number])));
-                self.later.extend(expected.iter().map(|old| (number, old[0])));
+                self.later.insert((number, expected.as_ref().map_or(0, |old| old[0])));
                 site.bucket
                     .0
                     .run(Command::SetLabel {
@@ -162,10 +167,17 @@ impl<'a> World<'a> {
         (self.sites[at], self.unused, self.active) = (site, unused, 1 - at);
     }
 
-    /// Checks that no version lies above one that was written over it, and that none is there twice.
-    fn check_order(&self, key: &str) {
+    /// Checks that no version lies above one that was written over it, that none is there twice, and that no tag is
+    /// replaced by an earlier one.
+    fn check_order(&mut self, key: &str) {
         for site in self.sites.iter().filter(|_| !self.undone.contains(key)) {
-            let contents: Vec<u8> = objects(site, key).iter().map(content).collect();
+            let versions = objects(site, key);
+            for (write, tags, ..) in versions.iter().map(visible) {
+                let new = tags.map_or(0, |tags| tags[0]);
+                let old = self.tags.insert((site.name.clone(), write), new).unwrap_or(0);
+                assert!(!self.later.contains(&(old, new)), "seed {}: the tags of {write} went back", self.seed);
+            }
+            let contents: Vec<u8> = versions.iter().map(content).collect();
             for (index, above) in contents.iter().enumerate() {
                 let is_covered = |below: &u8| below == above || self.later.contains(&(*below, *above));
                 assert!(!contents[index + 1..].iter().any(is_covered), "seed {}: {key} has {contents:?}", self.seed);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{LockChange, Rejection};
 use cairn_storage_api::meta::lineage::{Arrival, Difference, Lineage};
-use cairn_storage_api::meta::record::{Label, Origin, VersionSelector};
-use cairn_storage_api::meta::replication::{ReplicaOf, ReplicationCommand, Rule, Sent, Status};
+use cairn_storage_api::meta::record::{Label, LockMode, Origin, Retention, VersionSelector};
+use cairn_storage_api::meta::replication::{Change, ReplicaOf, ReplicationCommand, Rule, Sent, Status};
 
 use super::super::testing::{Source, destination, put_labelled, report, rule};
 use super::testing::{PEER, Site, content, lock, pair};
@@ -30,6 +30,64 @@ fn many_older_versions_go_beneath_many_newer_ones_once() {
     }
     assert_eq!(two.contents("k"), Vec::from_iter((1..=200).rev()));
     assert_eq!(two.bucket.0.statistics().objects, 200);
+}
+
+#[test]
+fn versions_find_their_places_in_any_order_of_arrival() {
+    for stride in [1, 37, 100] {
+        let [mut one, mut two] = pair();
+        for number in 1..=103 {
+            one.bucket.0.now += [1, 3, 900][usize::from(number % 3)];
+            one.write("k", number);
+        }
+        let versions = one.versions("k");
+        for index in [102, 0].into_iter().chain((0..101).map(|turn| 1 + turn * stride % 101)) {
+            two.receive(&one.name, "k", &versions[index], true);
+        }
+        assert_eq!(two.contents("k"), one.contents("k"), "{stride}");
+    }
+}
+
+#[test]
+fn a_scan_offers_the_versions_beneath_one_that_was_sent() {
+    let [mut one, mut two] = pair();
+    one.bucket.configure(&[]).unwrap();
+    one.write("k", 1);
+    one.write("k", 2);
+    one.configure(|_| {});
+    one.write("k", 3);
+    one.drain(&mut two);
+    one.configure(|rule| rule.existing_objects = true);
+    while one.bucket.scan(1) {}
+    assert!(one.bucket.entries(PEER).iter().all(|entry| entry.change == Change::Metadata));
+    one.drain(&mut two);
+    assert_eq!(two.contents("k"), [3, 2, 1]);
+}
+
+#[test]
+fn an_unchanged_retention_is_not_sent_back() {
+    let [mut one, mut two] = pair();
+    let version = one.write("k", 1);
+    let change = LockChange::Retention(Some(Retention { mode: LockMode::Governance, until_ms: 2 * one.bucket.0.now }));
+    one.set_lock("k", version, change);
+    one.drain(&mut two);
+    one.set_lock("k", version, change);
+    assert_eq!(one.bucket.entries(PEER), []);
+}
+
+#[test]
+fn an_undated_change_of_an_old_replica_does_not_win_over_its_source() {
+    let [mut one, mut two] = pair();
+    two.bucket.configure(&[]).unwrap();
+    let version = one.write("k", 1);
+    let replica = ReplicaOf { origin: format!("{}/{version}", one.name), modified_ms: Some(one.bucket.0.now) };
+    let command = two.put("k", 1, vec![(Label::Replication, replica.encode())]);
+    two.bucket.0.run(command).unwrap();
+    two.bucket.0.now += 1000;
+    two.set_lock("k", two.versions("k")[0].version, LockChange::LegalHold(false));
+    one.set_lock("k", version, LockChange::LegalHold(true));
+    one.drain(&mut two);
+    assert_eq!(lock(&two.versions("k")[0]).legal_hold, Some(true));
 }
 
 #[test]

@@ -177,7 +177,11 @@ impl Site {
             let found = self.versions(&entry.id.key).into_iter().find(|record| record.version == entry.id.version);
             reports
                 .push(report(&entry, if found.is_some() { Sent::Done { remote_version: None } } else { Sent::Gone }));
-            if let Some(record) = found {
+            let has =
+                |lineage| to.read(queries::FindCopy { bucket: BUCKET, key: entry.id.key.clone(), lineage }).is_some();
+            let newest = self.versions(&entry.id.key).first().map(Lineage::of);
+            let is_purged = newest.is_some_and(|newest| newest.site == Some(to.id()) && !has(newest));
+            if let Some(record) = found.filter(|record| !is_purged || has(Lineage::of(record).at(self.id()))) {
                 to.deliver(&self.name, &entry.id.key, &record);
                 sent.push((entry.id.key, record));
             }
