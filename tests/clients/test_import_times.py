@@ -193,6 +193,16 @@ def test_overwrite_covers_newer_writes_with_older_versions(stores, old, new):
     assert current == {"kept": (True, etag), "deleted": (True, None), "extra": (False, None)}
 
 
+def test_a_later_write_in_the_target_is_not_taken_for_a_copy_of_the_same_bytes(stores, old, new):
+    at = {"Bucket": versioned_bucket(old), "Key": "key"}
+    old.put_object(**at, Body=b"a")
+    run(stores, at["Bucket"])
+    for s3, body in [(old, b"b"), (new, b"c"), (new, b"a")]:
+        s3.put_object(**at, Body=body)
+    told = run(stores, at["Bucket"])
+    assert (new.get_object(**at)["Body"].read(), told["newer_in_target"]) == (b"a", 1)
+
+
 def test_a_rewrite_with_the_same_bytes_renews_the_time(stores, old, new):
     old.create_bucket(Bucket="touched")
     with_headers(stores[0].service, DATED).put_object(Bucket="touched", Key="a", Body=b"1")

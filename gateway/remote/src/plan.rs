@@ -38,11 +38,17 @@ pub fn plan(source: &[Version], target: &[Version], overwrite: bool) -> Plan {
         let all_same = |there: &[Version]| source.iter().zip(there).all(|(here, there)| is_same(here, there));
         !source.is_empty() && target.windows(source.len()).any(all_same)
     };
+    // Where earlier copies have kept their times, a matching version with another time is a client's write.
+    let is_rewritten = || {
+        let (earlier, matched) = target.split_at(target.len().saturating_sub(common));
+        let has_dated_copy = |here| earlier.iter().any(|there| is_dated_copy((here, there)));
+        source.iter().zip(matched).any(|pair| !is_dated_copy(pair) && has_dated_copy(pair.0))
+    };
     match common {
         all if all == source.len() => Plan::Nothing,
         // The newest version may be present even though older ones were not imported.
         0 if source.last().zip(target.last()).is_some_and(|(here, there)| is_same(here, there)) => Plan::Nothing,
-        _ if is_newer && is_here() => Plan::IsNewer,
+        _ if is_newer && (is_here() || is_rewritten()) => Plan::IsNewer,
         0 if is_newer => Plan::IsNewer,
         common => Plan::From(common),
     }
@@ -130,6 +136,8 @@ mod tests {
             ("a1 b2 c3", "b2", Plan::From(2)),
             ("a1 b2 c3", "b9", Plan::IsNewer),
             ("a1", "a1 b9 a1", Plan::Nothing),
+            ("a1 b2", "a1 c3 a4", Plan::IsNewer),
+            ("a1 b5", "a1 c3 a4", Plan::From(1)),
             ("a1", "a1 b2", Plan::IsNewer),
             // A multipart upload has the time of its start.
             ("a5 b3", "a5", Plan::From(1)),

@@ -383,12 +383,12 @@ impl Run {
         let compared = &Box::pin(self.comparable(key, versions, known)).await;
         let first = match plan(versions, compared, self.overwrite) {
             Plan::Nothing => versions.len(),
-            Plan::IsNewer => {
+            Plan::From(first) if self.overwrite || !preserve::is_newer_in_target(versions, known) => first,
+            Plan::From(_) | Plan::IsNewer => {
                 counts.newer.fetch_add(1, Relaxed);
                 return counts
                     .problem(format!("{}/{key}: it is newer in the target; see --overwrite", self.way.bucket));
             }
-            Plan::From(first) => first,
         };
         let damage = match self.repair {
             true => self.find_damage(key, &versions[..first], compared).await,

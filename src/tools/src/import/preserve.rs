@@ -1,5 +1,7 @@
 //! Preserves the modification time, ETag and lineage of a version in its copy.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use cairn_gateway_protocol::lineage::{
     self, IMPORT_ACTION, IMPORT_ALLOWED, IMPORT_ETAG, IMPORT_MODIFIED, LINEAGE, READ_LINEAGE,
@@ -108,6 +110,14 @@ pub fn seconds(headers: &HeaderMap, name: &HeaderName) -> Option<i64> {
 
 pub fn lineage_of(version: &Version) -> Option<Lineage> {
     version.lineage.as_ref()?.parse().ok()
+}
+
+/// Returns whether the target has a later write than the source's newest, by their stamps. That is known only if the key
+/// was copied with its lineages; any other copy has a stamp of its own.
+pub fn is_newer_in_target(versions: &[Version], known: &[Version]) -> bool {
+    let stamps = |all: &[Version]| BTreeSet::from_iter(all.iter().filter_map(lineage_of).map(|own| own.stamp));
+    let (source, target) = (stamps(versions), stamps(known));
+    target.last() > source.last() && !source.is_disjoint(&target)
 }
 
 /// Prepares `versions` to be written, oldest first, on top of the `known` versions of the target.
