@@ -167,6 +167,9 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         source.s3.put_object(Bucket="invoices", Key="2025/sent", Body=b"1")
         source.wait_until_sent("invoices")
         assert contents(target.s3, "invoices") == {"2025/sent": b"1"}
+        go(page, "protection")
+        invoices = page.get_by_role("listitem").filter(has_text="north/invoices")
+        expect(invoices).to_contain_text("up to date")
         target.kill()
         source.s3.put_object(Bucket="photos", Key="2025/waiting", Body=b"12345")
         eventually(lambda: source.backlog("photos")["last_error"])
@@ -179,6 +182,6 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
             expect(page.get_by_text("Replication of photos to north/photos is failing")).to_be_visible()
         follow(page, "Backup and replication")
         expect(page.get_by_text("Last completed backup:")).to_be_visible()
-        expect(page.get_by_role("listitem").filter(has_text="north/invoices")).to_contain_text("up to date")
+        expect(invoices).to_contain_text("0 queued, 0 skipped, 0 failed")
         expect(page.get_by_role("listitem").filter(has_text="north/photos")).to_contain_text("1 waiting (5 bytes)")
         look(page, "protection")
