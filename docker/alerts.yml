@@ -164,3 +164,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} versions could not be replicated to {{ $labels.target }}."
+
+      - alert: CairnReplicationIncomplete
+        expr: max by (target) (cairn_replication_incomplete_buckets) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} buckets need a resync to {{ $labels.target }}."

@@ -176,6 +176,8 @@ tests:
       - {series: 'cairn_replication_failed_entries{instance="a",group="1",target="far"}', values: 3x30}
       - {series: 'cairn_replication_failed_entries{instance="b",group="1",target="far"}', values: 3x30}
       - {series: 'cairn_replication_failed_entries{instance="a",group="1",target="near"}', values: 2x5 0x25}
+      - {series: 'cairn_replication_incomplete_buckets{instance="a",target="far"}', values: 2x30}
+      - {series: 'cairn_replication_incomplete_buckets{instance="a",target="near"}', values: 1x5 0x25}
     alert_rule_test:
       - {alertname: CairnReplicationLagging, eval_time: 15m}
       - alertname: CairnReplicationLagging
@@ -188,6 +190,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, target: far}
             exp_annotations: {summary: "3 versions could not be replicated to far."}
+      - alertname: CairnReplicationIncomplete
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, target: far}
+            exp_annotations: {summary: "2 buckets need a resync to far."}
 
   - name: the tolerance becomes unknown, then requests fail, and chunks turn out to be lost
     interval: 1m

@@ -10,6 +10,7 @@ use cairn_cli_admin::gc::Gc;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
 use cairn_cli_admin::identities::{Group, Key, Policy, User};
 use cairn_cli_admin::redundancy::Confirmation;
+use cairn_cli_admin::replication::Replication;
 use cairn_cli_admin::storage_rules::Bucket;
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
@@ -135,6 +136,9 @@ pub enum Command {
     /// Run or monitor garbage collection, which reclaims the space of deleted data.
     #[command(subcommand)]
     Gc(Gc),
+    /// Verify and mend replicated buckets, and manage a second site.
+    #[command(subcommand)]
+    Replication(Replication),
     /// Check and finish a rolling upgrade.
     #[command(subcommand)]
     Upgrade(Upgrade),

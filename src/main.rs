@@ -120,6 +120,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         }
         Command::Scrub(scrub) => erase(check::scrub(scrub)),
         Command::Gc(command) => erase(gc::gc(command)),
+        Command::Replication(command) => erase(cairn_cli_admin::replication::replication(command)),
         Command::Upgrade(command) => erase(upgrade::run(command)),
         Command::Config(config) => erase(config::run(config)),
         Command::Bench(args) => erase(bench::run(args)),

@@ -16,6 +16,8 @@ import jsonschema
 import pytest
 import requests
 from conftest import REGION, Cluster, Service
+from mock_store import running_mock
+from sites import replicate, rule, versioned_bucket
 from tools import eventually
 
 ROOT = pathlib.Path(__file__).parents[2]
@@ -92,6 +94,11 @@ def call_identities(api):
     for operation, name in [("user", "anna"), ("key", key), ("group", "team"), ("policy", "reader")]:
         api(operation, name)
     api("grants", "things")
+    site = api("site", salt="salt")
+    api("copy_bucket", "standby", body=api("site_bucket", "things")["copy"])
+    api("copy_group", "team", body=site["groups"]["team"])
+    api("copy_user", "anna", body={"user": site["users"]["anna"]})
+    api("copy_key", key, body={"key": site["keys"][key], "secret_key": api("site_secret", key)["secret_key"]})
     api("access", user="anna", action="s3:GetObject", resource="things/large")
     api("revoke", "things", user="anna", key="large")
     for holder in [("users", "anna"), ("groups", "team")]:
@@ -141,8 +148,24 @@ def call_chunks_and_backup(api, disk):
         api(operation, "things", body=b"")
 
 
+def call_replication(api, s3, target):
+    bucket = versioned_bucket(s3)
+    target.add_bucket("copy").objects["extra"] = b"extra"
+    replicate(s3, bucket, rule("far", "copy"))
+    for operation in ["verify_replication", "resync_replication"]:
+        assert api(operation, bucket, body={"target": "far", "destination": "copy", "cursor": None})["differences"]
+    api("replication")
+
+
 def call_everything(directory):
-    cluster = Cluster(directory, disks=4, CAIRN_ALLOW_FAULTS="true", CAIRN_METADATA_GROUPS="1")
+    with running_mock() as target:
+        return call_with_target(directory, target)
+
+
+def call_with_target(directory, target):
+    far = {"TARGET": target.url, "ALLOW": "*", "KEYS": "access:secret"}
+    far = {f"CAIRN_REPLICATION_{name}": f"far={value}" for name, value in far.items()}
+    cluster = Cluster(directory, disks=4, CAIRN_ALLOW_FAULTS="true", CAIRN_METADATA_GROUPS="1", **far)
     try:
         api, s3 = Api(cluster), Service(cluster.server.url, cluster.server.port, cluster.root, cluster).client()
         s3.create_bucket(Bucket="things")
@@ -155,6 +178,7 @@ def call_everything(directory):
         call_identities(api)
         call_chunks_and_backup(api, disk)
         call_history(api, s3)
+        call_replication(api, s3, target)
         api("drain", "disks", disk)
         api("undrain", "disks", disk)
         api("remove", "disks", disk, force="", **{"accept-data-loss": ""})

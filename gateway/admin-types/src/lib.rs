@@ -44,6 +44,8 @@ pub mod history;
 pub mod identities;
 #[cfg(test)]
 mod openapi_test;
+pub mod replication;
 pub mod routes;
 pub mod settings;
+pub mod site;
 pub mod status;

@@ -2,7 +2,7 @@
 
 use crate::call::{Call, Empty, Payload, Raw, Request, Route};
 use crate::status::Status;
-use crate::{backup, chunks, faults, history, identities as iam, settings};
+use crate::{backup, chunks, faults, history, identities as iam, replication, settings, site};
 
 /// Each row is `function(path parameters) [query parameters] body -> response = METHOD path, action;`.
 macro_rules! routes {
@@ -58,6 +58,10 @@ routes! {
     finish_upgrade() => settings::Upgrade = POST "admin/v1/upgrade/finish";
     /// Show this gateway's replication targets, and the backlog of each replicated bucket.
     replication() => backup::Replication = GET "admin/v1/replication", "ServerInfo";
+    /// Compare one page of a bucket with a destination. The last page records the result, except with `dry-run`.
+    verify_replication(bucket) ["dry-run"] <= replication::ComparisonStep => replication::ComparisonPage = POST "admin/v1/replication/verify/{bucket}", "ReplicationDiff";
+    /// Compare one page, and queue what the destination lacks. `force` also replaces what is newer or extra there.
+    resync_replication(bucket) ["force"] <= replication::ComparisonStep => replication::ComparisonPage = POST "admin/v1/replication/resync/{bucket}", "ResyncReplication";
 
     /// Show a bucket's quota and usage.
     quota(bucket) => settings::BucketQuota = GET "admin/v1/quota/{bucket}", "GetBucketQuota";
@@ -223,6 +227,21 @@ routes! {
     restore_step(bucket) <= Raw => Raw = POST "admin/v1/restore/buckets/{bucket}/steps";
     /// Open a bucket whose restore is unfinished, as it is.
     abandon_restore(bucket) => Empty = DELETE "admin/v1/restore/buckets/{bucket}";
+
+    /// Describe the identities and list the buckets, for comparison with a second site. With `salt`, hash the secrets.
+    site() ["salt"] => site::Site = GET "admin/v1/site";
+    /// Export the secret of an access key that is not root's.
+    site_secret(key) => iam::KeyPair = POST "admin/v1/site/secrets/{key}";
+    /// Describe a bucket's settings, for comparison with a second site.
+    site_bucket(bucket) => site::SiteBucket = GET "admin/v1/site/buckets/{bucket}";
+    /// Create a bucket with another site's settings, or replace those that differ.
+    copy_bucket(bucket) <= site::BucketCopy => () = PUT "admin/v1/site/buckets/{bucket}";
+    /// Create or change a group so that it equals another site's.
+    copy_group(name) <= site::SiteRights => () = PUT "admin/v1/site/groups/{name}";
+    /// Create or change a user so that it equals another site's.
+    copy_user(name) <= site::UserCopy => () = PUT "admin/v1/site/users/{name}";
+    /// Create or change an additional access key so that it equals another site's.
+    copy_key(key) <= site::KeyCopy => () = PUT "admin/v1/site/keys/{key}";
 
     /// List the fault injection rules, oldest first. The fault routes exist only with `--allow-faults`.
     faults() => faults::Rules = GET "admin/v1/faults";

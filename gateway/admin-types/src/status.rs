@@ -246,12 +246,32 @@ bodies! {
         pub destination: String,
         pub entries: u64,
         pub bytes: u64,
+        /// The entries whose last attempt failed, plus `refused`.
         pub failed: u64,
         /// The age of the oldest entry.
         pub lag_ms: u64,
         pub scanning: bool,
         /// As far as the responding gateway knows.
         pub last_error: Option<String>,
+        /// The versions that the target refused for good. They are no longer queued.
+        pub refused: u64,
+        /// The changes that a rule selects, but that were not queued. `None` below cluster level 5.
+        pub skipped: Option<u64>,
+        /// Whether all rules for the destination are disabled.
+        pub disabled: bool,
+        pub paused: bool,
+        /// When the sides were last compared, in milliseconds since the Unix epoch.
+        pub verified_ms: Option<u64>,
+        /// How many differences that comparison found.
+        pub differences: u64,
+        /// Whether nothing is queued or being scanned, and `reasons` is empty.
+        pub up_to_date: bool,
+        /// Whether the sides may still differ once the queue is empty.
+        pub needs_resync: bool,
+        /// Why the destination may be behind, apart from its queue. For people to read.
+        pub reasons: Vec<String>,
+        /// What to do about `reasons`.
+        pub action: Option<String>,
     }
 
     #[derive(Copy, Default, Eq)]
@@ -260,6 +280,13 @@ bodies! {
         pub running: bool,
         /// In milliseconds since the Unix epoch; `None` if no online backup has ever completed.
         pub last_completed_ms: Option<u64>,
+    }
+}
+
+impl ReplicationQueue {
+    /// Computes `up_to_date`, which older releases do not report.
+    pub fn is_up_to_date(&self) -> bool {
+        self.entries == 0 && !self.scanning && self.reasons.is_empty()
     }
 }
 

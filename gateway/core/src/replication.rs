@@ -3,10 +3,15 @@
 //! The targets' keys are not here: only the sender, `cairn-gateway-replication`, has them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use cairn_storage_api::meta::replication::Destination;
+use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::record::DirectoryEntry;
+use cairn_storage_api::meta::replication::{Audit, Destination};
 use cairn_storage_base::types::{BucketId, GroupId};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -29,6 +34,50 @@ impl Target {
     }
 }
 
+/// What a comparison does with its result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    DryRun,
+    /// Records it.
+    Verify,
+    /// Also queues what the destination lacks, and with `overwrite` replaces what is newer or extra there.
+    Resync {
+        overwrite: bool,
+    },
+}
+
+/// The result of a quick check of a destination.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TargetState {
+    /// Nothing suggests that it has lost objects.
+    Plausible,
+    /// The first check has not finished.
+    Unchecked,
+    Failing(String),
+    NoBucket,
+    /// It has a new site id.
+    Replaced,
+    /// It lacks an object that it had.
+    Emptied,
+}
+
+/// The operations of the admin API that need the targets' keys. The sender implements them.
+pub trait Comparer: Send + Sync {
+    /// Compares one page of a bucket with a destination. The caller has authorized `mode`.
+    fn compare<'a>(
+        &'a self,
+        bucket: &'a DirectoryEntry,
+        step: ComparisonStep,
+        mode: Mode,
+    ) -> BoxFuture<'a, Result<ComparisonPage, S3Error>>;
+
+    /// Checks the destination of `audit`, unless that was done within `max_age`. Takes less than two seconds.
+    fn probe(&self, group: GroupId, bucket: &str, audit: &Audit, max_age: Duration) -> BoxFuture<'_, TargetState>;
+
+    /// See [`Targets::access_key`].
+    fn access_key(&self, target: &str) -> Option<String>;
+}
+
 /// The configured targets, and the state that this process shares with its sender. Cheap to clone; the default has no
 /// targets.
 #[derive(Clone, Default)]
@@ -37,6 +86,8 @@ pub struct Targets(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     targets: Vec<Target>,
+    /// Weak, because the sender holds the gateway, which holds this.
+    comparer: Mutex<Option<Weak<dyn Comparer>>>,
     signals: Mutex<HashMap<GroupId, Arc<Notify>>>,
     /// The latest failure of each queue that this process is sending.
     errors: Mutex<HashMap<(BucketId, Destination), String>>,
@@ -65,6 +116,20 @@ impl Targets {
     /// Returns the names of the targets that `bucket` may use.
     pub fn usable_by(&self, bucket: &str) -> Vec<&str> {
         self.all().iter().filter(|target| target.allows(bucket)).map(|target| target.name.as_str()).collect()
+    }
+
+    pub fn set_comparer(&self, comparer: &Arc<dyn Comparer>) {
+        *self.0.comparer.lock() = Some(Arc::downgrade(comparer));
+    }
+
+    /// Returns `None` unless this process's sender is running.
+    pub fn comparer(&self) -> Option<Arc<dyn Comparer>> {
+        self.0.comparer.lock().as_ref()?.upgrade()
+    }
+
+    /// Returns the id of the access key with which this process signs requests to `target`.
+    pub fn access_key(&self, target: &str) -> Option<String> {
+        self.comparer()?.access_key(target)
     }
 
     /// Wakes this process's sender after a command that may have queued entries in `group`.

@@ -73,6 +73,19 @@ impl<'a> Lister<'a> {
         Self { prefix, ..Self::new(store, bucket) }
     }
 
+    /// Lists the keys below `prefix` that follow `key`, which may be empty. With `version`, starts within that key.
+    pub fn resume(self, prefix: String, (key, version): (String, Option<String>)) -> Self {
+        let mut query = vec![(if self.has_versions { "key-marker" } else { "start-after" }, key)];
+        query.extend(version.map(|version| ("version-id-marker", version)));
+        query.retain(|(_, value)| !value.is_empty());
+        Self { prefix, next: Some(query), ..self }
+    }
+
+    /// Whether the listing is known to have no more entries.
+    pub fn is_finished(&self) -> bool {
+        self.ready.is_empty() && self.next.is_none()
+    }
+
     /// Lists nothing and sends no request, for a bucket that does not exist.
     pub fn empty(self) -> Self {
         Self { next: None, ..self }
@@ -228,13 +241,13 @@ impl<'a> Checked<'a> {
 }
 
 /// Merges two listings by key: takes the lower of the keys that were read ahead, with its versions on each side.
-pub fn take_lowest<S: Default, T: Default>(
-    source: &mut Option<(String, S)>,
-    target: &mut Option<(String, T)>,
-) -> Option<(String, S, T)> {
+pub fn take_lowest<K: Ord + Clone, S: Default, T: Default>(
+    source: &mut Option<(K, S)>,
+    target: &mut Option<(K, T)>,
+) -> Option<(K, S, T)> {
     let key = source.iter().map(|(key, _)| key).chain(target.iter().map(|(key, _)| key)).min()?.clone();
-    let of_source = source.take_if(|(next, _)| *next == key).unwrap_or_default().1;
-    let of_target = target.take_if(|(next, _)| *next == key).unwrap_or_default().1;
+    let of_source = source.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
+    let of_target = target.take_if(|(next, _)| *next == key).map(|(_, versions)| versions).unwrap_or_default();
     Some((key, of_source, of_target))
 }
 

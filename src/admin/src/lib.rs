@@ -11,6 +11,7 @@ pub mod grants;
 pub mod history;
 pub mod identities;
 pub mod redundancy;
+pub mod replication;
 mod report;
 pub mod storage_rules;
 pub mod upgrade;

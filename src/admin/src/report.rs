@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cairn_gateway_admin_types::status::{Conversion, EventQueue, Health, RefusedNode, ReplicationQueue, Space, Status};
+use cairn_gateway_admin_types::status::{Conversion, EventQueue, Health, RefusedNode, Space, Status};
 
 /// Width of a disk usage bar, in characters.
 const BAR: usize = 20;
@@ -18,7 +18,7 @@ pub(crate) fn render(status: &Status) -> String {
     }
     if !status.replication.is_empty() {
         out += "\n";
-        out.extend(status.replication.iter().map(replication));
+        out.extend(status.replication.iter().map(crate::replication::status::render));
     }
     for RefusedNode { node, address, why } in &status.refused {
         out += &format!("\nNode {node} at {address} is refused: {why}\n");
@@ -140,19 +140,6 @@ fn progress(status: &Status) -> String {
         );
     }
     out
-}
-
-fn replication(queue: &ReplicationQueue) -> String {
-    let ReplicationQueue { bucket, target, destination, entries, failed, .. } = queue;
-    let mut facts = Vec::new();
-    if *entries > 0 {
-        let (bytes, lag) = (ByteSize(queue.bytes), duration(queue.lag_ms / 1000));
-        facts.push(format!("{entries} queued ({bytes}), {failed} failed, {lag} behind"));
-    }
-    facts.extend(queue.scanning.then(|| "scanning".to_owned()));
-    let state = if facts.is_empty() { "up to date".to_owned() } else { facts.join(", ") };
-    let error = queue.last_error.as_ref().map(|error| format!("  Last error: {error}\n")).unwrap_or_default();
-    format!("Replication of {bucket} to {target}/{destination}: {state}\n{error}")
 }
 
 /// Returns the advice listed under "What to do next".

@@ -23,6 +23,7 @@ mod rotate;
 #[cfg(test)]
 mod samples;
 mod scrub;
+mod site;
 pub mod storage_rules;
 mod upgrade;
 
@@ -94,9 +95,13 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
             config::set(client, name, request.query.get(parameter)).await.map(json_response)
         }
         (_, ("backup", rest)) => Box::pin(backup::handle(gateway, pass, request, rest)).await,
+        (_, ("site", rest)) => Box::pin(site::handle(gateway, pass, request, rest)).await,
         (_, ("restore", rest)) => Box::pin(restore::handle(gateway, pass, request, rest)).await,
         ("GET", ("replication", "")) => {
             Ok(json_response(replication::status(client, &gateway.settings().replication).await))
+        }
+        ("POST", ("replication", rest)) => {
+            Box::pin(replication::compare(gateway, pass, request, rest)).await.map(json_response)
         }
         (_, ("quota", bucket)) => quota::handle(client, &request, bucket).await.map(json_response),
         (_, ("storage-rules", bucket)) => {

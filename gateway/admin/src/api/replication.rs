@@ -1,67 +1,219 @@
-//! `GET /_cairn/admin/v1/replication`: this gateway's targets, and the backlog of each replicated bucket.
+//! `/_cairn/admin/v1/replication`: this gateway's targets, the state of each replicated bucket, and its comparison with
+//! a destination.
 
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use cairn_gateway_admin_types::backup::{Replication, Target};
+use cairn_gateway_admin_types::replication::ComparisonPage;
 use cairn_gateway_admin_types::status::ReplicationQueue;
-use cairn_gateway_core::replication::Targets;
+use cairn_gateway_core::gate::Pass;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::replication::{Mode, TargetState, Targets};
+use cairn_gateway_core::request::Request;
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
-use cairn_storage_api::meta::replication::Backlog;
-use cairn_storage_base::types::{Level, now_ms};
+use cairn_storage_api::meta::record::Setting;
+use cairn_storage_api::meta::replication::{Audit, Backlog, Configuration};
+use cairn_storage_base::types::{GroupId, Level, now_ms};
 use futures::future::join_all;
+use metrics::gauge;
 use tokio::time::timeout;
+
+use super::quota::entry;
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A probe's result is reused for at least this long times the number of queues, which bounds the rate of probes.
+const PROBE_SPACING: Duration = Duration::from_millis(20);
+/// How long the metrics reuse a probe's result. A target may charge for each request.
+pub(super) const METRICS_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
+
 pub async fn status(client: &Client, targets: &Targets) -> Replication {
-    let (buckets, complete) = backlogs(client, targets).await;
+    let (buckets, complete) = backlogs(client, targets, Duration::ZERO).await;
     let targets = targets.all().iter().cloned();
     let targets = targets.map(|own| Target { name: own.name, endpoint: own.endpoint, buckets: own.buckets }).collect();
     Replication { targets, buckets, complete }
 }
 
-/// Returns one element for each bucket and destination, and whether every group responded.
-pub(super) async fn backlogs(client: &Client, targets: &Targets) -> (Vec<ReplicationQueue>, bool) {
+/// Handles `verify/BUCKET` and `resync/BUCKET`.
+pub(super) async fn compare(
+    gateway: &Gateway,
+    pass: Pass,
+    mut request: Request,
+    path: &str,
+) -> Result<ComparisonPage, S3Error> {
+    let (mode, bucket) = match path.split_once('/') {
+        Some(("verify" | "resync", bucket)) if request.query.has("dry-run") => (Mode::DryRun, bucket),
+        Some(("verify", bucket)) => (Mode::Verify, bucket),
+        Some(("resync", bucket)) => (Mode::Resync { overwrite: request.query.has("force") }, bucket),
+        _ => return Err(Code::MethodNotAllowed.into()),
+    };
+    let available = gateway.level().require(Level::V5, "Verifying replication");
+    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let step = serde_json::from_slice(&request.read_document(gateway).await?)
+        .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
+    let bucket = entry(gateway.client(pass), bucket).await?;
+    let comparer = gateway.settings().replication.comparer();
+    let comparer = comparer.ok_or_else(|| S3Error::with(Code::InvalidRequest, "This gateway does not replicate."))?;
+    comparer.compare(&bucket, step, mode).await
+}
+
+/// Returns one element for each bucket and destination, and whether every group responded. A destination that seems up
+/// to date is probed, unless that was done within `probe_age`.
+pub(super) async fn backlogs(client: &Client, targets: &Targets, probe_age: Duration) -> (Vec<ReplicationQueue>, bool) {
     if client.level() < Level::V4 {
         return (Vec::new(), true);
     }
 
-    let queries: Vec<_> = client
-        .map()
-        .metadata_groups()
-        .map(|group| timeout(GROUP_TIMEOUT, client.read(group, queries::Backlogs {})))
-        .collect();
-    let (mut backlogs, mut is_complete) = (Vec::new(), true);
+    let queries: Vec<_> =
+        client.map().metadata_groups().map(|group| timeout(GROUP_TIMEOUT, of_group(client, group))).collect();
+    let (mut facts, mut is_complete) = (Vec::new(), true);
     for response in join_all(queries).await {
         if let Ok(Ok(more)) = response {
-            backlogs.extend(more);
+            facts.extend(more);
         } else {
             is_complete = false;
         }
     }
-    backlogs.sort_by(|one, other| (&one.bucket_name, &one.destination).cmp(&(&other.bucket_name, &other.destination)));
-
-    (backlogs.iter().map(|backlog| render(backlog, targets)).collect(), is_complete)
+    let probe_age = probe_age.max(PROBE_SPACING * facts.len() as u32);
+    let evaluations: Vec<_> = facts.iter().map(|facts| evaluate(facts, targets, probe_age)).collect();
+    let mut queues = join_all(evaluations).await;
+    queues.sort_by_cached_key(|queue| (queue.bucket.clone(), queue.target.clone(), queue.destination.clone()));
+    (queues, is_complete)
 }
 
-fn render(backlog: &Backlog, targets: &Targets) -> ReplicationQueue {
+/// What a metadata group knows about one destination.
+struct Facts {
+    group: GroupId,
+    backlog: Backlog,
+    audit: Audit,
+    /// False below cluster level 5, where skipped changes are not counted.
+    is_audited: bool,
+}
+
+async fn of_group(client: &Client, group: GroupId) -> Result<Vec<Facts>, S3Error> {
+    // The audits are read last, so that an entry that is refused in between appears in one of the two.
+    let (backlogs, is_audited) = (client.read(group, queries::Backlogs {}).await?, client.level() >= Level::V5);
+    let audits =
+        if is_audited && !backlogs.is_empty() { client.read(group, queries::Audits {}).await? } else { Vec::new() };
+    let mut audits: HashMap<_, _> = audits.into_iter().map(|it| ((it.bucket, it.destination.clone()), it)).collect();
+    let mut facts = Vec::new();
+    for backlog in backlogs {
+        let audit = match audits.remove(&(backlog.bucket, backlog.destination.clone())) {
+            Some(audit) => audit,
+            None => audit_from_rules(client, group, &backlog).await?,
+        };
+        facts.push(Facts { group, backlog, audit, is_audited });
+    }
+    Ok(facts)
+}
+
+/// Stands in for the audit below cluster level 5, and of a destination whose rules were removed.
+async fn audit_from_rules(client: &Client, group: GroupId, backlog: &Backlog) -> Result<Audit, S3Error> {
+    let settings = client.read(group, queries::BucketSettings { bucket: backlog.bucket }).await?;
+    let rules = settings.get(Setting::Replication).and_then(|value| Configuration::decode(value)).unwrap_or_default();
+    Ok(Audit {
+        bucket: backlog.bucket,
+        destination: backlog.destination.clone(),
+        skipped: 0,
+        refused: 0,
+        skips: 0,
+        disabled: rules.enabled(&backlog.destination).next().is_none(),
+        paused: false,
+        restored: false,
+        has_sent: true,
+        target_site: None,
+        target_replaced: false,
+        verified: None,
+    })
+}
+
+async fn evaluate(facts: &Facts, targets: &Targets, probe_age: Duration) -> ReplicationQueue {
+    let (queue, audit) = (render(facts, targets, &TargetState::Plausible), &facts.audit);
+    let has_copies = audit.has_sent || audit.verified.is_some() || audit.target_site.is_some();
+    match targets.comparer().filter(|_| queue.up_to_date && has_copies) {
+        Some(comparer) => render(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, probe_age).await),
+        None => queue,
+    }
+}
+
+fn render(
+    Facts { backlog, audit, is_audited, .. }: &Facts,
+    targets: &Targets,
+    probed: &TargetState,
+) -> ReplicationQueue {
     let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
-    let last_error = if targets.allows(target, bucket) {
-        targets.last_error(backlog.bucket, &backlog.destination).filter(|_| backlog.failed > 0)
-    } else {
-        Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))
+    let (failed, is_allowed) = (backlog.failed.saturating_add(audit.refused), targets.allows(target, bucket));
+    let last_error = match probed {
+        _ if !is_allowed => {
+            Some(format!("this gateway's replication_allow setting does not let {bucket} use the target {target}"))
+        }
+        TargetState::Failing(error) => Some(format!("failed to check the target: {error}")),
+        _ => targets.last_error(backlog.bucket, &backlog.destination).filter(|_| failed > 0),
     };
-    ReplicationQueue {
+    let differences = audit.verified.map_or(0, |last| last.differences);
+    let is_replaced = audit.target_replaced || *probed == TargetState::Replaced;
+    let is_unchecked = !is_allowed || matches!(probed, TargetState::Unchecked | TargetState::Failing(_));
+
+    // Each row: whether it applies, the reason, and what to do before a resync, if one is needed.
+    let rows = [
+        (audit.disabled, "rule disabled", Some("Enable the rule, then run")),
+        (audit.paused, "paused", None),
+        (*probed == TargetState::NoBucket, "the target's bucket is missing", Some("Create the bucket, then run")),
+        (audit.refused > 0, "the target refused versions", Some("Fix the cause, then run")),
+        (audit.skipped > 0, "changes were skipped", Some("Run")),
+        (audit.restored, "this cluster was restored", Some("If the target took over, fail back. Otherwise run")),
+        (is_replaced, "the target's bucket was replaced", Some("Run")),
+        (*probed == TargetState::Emptied, "the target has lost objects", Some("Run")),
+        (differences > 0, "the last verification found differences", Some("Run")),
+        (is_unchecked, "the target could not be checked", None),
+    ];
+    let rows = || rows.iter().filter(|(applies, ..)| *applies);
+    let resync =
+        rows().find_map(|(.., first)| *first).map(|first| format!("{first} `cairn replication resync {bucket}`."));
+    let queue = ReplicationQueue {
         bucket: bucket.clone(),
         target: target.clone(),
         destination: backlog.destination.bucket.clone(),
         entries: backlog.entries,
         bytes: backlog.bytes,
-        failed: backlog.failed,
+        failed,
         lag_ms: backlog.oldest_ms.map_or(0, |oldest| now_ms().saturating_sub(oldest)),
         scanning: backlog.scanning,
         last_error,
+        refused: audit.refused,
+        skipped: is_audited.then_some(audit.skipped),
+        disabled: audit.disabled,
+        paused: audit.paused,
+        verified_ms: audit.verified.map(|last| last.at_ms),
+        differences,
+        up_to_date: false,
+        // A disabled rule alone has lost nothing.
+        needs_resync: rows().skip(audit.disabled.into()).any(|(.., first)| first.is_some()),
+        reasons: rows().map(|(_, reason, _)| (*reason).to_owned()).collect(),
+        action: if audit.paused { Some("Enable the rule to send what is queued.".to_owned()) } else { resync },
+    };
+    ReplicationQueue { up_to_date: queue.is_up_to_date(), ..queue }
+}
+
+/// Exports what the queues' own gauges do not show, summed for each of this gateway's targets.
+pub(super) fn publish(queues: &[ReplicationQueue], targets: &Targets) {
+    let mut by_target: BTreeMap<_, Vec<_>> = targets.all().iter().map(|target| (&target.name, Vec::new())).collect();
+    for queue in queues {
+        by_target.entry(&queue.target).and_modify(|own| own.push(queue));
+    }
+    for (target, queues) in by_target {
+        let labels = [("target", target.clone())];
+        let sum =
+            |value: fn(&ReplicationQueue) -> u64| queues.iter().map(|it| value(it)).fold(0, u64::saturating_add) as f64;
+        gauge!("cairn_replication_skipped_changes", &labels).set(sum(|queue| queue.skipped.unwrap_or(0)));
+        gauge!("cairn_replication_refused_entries", &labels).set(sum(|queue| queue.refused));
+        gauge!("cairn_replication_differences", &labels).set(sum(|queue| queue.differences));
+        gauge!("cairn_replication_incomplete_buckets", &labels).set(sum(|queue| queue.needs_resync.into()));
+        let oldest = queues.iter().map(|queue| queue.verified_ms.unwrap_or(0) / 1000).min();
+        gauge!("cairn_replication_verified_timestamp_seconds", &labels).set(oldest.map_or(f64::NAN, |at| at as f64));
     }
 }

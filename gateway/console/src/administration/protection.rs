@@ -4,6 +4,7 @@ use cairn_gateway_admin_types::backup::{Backups, Replication};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::xml::rfc_3339;
 use maud::{Markup, html};
 
 use super::{SERVER_INFO, admit, crumbs};
@@ -50,6 +51,7 @@ fn backlogs(Replication { targets, buckets, complete }: &Replication) -> Markup 
 fn backlog_row(backlog: &ReplicationQueue) -> Markup {
     let (bucket, entries, failed) = (backlog.bucket.as_str(), backlog.entries, backlog.failed);
     let (bytes, lag) = (size(backlog.bytes), duration(backlog.lag_ms / 1000));
+    let skipped = backlog.skipped.map_or("?".to_owned(), grouped);
     html! {
         li {
             span {
@@ -60,7 +62,16 @@ fn backlog_row(backlog: &ReplicationQueue) -> Markup {
                 @if entries > 0 { (tf("{count} waiting ({size}), {lag} behind", &[("count", &grouped(entries)), ("size", &bytes), ("lag", &lag)])) " " }
                 @if failed > 0 { span.badge.bad { (tf("{count} failing", &[("count", &grouped(failed))])) } }
                 @else if backlog.scanning { span.badge { (t("adding existing objects")) } }
-                @else if entries == 0 { span.badge.good { (t("up to date")) } }
+                @else if backlog.is_up_to_date() { span.badge.good { (t("up to date")) } }
+                @else if backlog.needs_resync { span.badge.bad { (t("needs a resync")) } }
+            }
+            span.hint {
+                (tf("{queued} queued, {skipped} skipped, {failed} failed.", &[("queued", &grouped(entries)), ("skipped", &skipped), ("failed", &grouped(failed))])) " "
+                @if let Some(at_ms) = backlog.verified_ms { (t("Last verified:")) " " (time(&rfc_3339(at_ms))) }
+                @else { (t("Never verified.")) }
+            }
+            @if !backlog.reasons.is_empty() {
+                span.hint lang="en" { strong { (backlog.reasons.join(", ")) } ". " (backlog.action.as_deref().unwrap_or_default()) }
             }
             @if let Some(error) = &backlog.last_error { span.hint lang="en" { (error) } }
         }
@@ -78,5 +89,12 @@ mod tests {
             let row = backlog_row(&ReplicationQueue { entries, scanning, ..ReplicationQueue::default() }).into_string();
             assert_eq!(row.contains("up to date"), expected, "{row}");
         }
+    }
+
+    #[test]
+    fn an_empty_queue_with_a_reason_shows_that_instead() {
+        let reasons = vec!["rule disabled".to_owned()];
+        let row = backlog_row(&ReplicationQueue { reasons, ..ReplicationQueue::default() }).into_string();
+        assert!(row.contains("rule disabled") && !row.contains("up to date"), "{row}");
     }
 }

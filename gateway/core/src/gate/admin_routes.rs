@@ -29,6 +29,8 @@ fn of_route(method: &Method, path: &str) -> Option<&'static str> {
         ("POST", "clock", ["reset"]) => "admin:ResetClock",
         ("POST", "gc", ["groups" | "disks"]) => "admin:CollectGarbage",
         ("POST", "scrub", ["start"]) | ("POST", "fsck", _) => "admin:Heal",
+        ("POST", "replication", ["verify", _]) => "admin:ReplicationDiff",
+        ("POST", "replication", ["resync", _]) => "admin:ResyncReplication",
         ("GET", "explain", [""]) => "admin:InspectData",
         ("GET", "access", [""]) => "admin:ExplainAccess",
         ("GET", "quota", _) => "admin:GetBucketQuota",

@@ -222,21 +222,25 @@ async fn every_operation_requires_its_own_action() {
 const ADMIN_ROUTES: [(&str, &str); 5] = [
     (
         "GET",
-        "users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
+        "site site/buckets/annas \
+         users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
          user-quota/ben gc scrub upgrade backup backup/sessions/1/groups/1/frames/0 backup/chunks/1/00 storage-rules/annas replication \
          unknown",
     ),
     (
         "POST",
-        "users users/ben/keys users/ben/disable users/carl/enable keys/rotate keys/K/secret keys/K/disable keys/K/enable \
+        "site/secrets/K \
+         users users/ben/keys users/ben/disable users/carl/enable keys/rotate keys/K/secret keys/K/disable keys/K/enable \
          groups/g/disable groups/g/enable nodes/1/drain nodes/1/undrain nodes/1/remove disks/1/drain disks/1/undrain \
          disks/1/remove clock/reset config/gc-grace quota/annas user-quota/ben gc/groups gc/disks scrub/start \
          fsck/objects fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify config/history-window \
+         replication/verify/annas replication/resync/annas \
          backup/sessions backup/sessions/1/renew restore/key restore/buckets/b restore/buckets/b/steps unknown",
     ),
     (
         "PUT",
-        "groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
+        "site/buckets/b site/groups/g site/users/ben site/keys/K \
+         groups/g groups/g/members/ben policies/p users/ben/policies/p groups/g/policies/p users/ben/inline/p \
          groups/g/inline/p users/new keys/K restore/chunks/1/00 storage-rules/annas unknown",
     ),
     ("PATCH", "users/ben groups/g keys/K unknown"),

@@ -9,6 +9,8 @@ use cairn_storage_api::client::Client;
 use futures::future::BoxFuture;
 use metrics::{counter, gauge};
 
+use crate::api::replication;
+
 const FIRST_DELAY: Duration = Duration::from_secs(2);
 /// The time between two reports. It grows with the cluster, because each gateway queries every disk.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,7 +23,11 @@ pub fn export_metrics(gateway: Gateway, client: Client) -> BoxFuture<'static, ()
         let mut problems = BTreeMap::new();
         tokio::time::sleep(FIRST_DELAY).await;
         loop {
-            publish(super::report(&gateway, &client).await.ok().as_ref(), &mut problems);
+            let status = super::report(&gateway, &client, replication::METRICS_PROBE_AGE).await.ok();
+            publish(status.as_ref(), &mut problems);
+            if let Some(status) = status {
+                replication::publish(&status.replication, &gateway.settings().replication);
+            }
             tokio::time::sleep(MIN_INTERVAL.max(INTERVAL_PER_DISK * client.map().disks.len() as u32)).await;
         }
     })

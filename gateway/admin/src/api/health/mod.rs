@@ -69,14 +69,15 @@ pub(super) struct Observation {
 /// No storage node responds.
 #[inline(never)]
 pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3Error>> {
-    Box::pin(report(gateway, gateway.client(pass)))
+    Box::pin(report(gateway, gateway.client(pass), Duration::ZERO))
 }
 
-async fn report(gateway: &Gateway, client: &Client) -> Result<Status, S3Error> {
+/// `probe_age` is how old the last check of a replication target may be.
+async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Result<Status, S3Error> {
     let (observation, events, (replication, _), backup) = tokio::join!(
         observe(client),
         events::waiting(client),
-        replication::backlogs(client, &gateway.settings().replication),
+        replication::backlogs(client, &gateway.settings().replication, probe_age),
         timeout(GROUP_TIMEOUT, backup::status(client)),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {

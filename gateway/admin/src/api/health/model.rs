@@ -177,7 +177,19 @@ fn add_replication_problems(findings: &mut Findings, seen: &Observation) {
             Health::Healthy,
             "replication-failing",
             format!("Replication of {bucket} to {target}/{destination} is failing: {}.", why.trim_end_matches('.')),
-            "Fix the cause. The versions stay queued, and are sent again.",
+            match queue.refused {
+                0 => "Fix the cause. The versions stay queued, and are sent again.",
+                _ => "Fix the cause. Queued versions are sent again, and refused ones need a resync.",
+            },
+        );
+    }
+    for queue in seen.replication.iter().filter(|queue| queue.needs_resync) {
+        let (bucket, target, destination) = (&queue.bucket, &queue.target, &queue.destination);
+        findings.add(
+            Health::Healthy,
+            "replication-incomplete",
+            format!("{target}/{destination} may differ from {bucket}: {}.", queue.reasons.join(", ")),
+            queue.action.as_deref().unwrap_or_default(),
         );
     }
 }

@@ -1,0 +1,141 @@
+//! `cairn replication`: shows the state of replicated buckets, compares them with their destinations, and mends them.
+
+mod output;
+mod report;
+pub mod resync;
+mod scope;
+mod sites;
+pub(crate) mod status;
+pub mod verify;
+pub mod wait;
+
+use anyhow::{Result, ensure};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::terminal::printable;
+use cairn_cli_common::{json::show, outln};
+use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
+
+use self::verify::{Report, Scope};
+
+#[derive(Debug, Subcommand)]
+pub enum Replication {
+    /// Show what is queued, skipped and failed, and when each bucket was last verified.
+    Status(Selection),
+    /// Compare buckets with their destinations, list the differences, and exit with 1 if there are any.
+    Verify(Verify),
+    /// Send what the destinations lack, wait for it to arrive, and verify. Exits with 1 if differences remain.
+    Resync(Resync),
+    /// Make a target the standby of this cluster: copy users, keys, policies and bucket settings, and set the rules.
+    Standby(sites::standby::Arguments),
+    /// At the standby: take over from the primary, which may be down.
+    Failover(sites::failover::Arguments),
+    /// At the standby: bring the primary up to date, verify both sites, and hand back to it.
+    Failback(sites::failback::Arguments),
+}
+
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// Source buckets [default: all that have replication rules].
+    #[arg(value_name = "BUCKET")]
+    buckets: Vec<String>,
+
+    /// Only the destinations at this target.
+    #[arg(long, value_name = "NAME")]
+    target: Option<String>,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+impl Selection {
+    fn split(self) -> (Endpoint, Scope) {
+        (self.endpoint, Scope { buckets: self.buckets, target: self.target })
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct Verify {
+    #[command(flatten)]
+    other: sites::Pairing,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Debug, Args)]
+pub struct Resync {
+    /// List what would be sent, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Also replace or delete what is newer or extra at the target. A target without versioning loses it for good.
+    #[arg(long)]
+    overwrite_target: bool,
+
+    /// Stop waiting after this long without progress. Large objects get longer, unless they fail.
+    #[arg(long, value_name = "TIME", default_value_t = wait::STALL_TIMEOUT.into())]
+    stall_timeout: humantime::Duration,
+
+    #[command(flatten)]
+    other: sites::OtherSite,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Runs `cairn replication ...`.
+///
+/// # Errors
+/// A request fails, a queue is stuck, or the sides differ.
+#[inline(never)]
+pub fn replication(command: Replication) -> BoxFuture<'static, Result<()>> {
+    match command {
+        Replication::Status(selection) => Box::pin(run_status(selection)),
+        Replication::Verify(arguments) => Box::pin(run_verify(arguments)),
+        Replication::Resync(arguments) => Box::pin(run_resync(arguments)),
+        Replication::Standby(arguments) => Box::pin(sites::standby::run(arguments)),
+        Replication::Failover(arguments) => Box::pin(sites::failover::run(arguments)),
+        Replication::Failback(arguments) => Box::pin(sites::failback::run(arguments)),
+    }
+}
+
+async fn run_status(selection: Selection) -> Result<()> {
+    let (endpoint, scope) = selection.split();
+    let state = scope.state(&endpoint).await?;
+    show(&endpoint, &state, || status::print_all(&state.buckets));
+    Ok(())
+}
+
+async fn run_verify(arguments: Verify) -> Result<()> {
+    let (endpoint, scope) = arguments.selection.split();
+    let mut report = verify::verify_each(&endpoint, &scope).await?;
+    let compared = sites::drift::compare(&endpoint, &scope, &arguments.other, &mut report).await;
+    conclude(&endpoint, report).and(compared)
+}
+
+async fn run_resync(Resync { dry_run, overwrite_target, stall_timeout, other, selection }: Resync) -> Result<()> {
+    let (endpoint, scope) = selection.split();
+    if overwrite_target && !dry_run {
+        sites::guard::check_overwrite(&endpoint, &scope, &other).await?;
+    }
+    let options = resync::Options { dry_run, overwrite_target, stall_timeout: stall_timeout.into() };
+    let report = resync::resync_each(&endpoint, &scope, options).await?;
+    if !dry_run {
+        return conclude(&endpoint, report);
+    }
+    show(&endpoint, &report, || outln!("Dry run: nothing was changed."));
+    report.complete().map(drop)
+}
+
+/// Prints the rest of a report, and fails unless the sides agree.
+fn conclude(endpoint: &Endpoint, report: Report) -> Result<()> {
+    show(endpoint, &report, || {
+        report.drift.iter().for_each(|line| outln!("drift    {}", printable(line)));
+        report.not_compared.iter().for_each(|line| outln!("Not compared: {}", printable(line)));
+    });
+    let report = report.complete()?;
+    let differences = report.differences() + report.drift.len() as u64;
+    ensure!(differences == 0, "found {}", status::count(differences, "difference"));
+    Ok(())
+}

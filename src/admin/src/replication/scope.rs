@@ -1,0 +1,52 @@
+//! Selects replicated buckets and their destinations.
+
+use anyhow::{Result, ensure};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::backup::Replication;
+use cairn_gateway_admin_types::routes;
+
+/// How often the state is requested while some metadata group does not respond.
+const ATTEMPTS: usize = 5;
+
+#[derive(Debug, Clone, Default)]
+pub struct Scope {
+    /// Empty for all buckets that have rules.
+    pub buckets: Vec<String>,
+    pub target: Option<String>,
+}
+
+impl Scope {
+    /// Returns the state of replication, with only the selected queues.
+    ///
+    /// # Errors
+    /// A metadata group does not respond, or a named bucket has no rule.
+    pub async fn state(&self, endpoint: &Endpoint) -> Result<Replication> {
+        let mut state = endpoint.call(routes::replication()).await?;
+        for _ in 1..ATTEMPTS {
+            if !state.complete {
+                state = endpoint.call(routes::replication()).await?;
+            }
+        }
+        ensure!(state.complete, "some metadata groups do not respond; see `cairn status`");
+        if let Some(name) = &self.target {
+            let is_known = state.targets.iter().any(|own| own.name == *name)
+                || state.buckets.iter().any(|own| own.target == *name);
+            ensure!(is_known, "there is no target {name} in --replication-target, and no rule names it");
+        }
+        let named: Vec<_> =
+            self.buckets.iter().map(|it| it.trim_start_matches("s3://").trim_end_matches('/')).collect();
+        state.buckets.retain(|queue| {
+            let is_named = named.is_empty() || named.contains(&queue.bucket.as_str());
+            is_named && self.target.as_ref().is_none_or(|target| *target == queue.target)
+        });
+        for bucket in named {
+            let has_rules = state.buckets.iter().any(|queue| queue.bucket == bucket);
+            ensure!(has_rules, "the bucket {bucket} does not exist or has no replication rule{}", self.for_target());
+        }
+        Ok(state)
+    }
+
+    pub(super) fn for_target(&self) -> String {
+        self.target.as_ref().map(|target| format!(" for the target {target}")).unwrap_or_default()
+    }
+}
