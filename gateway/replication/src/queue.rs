@@ -27,6 +27,9 @@ const LAST_VERSION: VersionId = VersionId { log_index: u64::MAX, position: u32::
 /// How often the queue checks whether a delay has ended.
 const TICK: Duration = Duration::from_millis(100);
 
+/// How often a queue that has entries but offers none is read again.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long the lease is kept after the queue has become empty.
 const LINGER: Duration = Duration::from_secs(2);
 
@@ -53,6 +56,8 @@ struct Queue {
     /// The time spent on reading the pages of the current pass, if it has found nothing to send.
     wasted: Duration,
     rest_until: Instant,
+    /// When the last page was read, if it was empty.
+    empty_at: Option<Instant>,
     warned_at: Option<Instant>,
     /// The cause of the latest permanent failure, which stays the last error after the queue has ended.
     refusal: Option<String>,
@@ -70,6 +75,7 @@ pub(crate) async fn run(route: Route, mut backlogs: watch::Receiver<Vec<Backlog>
         started: now,
         wasted: Duration::ZERO,
         rest_until: now,
+        empty_at: None,
         warned_at: None,
     };
     let (mut known, mut active_at) = (None::<Backlog>, now);
@@ -81,8 +87,9 @@ pub(crate) async fn run(route: Route, mut backlogs: watch::Receiver<Vec<Backlog>
         } else if active_at.elapsed() >= LINGER {
             return;
         }
-        // A scan releases entries without changing their number.
-        if backlog.scanning || known.as_ref() != Some(&backlog) {
+        // A scan, and the end of a pause, release entries without changing their number.
+        let may_be_resumed = queue.empty_at.take_if(|at| at.elapsed() >= PAUSE_POLL_INTERVAL).is_some();
+        if backlog.scanning || may_be_resumed && backlog.entries > 0 || known.as_ref() != Some(&backlog) {
             queue.schedule.touch();
         }
         known = Some(backlog);
@@ -135,6 +142,7 @@ impl Queue {
             self.rest_until = Instant::now() + TICK;
             return false;
         };
+        self.empty_at = entries.is_empty().then_some(now);
         self.schedule.add_page(&entries, more, Instant::now());
         self.wasted += now.elapsed();
         if self.schedule.is_between_passes() {

@@ -8,9 +8,10 @@ use cairn_storage_api::meta::record::VersionRecord;
 use cairn_storage_base::types::{BucketId, VersionId};
 
 use crate::error::MetaError;
-use crate::overlay::Read;
+use crate::overlay::{Overlay, Pair, Read};
 use crate::schema::{Key, KeyRange, Keys};
 use crate::stored;
+use crate::view::View;
 
 /// How many versions are examined one by one before a binary search skips the newer ones. Lower in tests.
 const LINEAR_SEARCH: usize = if cfg!(test) { 3 } else { 32 };
@@ -36,17 +37,17 @@ pub(crate) enum Position {
 
 /// Reads the first record of a range, from the overlay or from a snapshot.
 pub(crate) trait Seek: Read {
-    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError>;
+    fn first(&self, range: &KeyRange) -> Result<Option<Pair>, MetaError>;
 }
 
-impl Seek for crate::overlay::Overlay<'_> {
-    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError> {
+impl Seek for Overlay<'_> {
+    fn first(&self, range: &KeyRange) -> Result<Option<Pair>, MetaError> {
         Ok(self.scan(range, 1)?.pop())
     }
 }
 
-impl Seek for crate::view::View<'_> {
-    fn first(&self, range: &KeyRange) -> Result<Option<(Vec<u8>, Vec<u8>)>, MetaError> {
+impl Seek for View<'_> {
+    fn first(&self, range: &KeyRange) -> Result<Option<Pair>, MetaError> {
         let iter = self.iter(range)?;
         iter.status()?;
         Ok(iter.item().map(|(key, value)| (key.to_vec(), value.to_vec())))

@@ -82,7 +82,7 @@ fn audits(view: &View<'_>) -> Result<Vec<Audit>, MetaError> {
                 break;
             }
             let rules = rules(view, &view.keys, id.bucket)?;
-            let QueueAudit { skipped, refused, skips, has_sent, target_site, target_replaced, verified } =
+            let QueueAudit { skipped, refused, skips, restored, has_sent, target_site, target_replaced, verified } =
                 view.load(&view.keys.queue_audit(id))?.unwrap_or_default();
             let disabled = rules.enabled(&destination).next().is_none();
             audits.push(Audit {
@@ -92,7 +92,7 @@ fn audits(view: &View<'_>) -> Result<Vec<Audit>, MetaError> {
                 skips,
                 disabled,
                 paused: rules.is_paused(&destination),
-                restored: verified.map_or(id.created, |(position, _)| position).log_index < base,
+                restored: restored || verified.map_or(id.created, |(position, _)| position).log_index < base,
                 has_sent,
                 target_site,
                 target_replaced,

@@ -30,16 +30,21 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         modified_ms: header(&request.headers, "x-amz-if-match-last-modified-time", modified_ms)?,
         size: header(&request.headers, "x-amz-if-match-size", |text| text.parse().ok())?,
     };
-    if let Some(marks) = replica::marks(&access, &request)? {
-        replica::admit(&access, Some(&marks), replica::REPLICATE_DELETE).await?;
-        if which != VersionSelector::Current || target.demands() {
-            let problem = "A replicated or imported delete marker cannot have a version id or a condition.";
+    let marks = replica::marks(&access, &request)?;
+    if let Some(marks) = &marks {
+        replica::admit(&access, Some(marks), replica::REPLICATE_DELETE).await?;
+        let is_supported = marks.replica.is_none() && target.modified_ms.is_none() && target.size.is_none();
+        if which != VersionSelector::Current || target.demands() && !is_supported {
+            let problem =
+                "The copy of a delete marker cannot have a version id, or a condition but an import's If-Match.";
             return Err(S3Error::with(Code::InvalidArgument, problem));
         }
-        return Box::pin(receive_marker(&access, &marks)).await;
     }
     if target.demands() {
         access.admit_to_read_version(&target.key, &request.version).await?;
+    }
+    if let Some(marks) = &marks {
+        return Box::pin(receive_marker(&access, marks, &target.condition)).await;
     }
     let bypass = wants_bypass(&request.headers);
     if bypass {
@@ -61,15 +66,20 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 }
 
 /// Adds a replicated or imported delete marker, unless the key already has it.
-async fn receive_marker(access: &Access, marks: &replica::Marks) -> Reply {
+async fn receive_marker(access: &Access, marks: &replica::Marks, condition: &WriteCondition) -> Reply {
     let mark =
         marks.arrival.map(Either::Left).or(marks.replica.as_ref().map(Either::Right)).ok_or(Code::InvalidArgument)?;
     let command = |bucket| {
         let (key, (owner, _)) = (access.key().to_owned(), access.new_object_owner_and_acl(&Asked::Nothing));
         MaybeReplica(match mark {
-            Either::Left(arrival) => {
-                Either::Left(commands::ReceiveMarker { bucket, key, owner, replica: marks.replica.clone(), arrival })
-            }
+            Either::Left(arrival) => Either::Left(commands::ReceiveMarker {
+                bucket,
+                key,
+                owner,
+                condition: condition.clone(),
+                replica: marks.replica.clone(),
+                arrival,
+            }),
             Either::Right(replica) => Either::Right(commands::Mark { bucket, key, owner, replica: replica.clone() }),
         })
     };

@@ -176,7 +176,7 @@ fn read_extras(rule: &Element, named_by: DestinationForm) -> Result<Vec<(String,
             (ACCOUNT_ID, _) if named_by == DestinationForm::Account => {}
             (METRICS_STATUS, "Disabled") | (KMS_STATUS, "Enabled") => {}
             (TIME_MINUTES | METRICS_MINUTES, text) if text.parse::<u16>().is_err() => {
-                return Err(invalid_element(&format!("Rule/{path}")));
+                return Err(invalid_element(format!("Rule/{path}")));
             }
             (_, text) => extras.push((path.to_owned(), text.to_owned())),
         }

@@ -111,7 +111,9 @@ requests! { Command, Outcome, HistoryCommand, history, Some;
 requests! { Command, Outcome, ReplicationCommand, |command| Command::Replication(Box::new(command)), Some;
     Scan { bucket: BucketId, limit: u32 } -> Progress { Outcome::Progress { taken, more } => Progress { taken, more } }
     Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaOf } -> Deletions { Outcome::Deletions(results) => results }
-    ReceiveMarker { bucket: BucketId, key: String, owner: UserId, replica: Option<ReplicaOf>, arrival: Arrival } -> Deletions {
+    ReceiveMarker {
+        bucket: BucketId, key: String, owner: UserId, condition: WriteCondition, replica: Option<ReplicaOf>, arrival: Arrival
+    } -> Deletions {
         Outcome::Deletions(results) => results
     }
     Resend { bucket: BucketId, destination: Destination, versions: Vec<(String, VersionId, Change)> } -> u32 {

@@ -118,6 +118,7 @@ pub(crate) struct QueueAudit {
     pub skipped: u64,
     pub refused: u64,
     pub skips: u64,
+    pub restored: bool,
     pub has_sent: bool,
     pub target_site: Option<SiteId>,
     pub target_replaced: bool,

@@ -2,7 +2,9 @@
 //! which encodes fields and variants by position. A response is JSON.
 
 use bytes::Bytes;
+use cairn_gateway_protocol::bucket_settings::describe;
 use cairn_storage_api::meta::command::NamedPart;
+use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::query::ObjectPart;
 use cairn_storage_api::meta::record::{Attributes, ChunkEntry, Quota, Setting, VersionRecord};
 use cairn_storage_base::types::{BucketId, GroupId, UnixMillis, UploadId, UserId, VersionId};
@@ -132,6 +134,8 @@ pub enum Step {
     Checkpoint { after: String },
     /// Applies the settings that would have interfered with the restore, and opens the bucket.
     Finish { settings: Vec<(Setting, Bytes)>, quota: Option<Quota> },
+    /// Like `SetModified`, with the lineage. Releases before cluster level 5 reject it.
+    SetLineage { key: String, version: VersionId, modified_ms: UnixMillis, lineage: Lineage },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -179,6 +183,12 @@ impl Restored {
             Setting::ObjectLock | Setting::Lifecycle | Setting::Inventory => Self::AtFinish,
             Setting::Notification | Setting::Listened | Setting::Replication | Setting::Fork => Self::Never,
         }
+    }
+
+    /// Returns the name under which a restore reports that it left `setting` out. Work in progress is not reported.
+    pub fn left_out(setting: Setting) -> Option<&'static str> {
+        let is_reported = Self::of(setting) == Self::Never && !matches!(setting, Setting::Listened | Setting::Fork);
+        is_reported.then_some(describe(setting).name)
     }
 }
 

@@ -10,6 +10,7 @@ use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
 pub use self::audit::{Audit, Verification};
+use super::command::WriteCondition;
 pub use super::label::{MAX_ORIGIN_LEN, ReplicaOf, Status, origin, split_origin};
 use super::label::{decode, encode};
 use super::lifecycle::has_tags;
@@ -239,7 +240,14 @@ pub enum ReplicationCommand {
     /// does, or `Outcome::AlreadyReplicated`.
     Mark { bucket: BucketId, key: String, owner: UserId, replica: ReplicaOf },
     /// Like `Mark`, for a delete marker that is imported or has a lineage. This and all later commands need level 5.
-    ReceiveMarker { bucket: BucketId, key: String, owner: UserId, replica: Option<ReplicaOf>, arrival: Arrival },
+    ReceiveMarker {
+        bucket: BucketId,
+        key: String,
+        owner: UserId,
+        condition: WriteCondition,
+        replica: Option<ReplicaOf>,
+        arrival: Arrival,
+    },
     /// Applies another site's change of a version's metadata, unless the stored value has a later revision.
     Merge { bucket: BucketId, key: String, version: VersionId, revision: Revision, value: Metadata },
     /// Gives a version of a bucket that is being restored its original time and lineage.

@@ -1,6 +1,6 @@
 //! Receives versions and changes of metadata that carry a lineage or an imported time. Needs cluster level 5.
 
-use cairn_storage_api::meta::command::{Command, Deletion, LockChange, Outcome, Rejection};
+use cairn_storage_api::meta::command::{Command, Deletion, LockChange, Outcome, Rejection, WriteCondition};
 use cairn_storage_api::meta::lineage::{Arrival, Lineage, Revision};
 use cairn_storage_api::meta::record::{Label, VersionRecord, Versioning};
 use cairn_storage_api::meta::replication::{Metadata, ReplicaOf, Status, split_origin};
@@ -51,9 +51,18 @@ impl Applier<'_> {
         &mut self,
         place: Place<'_>,
         owner: UserId,
+        condition: &WriteCondition,
         (replica, arrival): (Option<&ReplicaOf>, &Arrival),
     ) -> Applied<Outcome> {
         let (versioning, position) = self.admit_arrival(place, replica, arrival)?;
+        let old = self.current(place)?;
+        // A repeat finds the object hidden by its own marker.
+        if !matches!(position, Position::Present(_)) {
+            let is_hidden = old.is_none() && self.versions_of(place).newest()?.is_some();
+            condition
+                .judge(old.as_ref().map(|old| &old.etag))
+                .map_err(|rejection| if is_hidden { Rejection::PreconditionFailed } else { rejection })?;
+        }
         let mut marker = self.new_marker(owner, versioning);
         self.adopt(&mut marker, arrival);
         match position {
@@ -63,9 +72,7 @@ impl Applier<'_> {
                 marker.version = version;
                 self.overlay.put(self.version_key(place, version), &marker)?;
             }
-            Position::Newest | Position::Crowded => {
-                self.add_marker(place, versioning, self.current(place)?.as_ref(), &mut marker)?
-            }
+            Position::Newest | Position::Crowded => self.add_marker(place, versioning, old.as_ref(), &mut marker)?,
         }
         let marked = Deletion::Marked { version: marker.version, null: marker.null };
         Ok(self.finish_arrival(place, &mut marker, replica)?.unwrap_or(Outcome::Deletions(vec![Ok(marked)])))

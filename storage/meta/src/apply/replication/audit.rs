@@ -79,7 +79,7 @@ impl Applier<'_> {
             (audit.skipped, audit.refused) = (0, 0);
         }
         audit.verified = Some((self.place, Verification { at_ms: self.timestamp_ms, differences }));
-        (audit.target_site, audit.target_replaced) = (site, false);
+        (audit.target_site, audit.target_replaced, audit.restored) = (site, false, false);
         self.overlay.put(self.keys.queue_audit(queue), &audit)?;
         Ok(Outcome::Done)
     }

@@ -84,8 +84,8 @@ impl Applier<'_> {
             ReplicationCommand::Mark { bucket, key, owner, replica } => {
                 self.receive_marker((*bucket, key), *owner, replica)
             }
-            ReplicationCommand::ReceiveMarker { bucket, key, owner, replica, arrival } => {
-                self.receive_dated_marker((*bucket, key), *owner, (replica.as_ref(), arrival))
+            ReplicationCommand::ReceiveMarker { bucket, key, owner, condition, replica, arrival } => {
+                self.receive_dated_marker((*bucket, key), *owner, condition, (replica.as_ref(), arrival))
             }
             ReplicationCommand::Merge { bucket, key, version, revision, value } => {
                 self.merge_metadata((*bucket, key), *version, *revision, value)

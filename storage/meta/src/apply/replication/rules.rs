@@ -89,7 +89,11 @@ impl Applier<'_> {
             self.overlay.drop_range(self.keys.queue_records(queue.id));
         }
         for (number, destination) in (0..).zip(added) {
-            queues.push(Queue::new(QueueId { bucket, created: self.place, number }, destination.clone()));
+            let id = QueueId { bucket, created: self.place, number };
+            // A restore discards the old queues, and puts their rules back disabled.
+            let is_restored = self.origin.version_base > 0 && new.enabled(destination).next().is_none();
+            self.change_audit(id, |audit| audit.restored = is_restored)?;
+            queues.push(Queue::new(id, destination.clone()));
         }
         for queue in &mut queues {
             let destination = &queue.destination;

@@ -203,6 +203,8 @@ impl<'a> World<'a> {
             if is_undone {
                 // After a permanent delete, the operator may have to say which site is right.
                 primary.resync(standby, key, true);
+                // Older versions were withheld while they would have become current.
+                standby.resync(primary, key, false);
             }
             assert_eq!(current(&primary.versions(key)), current(&standby.versions(key)), "{context}");
             assert_eq!(
@@ -256,11 +258,13 @@ fn current(versions: &[VersionRecord]) -> Option<Visible> {
 
 #[test]
 fn two_sites_converge_and_keep_every_surviving_write() {
-    let seeds = std::env::var("CAIRN_MODEL_SEEDS").map_or(scaled(30, 300), |count| count.parse().unwrap());
-    for first in (0..seeds).step_by(BATCH as usize) {
+    let setting = |name, default: u32| std::env::var(name).map_or(default, |number| number.parse().unwrap());
+    let start = setting("CAIRN_MODEL_FIRST_SEED", 0);
+    let seeds = Vec::from_iter(start..start + setting("CAIRN_MODEL_SEEDS", scaled(30, 300)));
+    for batch in seeds.chunks(BATCH as usize) {
         let databases = [(); DATABASES].map(|()| memory_db());
-        for seed in first..u32::min(seeds, first + BATCH) {
-            let mut world = World::new(seed, &databases);
+        for seed in batch {
+            let mut world = World::new(*seed, &databases);
             (1..=STEPS).for_each(|number| world.step(number));
             world.fail_back();
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::BackupCommand;
-use cairn_storage_api::meta::command::{Command, LockChange, Outcome};
+use cairn_storage_api::meta::command::{Command, LockChange, Outcome, WriteCondition};
 use cairn_storage_api::meta::lineage::{Arrival, Difference, Lineage, SiteId, Summary, compare};
 use cairn_storage_api::meta::query::{ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::{Label, Lock, Setting, VersionRecord};
@@ -121,9 +121,9 @@ impl Site {
             Arrival { modified_ms: record.modified_ms, lineage: Some(Lineage::of(record).at(SiteId::named(from))) };
         let replica = is_replica.then(|| ReplicaOf { origin: format!("{from}/{}", record.version), modified_ms: None });
         if record.is_delete_marker() {
-            let (key, owner) = (key.to_owned(), UserId::default());
+            let (key, owner, condition) = (key.to_owned(), UserId::default(), WriteCondition::Always);
             self.bucket
-                .run(ReplicationCommand::ReceiveMarker { bucket: BUCKET, key, owner, replica, arrival })
+                .run(ReplicationCommand::ReceiveMarker { bucket: BUCKET, key, owner, condition, replica, arrival })
                 .unwrap();
             return;
         }
