@@ -45,6 +45,11 @@ pub fn policy_only_id() -> UserId {
     id
 }
 
+/// Returns whether the user needs a policy to create and list buckets.
+pub fn needs_policy(user: &UserRecord) -> bool {
+    user.access_key.starts_with(NO_KEY_NOR_BUCKETS) || is_policy_only(user.id)
+}
+
 fn is_policy_only(id: UserId) -> bool {
     id.0.ends_with(&POLICY_ONLY)
 }
@@ -296,7 +301,7 @@ impl Identity {
             rights: Rights::default(),
             session: None,
             tags: details.tags.as_slice().into(),
-            needs_policy: user.access_key.starts_with(NO_KEY_NOR_BUCKETS) || is_policy_only(user.id),
+            needs_policy: needs_policy(user),
             signer: None,
         }
     }

@@ -47,7 +47,7 @@ const ROUND_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct Apply {
-    /// The TOML file that declares the state.
+    /// The TOML file that declares the state, or `-` for standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -84,7 +84,7 @@ pub fn apply(arguments: Apply) -> BoxFuture<'static, Result<()>> {
 
 async fn apply_unboxed(arguments: Apply) -> Result<()> {
     let Apply { file, dry_run, endpoint } = arguments;
-    let declared = Declared::load(&file)?;
+    let declared = if file.as_os_str() == "-" { Declared::from_stdin()? } else { Declared::load(&file)? };
     let client = Client::connect(&endpoint)?;
     let mut changes = Vec::new();
     let mut report = |change: &Change| {

@@ -1,9 +1,10 @@
 //! Reads a file of declared state, and validates all that does not depend on the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use cairn_cli_common::secret_file;
 use cairn_gateway_core::gate::is_key;
 use cairn_gateway_policy::{Kind, Policy};
@@ -43,6 +44,16 @@ impl Declared {
     pub fn load(file: &Path) -> Result<Self> {
         let text = text_file::read(file)?;
         Self::parse(&text, file.parent().unwrap_or(Path::new(""))).with_context(|| file.display().to_string())
+    }
+
+    /// Like [`Self::load`], for standard input. Relative paths start at the working directory.
+    pub(super) fn from_stdin() -> Result<Self> {
+        let mut bytes = Zeroizing::new(Vec::new());
+        std::io::stdin().take(text_file::MAX_LEN + 1).read_to_end(&mut bytes).context("standard input")?;
+        ensure!(bytes.len() as u64 <= text_file::MAX_LEN, "standard input has over {} bytes", text_file::MAX_LEN);
+        // The command before the pipe has probably failed.
+        ensure!(!bytes.is_empty(), "standard input is empty");
+        Self::parse(&text_file::decode(&bytes)?, Path::new("")).context("standard input")
     }
 
     /// Declares that a bucket exists. Keeps its settings if it is declared already.

@@ -116,14 +116,12 @@ fn settings(source: &Source, name: &str, keeps_lifecycle: bool) -> Result<Settin
                     (value, settings.is_lifecycle_disabled) = (disabled, true);
                 }
             }
-            Setting::Notification => settings.left_out.push("notification"),
-            Setting::Replication => settings.left_out.push("replication"),
             _ => {}
         }
         match Restored::of(*setting) {
             Restored::AtBegin => settings.at_begin.push((*setting, value)),
             Restored::AtFinish => settings.at_finish.push((*setting, value)),
-            Restored::Never => {}
+            Restored::Never => settings.left_out.extend(Restored::left_out(*setting)),
         }
     }
     Ok(settings)

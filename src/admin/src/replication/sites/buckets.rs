@@ -1,0 +1,127 @@
+//! Plans the copying of buckets and their settings. Does no I/O. The server decides which settings are copied.
+
+use std::collections::BTreeSet;
+
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::site::{BucketCopy, SiteBucket};
+use cairn_gateway_protocol::bucket_settings::describe;
+use cairn_gateway_protocol::public_access::PublicAccessBlock;
+use cairn_gateway_protocol::xml::Document;
+use cairn_storage_api::meta::record::Setting;
+use http::Method;
+use serde_json::Value;
+
+use super::plan::{Plan, Side, Step, replacing};
+use super::site::State;
+use crate::declare::Call;
+
+/// Plans the versioning that replication needs at the source. It cannot be undone, so the operator must ask for it.
+pub(super) fn versioning(plan: &mut Plan, from: &State, names: &BTreeSet<String>, may_enable: bool) {
+    for (name, _) in from.buckets.iter().filter(|(name, bucket)| names.contains(*name) && !bucket.versioned) {
+        let item = format!("buckets.{name}");
+        if !may_enable {
+            plan.problems
+                .push(format!("{item}: replication needs versioning; pass --enable-versioning, or --except {item}"));
+        }
+        let mut document = Document::new("VersioningConfiguration");
+        document.text("Status", "Enabled");
+        let call = Call::s3(Method::PUT, name, "versioning").with_body(document.finish());
+        plan.push(&item, "enable versioning at this site", false, Step::Send(Side::Source, call));
+    }
+}
+
+/// `to` is the destination's state after the identities were copied.
+pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<String>) {
+    if to.site.level < from.site.level {
+        plan.problems.push(format!("the other site is below cluster level {}; upgrade it first", from.site.level));
+    }
+    for (name, bucket) in &from.buckets {
+        let item = format!("buckets.{name}");
+        if !names.contains(name) {
+            plan.left_out.push(item);
+            continue;
+        }
+        plan.left_out.extend(bucket.left_out.iter().map(|setting| format!("{item}.{setting}")));
+        let old = to.buckets.get(name);
+        if bucket.unfinished || old.is_some_and(|old| old.unfinished) {
+            plan.problems.push(format!("{item}: a fork or a restore is still filling it; finish that first"));
+        }
+        let new = wanted(plan, name, &bucket.copy, old);
+        if block(&new).union(block(&bucket.copy)) != block(&new) {
+            plan.problems
+                .push(format!("{item}: it could become public without its public_access_block; do not except that"));
+        }
+        // The setting is stored only while ACLs are enabled.
+        if new.settings.contains_key(describe(Setting::OwnershipControls).name) {
+            plan.warnings.push(format!(
+                "{item} has ACLs enabled, so its replicas belong to the replication user, and only identity policies \
+                 give access to them; set its object ownership to BucketOwnerEnforced"
+            ));
+        }
+        for user in users_of(&new)
+            .iter()
+            .filter(|user| from.site.users.contains_key(*user) && !to.site.users.contains_key(*user))
+        {
+            plan.problems.push(format!("{item}: its owner, ACL or grants need users.{user}, which is left out"));
+        }
+        if let Some(description) =
+            old.map_or_else(|| Some("create".to_owned()), |old| compare(plan, &item, &old.copy, &new))
+        {
+            plan.push(&item, description, old.is_some(), Step::at_destination(routes::copy_bucket(name, &new)));
+        }
+    }
+}
+
+/// Returns the source's settings, with the destination's own in place of those that `--except` names.
+fn wanted(plan: &Plan, name: &str, source: &BucketCopy, old: Option<&SiteBucket>) -> BucketCopy {
+    let is_kept = |setting: &str| plan.is_excepted("buckets", &format!("{name}.{setting}"));
+    let (mut new, old) = (source.clone(), old.map(|old| old.copy.clone()).unwrap_or_default());
+    new.settings.retain(|setting, _| !is_kept(setting));
+    new.settings.extend(old.settings.into_iter().filter(|(setting, _)| is_kept(setting)));
+    new.settings.insert(describe(Setting::Versioning).name.to_owned(), hex::encode("Enabled"));
+    if is_kept("quota") {
+        (new.quota_bytes, new.quota_objects) = (old.quota_bytes, old.quota_objects);
+    }
+    if is_kept("owner") && !old.owner.is_empty() {
+        new.owner = old.owner;
+    }
+    new
+}
+
+/// Returns the owner and the grantees. An ACL and grants are JSON lists, whose entries begin with the grantee.
+fn users_of(bucket: &BucketCopy) -> BTreeSet<String> {
+    let lists =
+        [Setting::Acl, Setting::Grants].into_iter().filter_map(|setting| bucket.settings.get(describe(setting).name));
+    let entries = lists.flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap_or_default());
+    entries.filter_map(|entry| entry[0].as_str().map(str::to_owned)).chain([bucket.owner.clone()]).collect()
+}
+
+fn compare(plan: &mut Plan, item: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
+    if old.owner != new.owner {
+        plan.problems.push(format!(
+            "{item}: it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner",
+            old.owner, new.owner
+        ));
+    }
+    let lock = describe(Setting::ObjectLock).name;
+    if old.settings.contains_key(lock) && !new.settings.contains_key(lock) {
+        plan.problems
+            .push(format!("{item}: the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"));
+    }
+    let names: BTreeSet<_> = old.settings.keys().chain(new.settings.keys()).collect();
+    let changes = names.into_iter().filter_map(|name| match (old.settings.get(name), new.settings.get(name)) {
+        (old, new) if old == new => None,
+        (None, _) => Some(format!("add {name}")),
+        (_, None) => Some(format!("remove {name}")),
+        _ => Some(format!("replace {name}")),
+    });
+    let quota = replacing([("quota", (old.quota_bytes, old.quota_objects) != (new.quota_bytes, new.quota_objects))]);
+    Some(changes.chain(quota).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
+
+/// Decodes a bucket's public access block. As at the server, an unreadable one blocks everything.
+fn block(bucket: &BucketCopy) -> PublicAccessBlock {
+    let decode =
+        |text| serde_json::from_slice(&hex::decode(text).unwrap_or_default()).unwrap_or(PublicAccessBlock::ALL);
+    bucket.settings.get(describe(Setting::PublicAccessBlock).name).map(decode).unwrap_or_default()
+}

@@ -1,0 +1,261 @@
+//! Plans the copying of policies, groups, users and keys. Does no I/O.
+//!
+//! A key that only the destination has may have been revoked, so it is removed, and such a user is disabled. Groups and
+//! policies that only the destination has stay: no copied user has them.
+
+use cairn_gateway_admin_types::call::Raw;
+use cairn_gateway_admin_types::identities::Renaming;
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::site::{Site, SiteRights, SiteUser};
+use cairn_gateway_policy::builtin;
+
+use super::plan::{Plan, Step, replacing};
+use super::rules::GRANT;
+use super::site::State;
+
+/// Plans the changes, and returns the destination's state after them.
+///
+/// A user or key that the source has had since before `shared_until_ms` came from the destination. If it is missing
+/// there it was revoked, and copying it back needs `--overwrite`.
+pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, shared_until_ms: u64) -> State {
+    plan.left_out.extend(from.site.left_out.iter().cloned());
+    let mut planner = Planner { plan, from: &from.site, to: to.clone(), shared_until_ms };
+    planner.except_replication_users();
+    planner.rename_users();
+    planner.revoke();
+    planner.policies_and_groups();
+    for (name, user) in &from.site.users {
+        if !planner.plan.is_excepted("users", name) {
+            planner.user(name, user);
+        }
+    }
+    planner.keys();
+    planner.to
+}
+
+struct Planner<'a> {
+    plan: &'a mut Plan,
+    from: &'a Site,
+    to: State,
+    shared_until_ms: u64,
+}
+
+impl Planner<'_> {
+    /// Leaves out a user who exists at one site only so that the other can replicate to it.
+    fn except_replication_users(&mut self) {
+        let uses = |site: &Site, key: &str| site.targets.values().any(|target| target.access_key == key);
+        for (sender, receiver, is_forward) in [(self.from, &self.to.site, true), (&self.to.site, self.from, false)] {
+            for key in sender.targets.values().map(|target| &target.access_key) {
+                let is_shared = sender.owner_of(key).is_some() || !is_forward && uses(receiver, key);
+                if let Some(user) =
+                    receiver.owner_of(key).filter(|user| !is_shared && !self.plan.is_excepted("users", user))
+                {
+                    self.plan.except.push(format!("users.{user}"));
+                    self.plan.left_out.push(format!("users.{user} (one site's own replication user)"));
+                }
+            }
+        }
+    }
+
+    fn rename_users(&mut self) {
+        for (name, user) in &self.from.users {
+            let users = &mut self.to.site.users;
+            if users.contains_key(name) || self.plan.is_excepted("users", name) {
+                continue;
+            }
+            let old = users.iter().find(|(old, own)| own.id == user.id && !self.plan.is_excepted("users", old));
+            let Some((old, moved)) = old.map(|(old, _)| old.clone()).and_then(|old| users.remove_entry(&old)) else {
+                continue;
+            };
+            users.insert(name.clone(), moved);
+            let owners = self.to.buckets.values_mut().map(|bucket| &mut bucket.copy.owner);
+            let references = self.to.site.keys.values_mut().map(|key| &mut key.user).chain(owners);
+            references.filter(|user| **user == old).for_each(|user| user.clone_from(name));
+            let call = routes::rename_user(&old, &Renaming { name: Some(name.clone()), path: None });
+            self.plan.push(&format!("users.{old}"), format!("rename to {name}"), true, Step::at_destination(call));
+        }
+    }
+
+    fn revoke(&mut self) {
+        let (plan, from, to) = (&mut *self.plan, self.from, &mut self.to.site);
+        for (name, user) in &to.users {
+            if !(from.users.contains_key(name) || user.rights.disabled || plan.is_excepted("users", name)) {
+                let step = Step::at_destination(routes::switch_user(name, "disable"));
+                plan.push(&format!("users.{name}"), "disable, because the other site does not have it", true, step);
+            }
+        }
+        to.keys.retain(|name, key| {
+            let is_current = from.owner_of(name).map_or(!from.users.contains_key(&key.user), |user| *user == key.user);
+            let stays = is_current || plan.is_excepted("keys", name) || plan.is_excepted("users", &key.user);
+            if !stays {
+                let description = format!("remove, because {} does not have it at the other site", key.user);
+                plan.push(&format!("keys.{name}"), description, true, Step::at_destination(routes::remove_key(name)));
+            }
+            stays
+        });
+    }
+
+    fn policies_and_groups(&mut self) {
+        for (name, text) in &self.from.policies {
+            let (item, old) = (format!("policies.{name}"), self.to.site.policies.get(name));
+            if old == Some(text) || self.plan.is_excepted("policies", name) {
+                continue;
+            }
+            if old.is_none() && builtin::find(name).is_some() {
+                self.plan.problems.push(format!("{item}: a policy of this name is now built in; use another name"));
+            }
+            let step = Step::at_destination(routes::put_policy(name, &Raw(text.clone().into())));
+            self.plan.push(&item, if old.is_some() { "replace document" } else { "create" }, old.is_some(), step);
+            self.to.site.policies.insert(name.clone(), text.clone());
+        }
+        for (name, group) in &self.from.groups {
+            let (item, old) = (format!("groups.{name}"), self.to.site.groups.get(name));
+            let description = old.map_or_else(|| Some("create".to_owned()), |old| replacing(rights(old, group)));
+            if let Some(description) = description.filter(|_| !self.plan.is_excepted("groups", name)) {
+                self.plan.push(
+                    &item,
+                    description,
+                    old.is_some(),
+                    Step::at_destination(routes::copy_group(name, group)),
+                );
+                self.check_policies(&item, group);
+                self.to.site.groups.insert(name.clone(), group.clone());
+            }
+        }
+    }
+
+    fn check_policies(&mut self, item: &str, rights: &SiteRights) {
+        let is_missing =
+            |name: &&String| self.from.policies.contains_key(*name) && !self.to.site.policies.contains_key(*name);
+        let missing = rights.policies.iter().filter(is_missing);
+        self.plan.problems.extend(missing.map(|name| format!("{item}: it needs policies.{name}, which is left out")));
+    }
+
+    fn user(&mut self, name: &str, user: &SiteUser) {
+        let item = format!("users.{name}");
+        if self.to.site.users.get(name).is_some_and(|old| !old.can_become(user)) {
+            self.remove_namesake(&item, name);
+        }
+        let (old, mut user) = (self.to.site.users.get(name), user.clone());
+        user.rights.inline.remove(GRANT);
+        user.rights
+            .inline
+            .extend(old.and_then(|old| old.rights.inline.get(GRANT)).map(|text| (GRANT.to_owned(), text.clone())));
+        let secret_of = user.first_key.clone().filter(|key| old.is_none() || self.has_other_secret(key));
+        let (description, overwrites) = match old {
+            None => self.creation(user.created_ms, user.rights.disabled),
+            Some(old) => {
+                let more = [
+                    ("groups", old.groups != user.groups),
+                    ("tags", old.tags != user.tags),
+                    ("secret", secret_of.is_some()),
+                ];
+                let Some(description) = replacing(rights(&old.rights, &user.rights).into_iter().chain(more)) else {
+                    return;
+                };
+                (description, true)
+            }
+        };
+        if let Some((other, _)) = self.to.site.users.iter().find(|(_, other)| old.is_none() && other.id == user.id) {
+            self.plan.problems.push(format!("{item}: the other site has this user as {other}; rename it there"));
+        }
+        self.check_policies(&item, &user.rights);
+        let missing = user.groups.iter().filter(|group| !self.to.site.groups.contains_key(*group));
+        self.plan.problems.extend(missing.map(|group| format!("{item}: it needs groups.{group}, which is left out")));
+        if let Some(key) = &secret_of {
+            self.check_key(&item, key, name);
+        }
+        self.to.site.users.insert(name.to_owned(), user.clone());
+        self.plan.push(
+            &item,
+            description,
+            overwrites,
+            Step::User { name: name.to_owned(), user: Box::new(user), secret_of },
+        );
+    }
+
+    /// Removes a different user of the same name, whose first key would otherwise stay valid.
+    fn remove_namesake(&mut self, item: &str, name: &str) {
+        if let Some((bucket, _)) = self.to.buckets.iter().find(|(_, bucket)| bucket.copy.owner == name) {
+            self.plan.problems.push(format!(
+                "{item}: a different user of this name owns {bucket} at the other site; rename that user, or pass --except {item}"
+            ));
+        }
+        self.plan.push(
+            item,
+            "remove a different user of this name",
+            true,
+            Step::at_destination(routes::remove_user(name)),
+        );
+        self.to.site.users.remove(name);
+        self.to.site.keys.retain(|_, key| key.user != name);
+    }
+
+    fn keys(&mut self) {
+        for (name, key) in &self.from.keys {
+            if self.plan.is_excepted("keys", name) || self.plan.is_excepted("users", &key.user) {
+                continue;
+            }
+            let is_user_disabled = self.from.users.get(&key.user).is_some_and(|user| user.rights.disabled);
+            let (description, overwrites) = match self.to.site.keys.get(name) {
+                None => self.creation(key.created_ms, key.disabled || is_user_disabled),
+                Some(old) => {
+                    let parts = [
+                        ("user", old.user != key.user),
+                        (status(key.disabled), old.disabled != key.disabled),
+                        ("secret", self.has_other_secret(name)),
+                        ("expiry", old.expires_ms != key.expires_ms),
+                        ("policy", old.policy != key.policy),
+                        ("description", old.description != key.description),
+                    ];
+                    let Some(description) = replacing(parts) else { continue };
+                    (description, true)
+                }
+            };
+            let item = format!("keys.{name}");
+            self.check_key(&item, name, &key.user);
+            self.to.site.keys.insert(name.clone(), key.clone());
+            self.plan.push(&item, description, overwrites, Step::Key { name: name.clone(), key: key.clone() });
+        }
+    }
+
+    /// Describes the creation of a user or key, and returns whether it needs `--overwrite`.
+    fn creation(&self, created_ms: u64, is_disabled: bool) -> (String, bool) {
+        let was_revoked = created_ms < self.shared_until_ms && !is_disabled;
+        let doubt = "create, although it is older than the failover and may have been revoked at the primary";
+        (if was_revoked { doubt } else { "create" }.to_owned(), was_revoked)
+    }
+
+    fn has_other_secret(&self, key: &str) -> bool {
+        self.from.digests.get(key).is_none_or(|digest| self.to.site.digests.get(key) != Some(digest))
+    }
+
+    fn check_key(&mut self, item: &str, key: &str, user: &str) {
+        if !self.from.digests.contains_key(key) {
+            self.plan
+                .problems
+                .push(format!("{item}: the secret of {key} cannot be decrypted; give the key a new secret"));
+        }
+        let owner =
+            self.to.site.owner_of(key).map(String::as_str).or(self.to.site.root_keys.contains(key).then_some("root"));
+        if let Some(owner) = owner.filter(|owner| *owner != user) {
+            self.plan.problems.push(format!(
+                "{item}: {key} belongs to {owner} at the other site; remove it there, or pass --except {item}"
+            ));
+        }
+    }
+}
+
+fn rights(old: &SiteRights, new: &SiteRights) -> [(&'static str, bool); 4] {
+    let SiteRights { path, disabled, policies, inline } = new;
+    [
+        (status(*disabled), old.disabled != *disabled),
+        ("policies", old.policies != *policies),
+        ("inline policies", old.inline != *inline),
+        ("path", old.path != *path),
+    ]
+}
+
+fn status(is_disabled: bool) -> &'static str {
+    if is_disabled { "status (disable)" } else { "status (enable)" }
+}

@@ -1,0 +1,80 @@
+//! A pair of Cairn clusters: `cairn replication standby`, `failover` and `failback`, and the drift that `verify` reports.
+//!
+//! `site` reads both clusters. `identities`, `buckets` and `rules` compare them without I/O, and add to a `plan`, which
+//! `apply` checks as a whole before it makes the first change. Settings flow one way, from the site that serves the
+//! clients. The only record of which site that is are the ids of the replication rules.
+
+mod apply;
+mod buckets;
+pub mod drift;
+pub mod failback;
+pub mod failover;
+pub mod guard;
+mod identities;
+mod objects;
+mod plan;
+mod rules;
+mod site;
+pub mod standby;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use cairn_cli_common::endpoint::Endpoint;
+use clap::Args;
+
+// Not doc comments, because clap would use them as the command's description.
+#[derive(Debug, Args)]
+pub struct OtherSite {
+    /// URL at which this machine reaches the target, whose root keys are in CAIRN_TARGET_ACCESS_KEY and
+    /// CAIRN_TARGET_SECRET_KEY [default: the URL in --replication-target]
+    #[arg(long, env = "CAIRN_TARGET_ENDPOINT", value_name = "URL")]
+    target_endpoint: Option<String>,
+
+    /// CA certificates (PEM) to trust for the target [default: those of --ca]
+    #[arg(long, env = "CAIRN_TARGET_CA", value_name = "FILE")]
+    target_ca: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct Pairing {
+    #[command(flatten)]
+    site: OtherSite,
+
+    /// Identities and settings that may differ between the sites, such as users.monitor or buckets.logs.lifecycle.
+    #[arg(long, env = "CAIRN_STANDBY_EXCEPT", value_name = "ITEM,...", value_delimiter = ',')]
+    except: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    /// The other site, by its name in this cluster's --replication-target.
+    #[arg(value_name = "TARGET")]
+    target: String,
+
+    /// The buckets [default: all that --replication-allow lets use the target]
+    #[arg(value_name = "BUCKET", value_parser = bucket_name)]
+    buckets: Vec<String>,
+
+    /// Print the changes without making them.
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Also replace settings, remove keys and disable users. No object or bucket is ever deleted.
+    #[arg(long)]
+    overwrite: bool,
+
+    #[command(flatten)]
+    other: Pairing,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+fn bucket_name(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim_start_matches("s3://").trim_end_matches('/').to_owned())
+}
+
+#[cfg(test)]
+#[path = "sites_test.rs"]
+mod tests;

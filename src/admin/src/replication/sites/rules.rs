@@ -1,0 +1,263 @@
+//! Plans the replication rules between two sites, and the rights of the key that sends. Does no I/O.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, anyhow};
+use cairn_gateway_admin_types::call::Raw;
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::site::SiteTarget;
+use cairn_gateway_protocol::xml::{read_replication, write_replication};
+use cairn_storage_api::meta::record::MAX_INLINE_POLICIES_LEN;
+use cairn_storage_api::meta::replication::{Configuration, Destination, DestinationForm, FilterForm, Rule, RuleForm};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::plan::{Plan, Side, Step};
+use super::site::State;
+use crate::declare::Call;
+
+/// The inline policy that lets a user receive replicas. Each site has its own.
+pub(super) const GRANT: &str = "cairn-replication";
+
+/// Enough to send and to verify. None of these deletes a version, weakens a retention or changes a bucket.
+const ACTIONS: &[&str] = &[
+    "s3:AbortMultipartUpload",
+    "s3:DeleteObject",
+    "s3:DeleteObjectVersionTagging",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetBucketVersioning",
+    "s3:GetObject",
+    "s3:GetObjectLegalHold",
+    "s3:GetObjectRetention",
+    "s3:GetObjectTagging",
+    "s3:GetObjectVersion",
+    "s3:GetObjectVersionTagging",
+    "s3:ListBucket",
+    "s3:ListBucketVersions",
+    "s3:PutObject",
+    "s3:PutObjectLegalHold",
+    "s3:PutObjectRetention",
+    "s3:PutObjectTagging",
+    "s3:PutObjectVersionTagging",
+    "s3:ReplicateDelete",
+    "s3:ReplicateObject",
+];
+
+/// The part that a bucket plays in its pair. It is stored in the id of its rule, so the text never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Primary,
+    /// A standby that has served the clients since this time, by its own clock.
+    FailedOver {
+        since_ms: u64,
+    },
+    /// A standby after a failback. Before its first failover it has no rule.
+    Standby,
+}
+
+impl Role {
+    fn id(self, target: &str, cluster: &str) -> String {
+        match self {
+            Self::Primary => format!("cairn-primary:{target}:{cluster}"),
+            Self::FailedOver { since_ms } => format!("cairn-failover-{since_ms}:{target}"),
+            Self::Standby => format!("cairn-standby:{target}"),
+        }
+    }
+
+    fn of(rule: &Rule) -> Option<Self> {
+        match rule.id.split_once(':')?.0 {
+            "cairn-primary" => Some(Self::Primary),
+            "cairn-standby" => Some(Self::Standby),
+            other => Some(Self::FailedOver { since_ms: other.strip_prefix("cairn-failover-")?.parse().ok()? }),
+        }
+    }
+
+    pub fn failover_ms(self) -> Option<u64> {
+        if let Self::FailedOver { since_ms } = self { Some(since_ms) } else { None }
+    }
+}
+
+impl State {
+    /// Returns `None` if the rules cannot be decoded.
+    fn configuration(&self, bucket: &str) -> Option<Configuration> {
+        match self.buckets.get(bucket).and_then(|bucket| bucket.replication.as_ref()) {
+            Some(text) => Configuration::decode(&hex::decode(text).ok()?),
+            None => Some(Configuration::default()),
+        }
+    }
+
+    /// Returns the bucket's rules for its namesake at `target`.
+    pub fn rules(&self, bucket: &str, target: &str) -> Vec<Rule> {
+        let all = self.configuration(bucket).unwrap_or_default().rules.into_iter();
+        all.filter(|rule| rule.destination.target == target && rule.destination.bucket == bucket).collect()
+    }
+
+    pub fn role(&self, bucket: &str, target: &str) -> Option<Role> {
+        self.rules(bucket, target).iter().find_map(Role::of)
+    }
+
+    /// Returns whether the bucket replicates to `target`. That is not so after a restore, or in a new cluster.
+    pub fn sends(&self, bucket: &str, target: &str) -> bool {
+        self.rules(bucket, target).iter().any(|rule| rule.enabled)
+    }
+
+    /// Returns whether the bucket became a primary in another cluster, from whose backup this one was restored.
+    pub fn is_restored(&self, bucket: &str, target: &str) -> bool {
+        let own = Role::Primary.id(target, &self.site.cluster);
+        self.rules(bucket, target).iter().any(|rule| Role::of(rule) == Some(Role::Primary) && rule.id != own)
+    }
+
+    /// Returns the buckets that may use `target`, and that `except` does not name.
+    pub fn eligible(&self, target: &str, except: &[String]) -> BTreeSet<String> {
+        let is_allowed = |name: &str| self.site.targets.get(target).is_some_and(|target| target.allows(name));
+        self.buckets
+            .keys()
+            .filter(|name| is_allowed(name) && !except.contains(&format!("buckets.{name}")))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns a bucket for which this site has taken over from another, if there is one.
+    pub fn failed_over_bucket(&self) -> Option<&String> {
+        let is_failover = |rule: &Rule| Role::of(rule).and_then(Role::failover_ms).is_some();
+        self.buckets
+            .keys()
+            .find(|bucket| self.configuration(bucket).is_some_and(|own| own.rules.iter().any(is_failover)))
+    }
+}
+
+/// One direction of replication.
+pub(super) struct Link<'a> {
+    pub sender: &'a State,
+    /// The sender's side in the plan.
+    pub side: Side,
+    /// The sender's name for the receiver.
+    pub target: &'a str,
+}
+
+impl Link<'_> {
+    /// Plans the one rule that sends everything in `bucket`. Rules for other destinations stay. A `doubt` makes the
+    /// change need `--overwrite`.
+    pub fn rule(&self, plan: &mut Plan, bucket: &str, role: Role, doubt: Option<&str>) {
+        self.put(plan, bucket, (role, role == Role::Primary), doubt);
+    }
+
+    /// Plans the rule that queues a standby's writes for the primary. A repeated failover keeps its time.
+    ///
+    /// The standby's existing versions came from the primary, so they are offered only if that `has_lost_data`. A resync
+    /// alone would leave out noncurrent delete markers.
+    pub fn take_over(&self, plan: &mut Plan, bucket: &str, has_lost_data: bool) {
+        let since_ms =
+            self.sender.role(bucket, self.target).and_then(Role::failover_ms).unwrap_or(self.sender.site.now_ms);
+        self.put(plan, bucket, (Role::FailedOver { since_ms }, has_lost_data), None);
+    }
+
+    fn put(&self, plan: &mut Plan, bucket: &str, (role, existing_objects): (Role, bool), doubt: Option<&str>) {
+        let (item, target, old) = (format!("buckets.{bucket}"), self.target, self.sender.rules(bucket, self.target));
+        let is_whole = |rule: &Rule| rule.prefix.is_empty() && rule.tags.is_empty() && rule.delete_markers;
+        let id = role.id(target, &self.sender.site.cluster);
+        let is_active = |rule: &Rule| rule.enabled && !rule.paused && (rule.existing_objects || !existing_objects);
+        if matches!(&old[..], [rule] if rule.id == id && is_whole(rule) && is_active(rule)) {
+            return;
+        }
+        let doubt = doubt.or((!old.iter().all(is_whole)).then_some("its present rules send only a part of it"));
+        let mut description = match role {
+            Role::Primary => format!("replicate to {target}"),
+            Role::FailedOver { .. } if existing_objects => format!("send all versions to {target}"),
+            Role::FailedOver { .. } => format!("take over, and replicate to {target}"),
+            Role::Standby => format!("hand back to {target}"),
+        };
+        description.extend(doubt.map(|doubt| format!(", although {doubt}")));
+        match self.document(bucket, (role, existing_objects), old.first()) {
+            Ok(document) => {
+                let call = Call::s3(Method::PUT, bucket, "replication").with_body(document);
+                plan.push(&item, description, doubt.is_some(), Step::Send(self.side, call));
+            }
+            Err(error) => plan.problems.push(format!("{item}: it cannot replicate to {target}: {error}")),
+        }
+    }
+
+    fn document(&self, bucket: &str, (role, existing_objects): (Role, bool), old: Option<&Rule>) -> Result<String> {
+        let mut configuration = self.sender.configuration(bucket).context("its rules need a newer `cairn` command")?;
+        let destination = Destination { target: self.target.to_owned(), bucket: bucket.to_owned() };
+        configuration.rules.retain(|rule| rule.destination != destination);
+        let highest = configuration.rules.iter().map(|rule| rule.priority).max().unwrap_or(0);
+        configuration.rules.push(Rule {
+            id: role.id(self.target, &self.sender.site.cluster),
+            priority: old.map_or(highest.saturating_add(1), |old| old.priority),
+            enabled: true,
+            prefix: String::new(),
+            tags: Vec::new(),
+            delete_markers: true,
+            existing_objects,
+            destination,
+            storage_class: old.and_then(|old| old.storage_class.clone()),
+            form: RuleForm {
+                filter: FilterForm::Empty,
+                destination: DestinationForm::Arn,
+                existing_objects: true,
+                ..RuleForm::default()
+            },
+            paused: false,
+            extras: Vec::new(),
+        });
+        let document = write_replication(&configuration).finish();
+        let usable = self.sender.site.targets.iter().filter(|(_, target)| target.allows(bucket));
+        let usable: Vec<_> = usable.map(|(name, _)| name.as_str()).collect();
+        read_replication(document.as_bytes(), &usable).map_err(|error| anyhow!("{}", error.message()))?;
+        Ok(document)
+    }
+
+    /// Plans the policy that lets the sender's key write replicas into `buckets` at `receiver`.
+    pub fn grant(&self, plan: &mut Plan, receiver: &State, buckets: &BTreeSet<String>) {
+        let target = self.target;
+        let Some(SiteTarget { access_key, buckets: allowed, .. }) = self.sender.site.targets.get(target) else {
+            return plan.problems.push(format!("the target {target} is not configured on every gateway"));
+        };
+        if receiver.site.root_keys.contains(access_key) {
+            return plan.warnings.push(format!("the replication key for {target} is root's there, so the sender could destroy it; use the key of a new user"));
+        }
+        let owner = receiver.site.owner_of(access_key).and_then(|name| receiver.site.users.get_key_value(name));
+        let Some((name, user)) = owner else {
+            return plan.problems.push(format!(
+                "the replication key for {target} belongs to no user who is or would be there; run `cairn user add \
+                 replicator`, and put its key in --replication-key-file"
+            ));
+        };
+        let item = format!("users.{name}");
+        if user.rights.disabled || receiver.site.keys.get(access_key).is_some_and(|key| key.disabled) {
+            plan.problems.push(format!("{item}: replication to {target} needs this user and its key; enable them"));
+        }
+        let old =
+            user.rights.inline.get(GRANT).and_then(|text| serde_json::from_str::<Value>(text).ok()).unwrap_or_default();
+        let granted: BTreeSet<String> =
+            serde_json::from_value(old["Statement"]["Resource"].clone()).unwrap_or_default();
+        let patterns: BTreeSet<_> = allowed.iter().flat_map(|pattern| resources(pattern)).collect();
+        let exact = policy(&buckets.iter().flat_map(|bucket| resources(bucket)).chain(granted).collect());
+        // An inline policy holds about 150 names. Beyond that, the patterns of --replication-allow stand in for them.
+        let new = if old == policy(&patterns) || exact.to_string().len() > MAX_INLINE_POLICIES_LEN {
+            policy(&patterns)
+        } else {
+            exact
+        };
+        let others = user.rights.inline.iter().filter(|(name, _)| *name != GRANT).map(|(_, text)| text.len());
+        if others.sum::<usize>() + new.to_string().len() > MAX_INLINE_POLICIES_LEN {
+            plan.problems.push(format!(
+                "{item}: its inline policies cannot name all buckets; use a prefix in --replication-allow"
+            ));
+        }
+        if new != old {
+            let side = if matches!(self.side, Side::Source) { Side::Destination } else { Side::Source };
+            let call = routes::put_inline("users", name, GRANT, &Raw(new.to_string().into()));
+            plan.push(&item, format!("allow writing replicas at {target}"), false, Step::Send(side, call.into()));
+        }
+    }
+}
+
+fn resources(bucket: &str) -> [String; 2] {
+    [format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{bucket}/*")]
+}
+
+fn policy(resources: &BTreeSet<String>) -> Value {
+    json!({ "Version": "2012-10-17", "Statement": { "Effect": "Allow", "Action": ACTIONS, "Resource": resources } })
+}

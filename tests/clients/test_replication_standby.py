@@ -1,0 +1,203 @@
+"""Copying settings and identities to a second site: `cairn export`, `cairn replication standby`, and drift."""
+
+import json
+import subprocess
+
+import pytest
+import requests
+from conftest import BINARY
+from expect import error
+from site_pair import LINK, running_pair
+from sites import replicate, rule, versioned_bucket
+from tools import eventually
+
+FLAGS = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"]
+TAGS = {"TagSet": [{"Key": "team", "Value": "a"}]}
+NO_LISTING = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Action": "s3:ListBucket", "Resource": "*"}}
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory):
+    yield from running_pair(tmp_path_factory.mktemp("pair"))
+
+
+def block_public_policy(s3, bucket, flags):
+    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [public]}))
+    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=dict.fromkeys(flags, True))
+
+
+def setting(site, name, bucket):
+    return getattr(site.s3, name)(Bucket=bucket) | {"ResponseMetadata": None}
+
+
+@pytest.mark.parametrize("flags", [FLAGS[3:], FLAGS], ids=["restricted", "all"])
+def test_an_export_keeps_a_blocked_bucket_blocked_and_names_what_it_leaves_out(pair, tmp_path, flags):
+    primary, standby = pair
+    bucket = versioned_bucket(primary.s3)
+    block_public_policy(primary.s3, bucket, flags)
+    primary.s3.put_bucket_tagging(Bucket=bucket, Tagging=TAGS)
+    primary.s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
+    exported, file = primary.command("export"), tmp_path / "state.toml"
+    (table,) = [table for table in exported.stdout.split("\n\n") if table.startswith(f"[buckets.{bucket}]")]
+    file.write_text(table)
+    steps = [change["setting"].split(".")[-1] for change in standby.report("apply", file)["changes"]]
+
+    standby.s3.put_object(Bucket=bucket, Key="secret", Body=b"secret")
+    assert requests.get(f"{standby.url}/{bucket}/secret", timeout=30).status_code == 403
+    assert steps.index("public_access_block") < steps.index("policy")
+    for name in ["get_public_access_block", "get_bucket_policy"]:
+        assert setting(standby, name, bucket) == setting(primary, name, bucket)
+    for site in pair:
+        again = [BINARY, "apply", "-", "--endpoint", site.url]
+        assert "No changes" in subprocess.check_output(again, input=table, env=site.environment, text=True)
+    for text in (table, exported.stderr):
+        assert "the settings that a file cannot declare (tags, website)" in text
+
+
+def test_a_standby_gets_the_settings_and_identities_and_a_second_run_changes_nothing(pair):
+    primary, standby = pair
+    owner, guest, iam = primary.add_user("owner"), primary.new_keys("user", "add", "guest"), primary.iam()
+    limited = primary.add_user("limited")
+    iam.create_group(GroupName="blind", Path="/teams/")
+    policy = iam.create_policy(PolicyName="no-listing", PolicyDocument=json.dumps(NO_LISTING))["Policy"]["Arn"]
+    iam.attach_group_policy(GroupName="blind", PolicyArn=policy)
+    iam.add_user_to_group(GroupName="blind", UserName="limited")
+    iam.put_user_policy(UserName="guest", PolicyName="own", PolicyDocument=json.dumps(NO_LISTING))
+    iam.tag_user(UserName="guest", Tags=TAGS["TagSet"])
+    disabled, of_root = primary.new_keys("key", "add", "owner"), primary.new_keys("key", "add", "root")
+    primary.command("key", "disable", disabled.access_key)
+
+    s3 = primary.signed(owner)
+    bucket = versioned_bucket(s3, lock=True)
+    root_ids = [site.s3.list_buckets()["Owner"]["ID"] for site in pair]
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})
+    s3.put_bucket_acl(Bucket=bucket, GrantRead=f"id={root_ids[0]}")
+    block_public_policy(s3, bucket, FLAGS)
+    s3.put_bucket_tagging(Bucket=bucket, Tagging=TAGS)
+    cors = {"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]}
+    s3.put_bucket_cors(Bucket=bucket, CORSConfiguration=cors)
+    encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=encryption)
+    expiry = {"Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2099-01-01T00:00:00Z"}}
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [expiry]})
+    logs = {"LoggingEnabled": {"TargetBucket": versioned_bucket(s3), "TargetPrefix": ""}}
+    s3.put_bucket_logging(Bucket=bucket, BucketLoggingStatus=logs)
+    primary.command("quota", bucket, "--objects", "99")
+    primary.command("grant", "guest", "read", f"s3://{bucket}/shared*")
+    s3.put_object(Bucket=bucket, Key="shared", Body=b"before the standby")
+
+    command = ["replication", "standby", "standby", bucket]
+    planned = primary.report(*command, "--dry-run")
+    assert not standby.accepts(owner)
+    done = primary.report(*command)
+    assert done["changes"] == planned["changes"] and owner.secret_key not in json.dumps(done)
+    assert {f"buckets.{bucket}.logging", f"keys.{of_root.access_key} (of root)"} <= set(done["left_out"])
+    assert primary.report(*command)["changes"] == []
+    primary.wait_until_sent(bucket)
+    primary.command("replication", "verify", bucket)
+
+    names = ["policy", "tagging", "cors", "encryption", "lifecycle_configuration", "ownership_controls", "versioning"]
+    for name in ["get_public_access_block", "get_object_lock_configuration", *(f"get_bucket_{one}" for one in names)]:
+        assert setting(standby, name, bucket) == setting(primary, name, bucket)
+    acl = standby.s3.get_bucket_acl(Bucket=bucket)
+    assert (acl["Owner"]["ID"], [one["Grantee"]["ID"] for one in acl["Grants"]]) == (owner.user_id, root_ids[1:])
+    assert standby.report("quota", bucket)["objects"] == 99
+    assert standby.iam().list_user_tags(UserName="guest")["Tags"] == TAGS["TagSet"]
+    assert "has ACLs enabled" in done["warnings"][0]
+    with error("AccessDenied", 403):
+        standby.signed(guest).get_object(Bucket=bucket, Key="shared")
+    s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    enforced = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=enforced)
+    assert primary.report(*command, "--overwrite")["warnings"] == []
+    for keys in (owner, guest, limited):
+        copy = standby.signed(keys).get_object(Bucket=bucket, Key="shared")
+        assert copy["Body"].read() == b"before the standby"
+    with error("AccessDenied", 403):
+        standby.signed(limited).list_objects_v2(Bucket=bucket)
+    assert not standby.accepts(disabled) and not standby.accepts(of_root)
+    assert requests.get(f"{standby.url}/{bucket}/shared", timeout=30).status_code == 403
+
+    link = standby.signed(LINK)
+    with error("AccessDenied", 403):
+        link.delete_object(Bucket=bucket, Key="shared", VersionId=copy["VersionId"])
+    with error("AccessDenied", 403):
+        link.delete_public_access_block(Bucket=bucket)
+    as_link = {"CAIRN_TARGET_ACCESS_KEY": LINK.access_key, "CAIRN_TARGET_SECRET_KEY": LINK.secret_key}
+    assert "needs its root keys" in primary.command(*command, ok=False, **as_link).stderr
+
+    audit = primary.directory / "audit"
+    (line,) = eventually(lambda: [one for one in audit.read_text().split("\n") if f"secrets/{owner.access_key}" in one])
+    assert json.loads(line).items() >= {"user": "root", "target_access_key": owner.access_key}.items()
+    for file in (audit, primary.directory / "log", standby.directory / "log"):
+        assert owner.secret_key not in file.read_text()
+
+
+def test_verify_reports_drift_and_only_overwrite_removes_it(pair):
+    primary, standby = pair
+    bucket, leaked, gone = versioned_bucket(primary.s3), primary.add_user("app"), primary.add_user("gone")
+    revoked, replaced = primary.new_keys("key", "add", "app"), primary.add_user("again")
+    renamed = primary.add_user("before")
+    command, verify = ["replication", "standby", "standby", bucket], ["replication", "verify", bucket]
+    primary.command(*command)
+    assert primary.report(*verify)["drift"] == []
+
+    primary.command("key", "remove", revoked.access_key)
+    for name in ("gone", "again"):
+        primary.command("user", "remove", name)
+    fresh = [primary.new_keys("key", "set", leaked.access_key, "--new-secret"), primary.add_user("again")]
+    primary.iam().update_user(UserName="before", NewUserName="after")
+    block_public_policy(primary.s3, bucket, FLAGS)
+    standby.s3.put_bucket_tagging(Bucket=bucket, Tagging=TAGS)
+    local = standby.add_user("monitor")
+
+    items = {f"keys.{revoked.access_key}", f"buckets.{bucket}"}
+    items |= {f"users.{name}" for name in ["app", "gone", "again", "before", "monitor"]}
+    assert {line.split()[0] for line in primary.report(*verify, ok=False)["drift"]} == items
+    assert "Not compared: identities" in primary.command(*verify, CAIRN_TARGET_ACCESS_KEY="").stdout
+    assert "identities" in primary.report(*verify, CAIRN_TARGET_ACCESS_KEY="")["not_compared"][0]
+    before, refusal = standby.command("export").stdout, primary.command(*command, ok=False).stderr
+    assert all(item in refusal for item in items) and standby.command("export").stdout == before
+
+    own = ["--except", f"users.monitor,buckets.{bucket}.tags"]
+    primary.command(*command, "--overwrite", *own)
+    primary.command(*verify, *own)
+    assert not any(standby.accepts(keys) for keys in (leaked, gone, revoked, replaced))
+    assert all(standby.accepts(keys) for keys in (*fresh, renamed, local))
+    assert standby.s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == TAGS["TagSet"]
+    assert setting(standby, "get_public_access_block", bucket) == setting(primary, "get_public_access_block", bucket)
+    standby.command("user", "remove", "monitor")
+
+
+@pytest.mark.full
+def test_a_standby_is_refused_before_its_first_change(pair, tmp_path):
+    primary, standby = pair
+    user = primary.add_user("waiting")
+    primary.s3.create_bucket(Bucket="plain")
+    block_public_policy(primary.s3, "plain", FLAGS)
+    taken, partial = versioned_bucket(primary.s3, standby.s3), versioned_bucket(primary.s3)
+    standby.s3.put_object(Bucket=taken, Key="theirs")
+    replicate(primary.s3, partial, rule("standby", partial, Filter={"Prefix": "public/"}))
+    secure = standby.url.replace("http", "https")
+    for words, reason in [
+        (["typo"], "there is no target typo"),
+        (["standby", "typo"], "there is no bucket typo"),
+        (["standby", "plain"], "pass --enable-versioning"),
+        (["standby", taken, "--overwrite"], "already has objects there"),
+        (["standby", partial], "only a part of it"),
+        (["standby", "plain", "--except", "buckets.plain.public_access_block"], "could become public"),
+        (["standby", "plain", "--enable-versioning", "--except", "users.waitin"], "matches nothing"),
+        (["standby", "--target-endpoint", secure, "--target-ca", tmp_path / "absent.pem"], "absent.pem"),
+    ]:
+        assert reason in primary.command("replication", "standby", *words, ok=False).stderr
+    itself = {"CAIRN_TARGET_ENDPOINT": primary.url, "CAIRN_TARGET_SECRET_KEY": primary.keys.secret_key}
+    assert "this cluster itself" in primary.command("replication", "standby", "standby", ok=False, **itself).stderr
+    assert not standby.accepts(user)
+
+    primary.command("replication", "standby", "standby", "s3://plain", taken, "--enable-versioning", "--adopt")
+    assert "no target typo" in primary.command("replication", "status", "--target", "typo", ok=False).stderr
+    assert standby.accepts(user)
+    assert "is the primary" in standby.command("replication", "standby", "primary", "plain", ok=False).stderr
+    assert "is the primary" in primary.command("replication", "failover", "standby", "plain", ok=False).stderr
+    assert "has not taken over" in standby.command("replication", "failback", "primary", "plain", ok=False).stderr
