@@ -33,7 +33,7 @@ const SEE_ALSO: &[(&str, &str)] = &[
     (section::MASTER_KEY, "[The master key](encryption.md#the-master-key)"),
     (section::ENCRYPTION, "[Encryption](encryption.md), [Vault](vault.md) and [KES](kes.md)"),
     (section::EVENTS, "[Events](events.md) and [Brokers and databases](brokers.md)"),
-    (section::REPLICATION, "[Replication](replication.md)"),
+    (section::REPLICATION, "[Replication](reference/replication.md)"),
     (section::AUDIT, "[Audit log](operations/audit-log.md) and [Access logs](access-logs.md)"),
     (section::CONSOLE, "[Administration in the console](console-administration.md)"),
     (

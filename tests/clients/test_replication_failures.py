@@ -5,7 +5,6 @@ import datetime
 import hashlib
 import http.client
 import http.server
-import json
 import os
 import threading
 
