@@ -9,7 +9,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Server commands", &["server", "storage", "gateway"]),
     ("Bucket and object commands", &["ls", "tree", "find", "stat", "du", "mb", "rb", "bucket", "rm", "undo", "share"]),
     ("Transfer commands", &["cp", "mv", "put", "get", "cat", "sync", "mirror", "diff", "import"]),
-    ("History and backup commands", &["snapshot", "history", "rewind", "fork", "backup", "restore"]),
+    ("History and backup commands", &["snapshot", "history", "rewind", "fork", "backup", "replication", "restore"]),
     ("Access commands", &["user", "group", "policy", "key", "grant", "revoke", "grants", "quota"]),
     ("Provisioning and testing commands", &["apply", "export", "fault"]),
     ("Cluster commands", &["status", "health", "node", "disk", "config", "upgrade", "gc", "clock"]),

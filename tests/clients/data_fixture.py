@@ -181,6 +181,15 @@ def fill_replication(store):
     eventually(lambda: store.backlogs() == {"sent": 0, "stuck": 2})
 
 
+def fill_audit(store):
+    """From level 5: changed tags, a verification, and a skipped version."""
+    s3 = store.s3()
+    s3.put_object_tagging(Bucket="sent", Key="object", Tagging={"TagSet": [{"Key": "changed", "Value": "later"}]})
+    eventually(lambda: store.backlogs()["sent"] == 0)
+    store.cairn("replication", "verify", "sent")
+    s3.put_object(Bucket="stuck", Key="sse-c", Body=body("sse-c", 100), **SSE_C)
+
+
 def text(name):
     """Compressible, and long enough for several frames and content-defined chunks."""
     return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
@@ -205,6 +214,7 @@ def write(archive):
             (directory / "ids.json").write_text(json.dumps(fill(store)))
             fill_history(store)
             fill_replication(store)
+            fill_audit(store)
             fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:

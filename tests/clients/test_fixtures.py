@@ -138,6 +138,11 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
     assert json.loads(store.cairn("upgrade", "finish", "--json"))["level"] == newest
     assert stored_format(store) == 3
     check(store, ids, level)
+    if level >= 4:
+        queues = {queue["bucket"]: queue for queue in json.loads(store.cairn("status", "--json"))["replication"]}
+        assert queues["stuck"]["skipped"] == (level >= 5)
+        # Replicas of level 4 have no lineage, and must still be recognized.
+        store.cairn("replication", "verify", "sent")
 
     s3, upload = store.s3(), {"Bucket": "plain", "Key": "open", "UploadId": ids["upload"]}
     s3.upload_part(**upload, PartNumber=2, Body=b"end")
