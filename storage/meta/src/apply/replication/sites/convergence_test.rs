@@ -205,6 +205,7 @@ impl<'a> World<'a> {
                 primary.resync(standby, key, true);
                 // Older versions were withheld while they would have become current.
                 standby.resync(primary, key, false);
+                primary.resync(standby, key, false);
             }
             assert_eq!(current(&primary.versions(key)), current(&standby.versions(key)), "{context}");
             assert_eq!(
