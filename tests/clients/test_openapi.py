@@ -95,7 +95,7 @@ def call_identities(api):
         api(operation, name)
     api("grants", "things")
     site = api("site", salt="salt")
-    api("copy_bucket", "standby", body=api("site_bucket", "things")["copy"])
+    api("copy_bucket", "things-copy", body=api("site_bucket", "things")["copy"])
     api("copy_group", "team", body=site["groups"]["team"])
     api("copy_user", "anna", body={"user": site["users"]["anna"]})
     api("copy_key", key, body={"key": site["keys"][key], "secret_key": api("site_secret", key)["secret_key"]})
