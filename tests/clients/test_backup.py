@@ -1,4 +1,4 @@
-"""The backup and the restore of buckets, by the commands of docs/operations/backup.md."""
+"""The backup and the restore of buckets, by the commands of docs/reference/backup.md."""
 
 import json
 import os
@@ -31,7 +31,7 @@ def variables(sites, source, target):
 
 def documented(sites, step):
     """Runs the page's command for "backup" or "restore"."""
-    _, command = blocks(section("operations/backup.md", "Buckets"))[step == "restore"]
+    _, command = blocks(section("reference/backup.md", "Buckets"))[step == "restore"]
     source, target = sites if step == "backup" else reversed(sites)
     follow(f"```sh\n{command}```", sites[0].directory, variables(sites, source, target))
 

@@ -1,4 +1,4 @@
-"""The commands of docs/history.md, pasted into a shell as they are."""
+"""The commands of docs/reference/history.md, pasted into a shell as they are."""
 
 # ruff: noqa: F811
 
@@ -10,4 +10,4 @@ from pages import DOCS, follow
 @pytest.mark.full
 def test_the_page_works(site, tmp_path):
     variables = {name: value for name, value in site.root.env.items() if name.startswith("AWS_")}
-    follow((DOCS / "history.md").read_text(), tmp_path, variables)
+    follow((DOCS / "reference/history.md").read_text(), tmp_path, variables)

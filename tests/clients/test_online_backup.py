@@ -20,7 +20,7 @@ from test_secrets import Store
 from tools import eventually, run, tree
 
 BUCKET = "confidential-bucket"
-PAGE = "operations/backup.md"
+PAGE = "reference/backup.md"
 
 
 class Site:

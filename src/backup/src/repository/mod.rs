@@ -1,4 +1,4 @@
-//! A repository of encrypted backups, in a directory or on an S3 store. `docs/operations/backup.md` describes the
+//! A repository of encrypted backups, in a directory or on an S3 store. `docs/reference/backup.md` describes the
 //! format, and `golden_test` pins it: every later release must open what this one wrote.
 //!
 //! To read a backup, [`open`](Repository::open) the repository, [`lock`](Repository::lock) it,
