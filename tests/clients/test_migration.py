@@ -12,9 +12,10 @@ import threading
 import pytest
 from botocore.exceptions import ClientError
 
-from conftest import BINARY, Keys, Service, free_port
+from conftest import BINARY, Keys
+from garage_server import running_garage
 from minio_server import running_minio
-from pages import answers, follow, program, running, section
+from pages import answers, follow, program, section
 from test_import_dry_run import plan_then_import
 from test_secrets import store
 from tools import eventually, run
@@ -63,23 +64,8 @@ def minio(tmp_path, webhook):
 
 @pytest.fixture
 def garage(tmp_path):
-    port, config = free_port(), tmp_path / "garage.toml"
-    config.write_text(f"""
-        metadata_dir = "{tmp_path}/meta"
-        data_dir = "{tmp_path}/data"
-        replication_factor = 1
-        rpc_bind_addr = "127.0.0.1:{free_port()}"
-        rpc_secret = "{secrets.token_hex(32)}"
-        s3_api = {{ s3_region = "garage", api_bind_addr = "127.0.0.1:{port}" }}
-    """)
-    command = [program("garage"), "--config", config]
-    with running(*command, "server"):
-        eventually(lambda: run(*command, "status", ok=None).returncode == 0)
-        run(*command, "layout", "assign", "-z", "here", "-c", "1G", run(*command, "node", "id", "-q").stdout[:16])
-        run(*command, "layout", "apply", "--version", "1")
-        run(*command, "key", "import", "--yes", OLD.access_key, OLD.secret_key)
-        run(*command, "key", "allow", "--create-bucket", OLD.access_key)
-        yield Service(f"http://127.0.0.1:{port}", port, OLD, None)
+    with running_garage(tmp_path, OLD) as service:
+        yield service
 
 
 @pytest.fixture

@@ -90,10 +90,11 @@ class Load:
 
     def __init__(self, bucket, keys):
         self.bucket, self.keys, self.journal = bucket, keys, []
-        self.numbers, self.is_dying = itertools.count(), False
+        self.numbers, self.is_dying, self.goal = itertools.count(), False, 0
 
     def write(self, s3, writer, stop):
-        while not stop.wait(0.03):
+        # Every version is read back in each round, so the writers slow down unless the test waits for them.
+        while not stop.wait(0.03 if len(self.journal) < self.goal else 0.5):
             number = next(self.numbers)
             chance = random.Random(number)
             body = b"%d " % number + chance.randbytes(chance.choice([10, 10, 40_000]))
@@ -125,6 +126,8 @@ class Load:
 
     def advance(self):
         goal = len(self.journal) + 30
+        # The next step begins under full load.
+        self.goal = goal + 100
         eventually(lambda: len(self.journal) >= goal)
 
     def settle(self, found):

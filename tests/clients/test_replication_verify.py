@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import threading
+from urllib.request import Request, urlopen
 
 import pytest
 import requests
@@ -328,9 +329,11 @@ def test_a_key_with_more_versions_than_a_page_is_compared_in_full(near, far):
     bucket = versioned_bucket(near.s3, far.s3)
     # A key's versions are sent one at a time, so most of them are outside the rule, or written at the target.
     replicate(near.s3, bucket, rule("far", bucket, markers=False, Filter={"Tag": TAGGING["TagSet"][0]}))
+    # Signing each of these requests would take most of the test's time.
+    links = [site.s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "many"}) for site in (near, far)]
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         for between in (0, 0, 2100, 2100, 0):
-            list(pool.map(lambda s3: put(s3, bucket, "many", b""), [near.s3, far.s3] * between))
+            list(pool.map(lambda link: urlopen(Request(link, method="PUT")).close(), links * between))
             put(near.s3, bucket, "many", Tagging="state=final")
     near.wait_until_sent(bucket)
     assert "5 versions compared, no differences" in command(near, "verify", bucket).stdout

@@ -15,7 +15,7 @@ keywords! {
 }
 
 keywords! {
-    /// What removes a difference.
+    /// The remedy for a difference.
     Remedy {
         /// The version is queued already.
         Wait = "wait",
@@ -49,7 +49,7 @@ bodies! {
         pub queued: u64,
         /// Whether the destination is known to keep the versions that are overwritten or deleted.
         pub versioned: bool,
-        /// What was not compared, and why.
+        /// The attributes that were not compared, with the reasons.
         pub notes: Vec<String>,
         /// `None` on the last page.
         pub next: Option<String>,

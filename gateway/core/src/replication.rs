@@ -34,7 +34,7 @@ impl Target {
     }
 }
 
-/// What a comparison does with its result.
+/// The action that follows a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     DryRun,

@@ -145,11 +145,11 @@ impl<'a> Lister<'a> {
             query.push(("prefix", self.prefix.clone()));
         }
         query.sort_unstable();
-        let mut ask = S3Request { method: Method::GET, bucket: self.bucket, query, ..S3Request::default() };
+        let mut request = S3Request { method: Method::GET, bucket: self.bucket, query, ..S3Request::default() };
         if self.has_versions {
-            ask.headers.insert("x-cairn-read-lineage", HeaderValue::from_static("true"));
+            request.headers.insert("x-cairn-read-lineage", HeaderValue::from_static("true"));
         }
-        let text = match self.store.document(&ask).await {
+        let text = match self.store.document(&request).await {
             Err(error) if self.has_versions && from.is_empty() && code_of(&error) == Some("NotImplemented") => {
                 (self.has_versions, self.next) = (false, Some(from));
                 return Ok(());

@@ -85,7 +85,7 @@ pub(super) async fn backlogs(client: &Client, targets: &Targets, probe_age: Dura
     (queues, is_complete)
 }
 
-/// What a metadata group knows about one destination.
+/// A metadata group's state for one destination.
 struct Facts {
     group: GroupId,
     backlog: Backlog,

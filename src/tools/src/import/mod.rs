@@ -538,8 +538,8 @@ impl Run {
         }
         let query = if version.id.is_empty() { Vec::new() } else { vec![("versionId", version.id.clone())] };
         let headers = preserve::read_lineage();
-        let ask = S3Request { method: Method::HEAD, bucket: &self.way.bucket, key, query, headers };
-        let head = match self.way.source.send(&ask, b"").await {
+        let request = S3Request { method: Method::HEAD, bucket: &self.way.bucket, key, query, headers };
+        let head = match self.way.source.send(&request, b"").await {
             Ok(head) => head,
             Err(error) => match status_of(&error).map(|status| status.as_u16()) {
                 Some(404) => return Ok(None),

@@ -24,7 +24,7 @@ const DATABASES: usize = 5;
 /// How many seeds share their databases.
 const BATCH: u32 = 100;
 
-/// What a client sees of a version: its content, tags, legal hold and retention.
+/// The visible state of a version: its content, tags, legal hold and retention.
 type Visible = (u8, Option<Bytes>, bool, Option<Retention>);
 
 fn visible(record: &VersionRecord) -> Visible {
