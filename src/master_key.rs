@@ -92,7 +92,7 @@ mod tests {
         std::fs::write(&path, KEYS).unwrap();
         let mode = |mode| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
         let file = Source { file: Some(path.clone()), command: None };
-        mode(0o640);
+        mode(0o660);
         assert!(format!("{:#}", file.load().await.unwrap_err()).contains("chmod 600"));
         mode(0o600);
         assert!(is_first(&file.load().await.unwrap()));

@@ -39,10 +39,14 @@ class Pod:
         rpc = things["Service/c-storage"]["spec"]["ports"][0]["port"]
         words = {"0.0.0.0": address, f"c-storage:{rpc}": ",".join(f"{node}:{rpc}" for node in nodes)}
         for volume in things[workload]["spec"]["template"]["spec"].get("volumes", []):
+            if "emptyDir" in volume:
+                continue
             (directory / volume["name"]).mkdir(exist_ok=True)
             for name, text in things[f"ConfigMap/{volume['configMap']['name']}"]["data"].items():
                 (directory / volume["name"] / name).write_text(text)
         for mount in self.container.get("volumeMounts", []):
+            if mount["name"] == "tmp":
+                continue
             (directory / mount["name"] / "lost+found").mkdir(parents=True, exist_ok=True)
             words[mount["mountPath"]] = str(directory / mount["name"])
 
@@ -170,7 +174,7 @@ def test_new_declared_state_restarts_only_the_gateways():
     one, other = (things["Deployment/c-gateway"]["spec"]["template"] for things in (one, other))
     assert one["metadata"]["annotations"] != other["metadata"]["annotations"]
     mounts = other["spec"]["containers"][0]["volumeMounts"]
-    assert [mount["name"] for mount in mounts] == [volume["name"] for volume in other["spec"]["volumes"]] == ["tls", "state"]
+    assert [mount["name"] for mount in mounts] == [volume["name"] for volume in other["spec"]["volumes"]] == ["tmp", "tls", "state"]
     assert "--set-file" in run(program("helm"), "template", CHART, "--set", f"{REQUIRED},state.buckets=a", ok=False).stderr
 
 

@@ -46,6 +46,27 @@ gateway:
   nodeSelector: {}
   tolerations: []
 
+backup:
+  # A cron schedule in UTC, such as "0 3 * * *". No CronJob is created without a schedule and a destination.
+  schedule: ""
+  # A Secret with the entry backup.key and, for S3, CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY.
+  # Its entries are mounted in /secret.
+  existingSecret: ""
+  # Either s3://BUCKET/PREFIX and the URL of its store, or a PersistentVolumeClaim.
+  destination: ""
+  s3Endpoint: ""
+  existingClaim: ""
+  # Flags of `cairn backup prune`, which runs after each complete backup: [--keep-last=7]. Nothing is pruned if empty.
+  prune: []
+  # The gateways' URL. Required with gateway.tlsSecret, because it must match the certificate.
+  endpoint: ""
+  # More variables, such as {CAIRN_CA: /secret/ca.crt}.
+  env: {}
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+
 networkPolicy:
   enabled: true
   # Peers, as in a NetworkPolicy's `from`, that may reach S3. Everybody if empty.

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
@@ -24,7 +24,7 @@ pub enum Problem {
     Io(io::Error),
     #[error("it is larger than {0} bytes")]
     TooLarge(u64),
-    #[error("users other than its owner have access to it; `chmod 600` it")]
+    #[error("users other than its owner have access to it; `chmod 600` it, or 640 if root owns it")]
     NotPrivate,
     #[error("line {0} is not UTF-8; save the file as UTF-8 text")]
     NotUtf8(usize),
@@ -58,6 +58,7 @@ pub struct TextFile {
     path: PathBuf,
     bytes: Zeroizing<Vec<u8>>,
     mode: u32,
+    owner: u32,
 }
 
 impl TextFile {
@@ -74,18 +75,20 @@ impl TextFile {
             let expected = usize::try_from(metadata.len().min(max_len)).unwrap_or(0);
             let mut bytes = Zeroizing::new(Vec::with_capacity(expected + 1));
             file.take(max_len.saturating_add(1)).read_to_end(&mut bytes)?;
-            Ok(Self { path: path.to_owned(), bytes, mode: metadata.permissions().mode() })
+            Ok(Self { path: path.to_owned(), bytes, mode: metadata.mode(), owner: metadata.uid() })
         };
         let file = read().map_err(|error| failed(Problem::Io(error)))?;
         if file.bytes.len() as u64 > max_len { Err(failed(Problem::TooLarge(max_len))) } else { Ok(file) }
     }
 
-    /// Requires that only the owner has access to the file.
+    /// Requires that only the owner has access to the file. If that is root, the file's group may also read it, which
+    /// is how Kubernetes hands a Secret to an unprivileged process.
     ///
     /// # Errors
     /// [`Problem::NotPrivate`].
     pub fn private(self) -> Result<Self, Error> {
-        if self.mode & 0o077 == 0 { Ok(self) } else { Err(self.error(Problem::NotPrivate)) }
+        let forbidden = if self.owner == 0 { 0o037 } else { 0o077 };
+        if self.mode & forbidden == 0 { Ok(self) } else { Err(self.error(Problem::NotPrivate)) }
     }
 
     /// The file's type and permission bits, for callers with a rule other than [`Self::private`].
@@ -241,7 +244,7 @@ mod tests {
     }
 
     fn saved(bytes: &[u8]) -> TextFile {
-        TextFile { path: "file".into(), bytes: Zeroizing::new(bytes.to_vec()), mode: 0o600 }
+        TextFile { path: "file".into(), bytes: Zeroizing::new(bytes.to_vec()), mode: 0o600, owner: 1 }
     }
 
     #[test]

@@ -13,7 +13,7 @@ app.kubernetes.io/component: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* What the pods of both roles have in common. Takes (list $ ROLE). */}}
+{{/* The common fields of all pods. Takes (list $ ROLE). */}}
 {{- define "cairn.pod" -}}
 {{- $values := (first .).Values }}
 {{- $role := get $values (last .) -}}
@@ -43,13 +43,18 @@ securityContext:
 {{- end }}
 {{- end }}
 
-{{/* What their containers have in common. It ends in the list of variables. */}}
-{{- define "cairn.container" -}}
+{{/* The image and the security context of every container. */}}
+{{- define "cairn.image" -}}
 image: "{{ required "image.repository must name the image" .Values.image.repository }}:{{ include "cairn.text" (.Values.image.tag | default .Chart.AppVersion) }}"
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The common fields of storage and gateway containers. It ends in the list of variables. */}}
+{{- define "cairn.container" -}}
+{{ include "cairn.image" . }}
 envFrom:
   - secretRef: {name: {{ required "existingSecret must name a Secret: there are no default keys" .Values.existingSecret | quote }}}
 env:

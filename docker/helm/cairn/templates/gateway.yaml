@@ -81,8 +81,8 @@ spec:
             preStop:
               exec: {command: [sleep, "5"]}
           resources: {{ toJson .Values.gateway.resources }}
-      {{- if or $tls $state }}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
             {{- if $tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
@@ -90,6 +90,7 @@ spec:
             - {name: state, mountPath: /etc/cairn, readOnly: true}
             {{- end }}
       volumes:
+        - {name: tmp, emptyDir: {}}
         {{- if $tls }}
         - name: tls
           secret: {secretName: {{ quote $tls }}, defaultMode: 0440}
@@ -98,4 +99,3 @@ spec:
         - name: state
           configMap: {name: {{ include "cairn.name" . }}-state}
         {{- end }}
-      {{- end }}

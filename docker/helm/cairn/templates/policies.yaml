@@ -33,6 +33,13 @@ spec:
     - ports:
         - {port: {{ .Values.ports.s3 }}, protocol: TCP}
       from: {{ toJson .Values.networkPolicy.s3From }}
+    {{- if (.Values.backup).schedule }}
+    - ports:
+        - {port: {{ .Values.ports.s3 }}, protocol: TCP}
+      from:
+        - podSelector:
+            matchLabels: {{- include "cairn.labels" (list . "backup") | nindent 14 }}
+    {{- end }}
     {{- with .Values.networkPolicy.metricsFrom }}
     - ports:
         - {port: {{ $.Values.ports.metrics }}, protocol: TCP}

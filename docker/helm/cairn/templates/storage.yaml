@@ -82,9 +82,12 @@ spec:
             timeoutSeconds: 5
           resources: {{ toJson .Values.storage.resources }}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
             {{- range $disks }}
             - {name: disk{{ . }}, mountPath: /disks/{{ . }}}
             {{- end }}
+      volumes:
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     {{- range $disks }}
     - metadata:
