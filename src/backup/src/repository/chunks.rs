@@ -129,16 +129,20 @@ impl Repository {
         self.medium.put(&name, sealed.await?.into()).await
     }
 
-    pub(super) async fn chunk_directories(&self) -> Result<Vec<String>> {
-        let entries: Vec<_> = self.medium.list(layout::CHUNKS).try_collect().await?;
+    pub(super) async fn directories_in(&self, top: &str) -> Result<Vec<String>> {
+        let entries: Vec<_> = self.medium.list(top).try_collect().await?;
         let directories = entries.into_iter().filter(|entry| entry.is_directory);
-        Ok(directories.map(|entry| format!("{}/{}", layout::CHUNKS, entry.name)).collect())
+        Ok(directories.map(|entry| format!("{top}/{}", entry.name)).collect())
     }
 
     /// Lists the stored chunks. On an S3 store, that takes one request for every thousand.
     pub(crate) async fn inventory(&self) -> Result<Inventory> {
+        self.inventory_of(layout::CHUNKS).await
+    }
+
+    pub(super) async fn inventory_of(&self, top: &'static str) -> Result<Inventory> {
         let medium = self.medium.clone();
-        let mut entries = stream::iter(self.chunk_directories().await?)
+        let mut entries = stream::iter(self.directories_in(top).await?)
             .map(move |directory| {
                 medium.list(&directory).map_ok(move |entry| (format!("{directory}/{}", entry.name), entry)).boxed()
             })
@@ -146,7 +150,7 @@ impl Repository {
             .boxed();
         let mut inventory = Sorter::default();
         while let Some((object, entry)) = entries.try_next().await? {
-            if let Some(name) = layout::parse_chunk(&object).filter(|_| !entry.is_directory) {
+            if let Some(name) = layout::parse_hashed(top, &object).filter(|_| !entry.is_directory) {
                 inventory.push(&[&name, &entry.size.to_be_bytes()])?;
             }
         }

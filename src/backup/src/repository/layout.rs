@@ -9,6 +9,8 @@ pub(super) const BACKUPS: &str = "backups";
 pub(super) const METADATA: &str = "metadata";
 /// The chunks of all backups, in up to 256 directories.
 pub(super) const CHUNKS: &str = "chunks";
+/// The metadata that backups share, in up to 256 directories.
+pub(super) const BLOCKS: &str = "blocks";
 pub(super) const LOCKS: &str = "locks";
 /// Files that are being written. Only a repository in a directory has it.
 pub(super) const TEMPORARY: &str = "tmp";
@@ -45,15 +47,20 @@ pub(super) fn part(series: &str, number: u64) -> String {
 }
 
 pub(super) fn chunk(name: &ChunkName) -> String {
-    let [first, rest @ ..] = name;
-    format!("{CHUNKS}/{first:02x}/{}", hex::encode(rest))
+    hashed(CHUNKS, name)
 }
 
-/// The inverse of [`chunk`]; `None` for any other object.
-pub(super) fn parse_chunk(object: &str) -> Option<ChunkName> {
+/// Returns the name of an object below `top`, which is [`CHUNKS`] or [`BLOCKS`].
+pub(super) fn hashed(top: &str, name: &ChunkName) -> String {
+    let [first, rest @ ..] = name;
+    format!("{top}/{first:02x}/{}", hex::encode(rest))
+}
+
+/// The inverse of [`hashed`]; `None` for any other object.
+pub(super) fn parse_hashed(top: &str, object: &str) -> Option<ChunkName> {
     let mut name = [0; 32];
-    hex::decode_to_slice(object.strip_prefix(CHUNKS)?.replace('/', ""), &mut name).ok()?;
-    (chunk(&name) == object).then_some(name)
+    hex::decode_to_slice(object.strip_prefix(top)?.replace('/', ""), &mut name).ok()?;
+    (hashed(top, &name) == object).then_some(name)
 }
 
 /// Returns a new name such as `20261227T101500Z-1f4c09`. Names sort by time: the suffix is the milliseconds and a
@@ -88,9 +95,9 @@ mod tests {
     #[test]
     fn only_the_exact_name_of_a_chunk_parses() {
         let object = chunk(&[0xab; 32]);
-        assert_eq!(parse_chunk(&object), Some([0xab; 32]));
+        assert_eq!(parse_hashed(CHUNKS, &object), Some([0xab; 32]));
         for other in [object.replace("ab", "AB"), object.replacen("ab/", "a/b", 1), format!("{object}.bak")] {
-            assert_eq!(parse_chunk(&other), None);
+            assert_eq!(parse_hashed(CHUNKS, &other), None);
         }
     }
 }

@@ -41,12 +41,23 @@ pub struct Series {
     parts: u64,
     /// The BLAKE3 hash of all parts before compression, without their encoding bytes.
     digest: String,
+    /// Whether the parts list shared blocks. `items` and `bytes` then describe the frames that they yield.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) shared: bool,
 }
 
 /// A full part that has yet to be stored.
 pub(crate) struct Part {
     name: String,
     items: Vec<u8>,
+    is_shared: bool,
+}
+
+impl Part {
+    /// A part that is named by its content, and that an earlier backup may have stored.
+    pub(super) fn shared(name: String, items: Vec<u8>) -> Self {
+        Self { name, items, is_shared: true }
+    }
 }
 
 /// Packs items into parts.
@@ -83,7 +94,7 @@ impl SeriesWriter {
         self.digest.update(&self.pending);
         let name = layout::part(&self.prefix, self.series.parts);
         self.series.parts += 1;
-        Part { name, items: std::mem::take(&mut self.pending) }
+        Part { name, items: std::mem::take(&mut self.pending), is_shared: false }
     }
 }
 
@@ -93,17 +104,12 @@ pub(crate) fn chunk_entry(mut item: &[u8]) -> Result<ChunkEntry> {
 }
 
 impl Repository {
-    /// Streams the snapshot frames of a group, in order. Each is authenticated before it is returned.
-    pub fn frames(&self, index: &Index, group: GroupId) -> BoxStream<'static, Result<Bytes>> {
-        self.items(index, group, Content::Frames)
-    }
-
     /// Streams the chunks that a group references, each once, sorted by hash.
     pub fn chunks(&self, index: &Index, group: GroupId) -> BoxStream<'static, Result<ChunkEntry>> {
         self.items(index, group, Content::Chunks).map(|item| chunk_entry(&item?)).boxed()
     }
 
-    fn items(&self, index: &Index, group: GroupId, content: Content) -> BoxStream<'static, Result<Bytes>> {
+    pub(super) fn items(&self, index: &Index, group: GroupId, content: Content) -> BoxStream<'static, Result<Bytes>> {
         let series = match (index.group(group), content) {
             (Ok(group), Content::Frames) => group.frames.clone(),
             (Ok(group), Content::Chunks) => group.chunks.clone(),
@@ -119,12 +125,19 @@ impl Repository {
         stream::try_unfold(reader, Reader::next).boxed()
     }
 
-    async fn read_part(self, name: String) -> Result<Bytes> {
+    pub(super) async fn read_part(self, name: String) -> Result<Bytes> {
         let bytes = self.read(name.clone()).await?;
         blocking(move || decode(bytes).ok_or_else(|| Fault::Damaged(name).into())).await
     }
 
-    pub(crate) async fn write_part(&self, Part { name, items }: Part) -> Result<()> {
+    pub(crate) async fn write_part(&self, Part { name, items, is_shared }: Part) -> Result<()> {
+        if is_shared {
+            // Reading it back keeps a new backup from depending on a block that has rotted.
+            match self.read(name.clone()).await {
+                Err(error) if error.is::<Fault>() => {}
+                result => return result.map(drop),
+            }
+        }
         self.write(name, blocking(move || encode(&items)).await?).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_storage_api::meta::backup::{MAX_HOLD_MS, MAX_HOLDS};
+use cairn_storage_api::meta::backup::{MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS};
 use cairn_storage_api::meta::command::{Outcome, Rejection, RootCommand, WriteCondition};
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Setting, UserRecord, VersionSelector};
@@ -113,6 +113,19 @@ fn rich_group() -> (Rig, BTreeSet<[u8; 32]>) {
     needed.insert(hash(rig.put_part("open", upload, 1, &[8]).id, 0));
     rig.run(Command::QueueRepair { hashes: vec![hash(long, 0)], known: Vec::new() }).unwrap();
     (rig, needed)
+}
+
+#[test]
+fn deleting_the_first_object_changes_few_frames_of_an_export() {
+    let mut rig = at_level_4(Rig::with_bucket());
+    for number in 0..=255 {
+        rig.put_bytes(&format!("key-{number:03}"), vec![number; 12_000].leak());
+    }
+    let blocks = |rig: &Rig| export(rig).iter().map(|frame| split_frame(frame).unwrap().1.to_vec()).collect();
+    let before: BTreeSet<_> = blocks(&rig);
+    rig.delete("key-000").unwrap();
+    let added: usize = blocks(&rig).difference(&before).map(Vec::len).sum();
+    assert!(added < 2 * crate::FRAME_LEN, "{added} of 3 MB");
 }
 
 #[test]
@@ -299,6 +312,21 @@ fn only_a_backup_that_still_holds_the_root_group_is_recorded_as_completed() {
     let Answer::Backup(status) = root.ask(Query::Backup) else { panic!("not a status") };
     let last = status.last_completed.unwrap();
     assert_eq!((status.holds.len(), last.name.as_str(), last.time_ms), (0, "first", START_MS));
+}
+
+#[test]
+fn the_most_recently_used_destinations_are_remembered() {
+    let dir = TempDir::new().unwrap();
+    let mut root = new_cluster(&dir, ROOT_GROUP);
+    root.run(Command::SetLevel { level: Level::V5 }).unwrap();
+    for number in (0..MAX_DESTINATIONS).chain([0, MAX_DESTINATIONS]) {
+        let name = number.to_string();
+        let location = *blake3::hash(name.as_bytes()).as_bytes();
+        run(&mut root, BackupCommand::RecordDestination { location, name, lost_chunks: 0 }).unwrap();
+    }
+    let Answer::BackupDestinations(all) = root.ask(Query::BackupDestinations) else { panic!("not destinations") };
+    let expected = (2..MAX_DESTINATIONS).chain([0, MAX_DESTINATIONS]).map(|number| number.to_string());
+    assert!(all.into_iter().map(|destination| destination.name).eq(expected));
 }
 
 #[test]

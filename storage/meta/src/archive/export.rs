@@ -17,6 +17,9 @@ use crate::view::View;
 /// The column families to scan. The records of `Cf::References` are derived from the pages that are exported.
 const SCANNED: [Cf; 5] = [Cf::Current, Cf::Versions, Cf::Inline, Cf::Manifests, Cf::General];
 
+/// A frame is shorter than this only at the end of a column family, or before a large record.
+const MIN_FRAME_LEN: usize = 48 << 10;
+
 /// Yields the frames of a group's export. It holds a RocksDB snapshot, which keeps overwritten records on disk.
 pub struct ExportReader<'a> {
     view: View<'a>,
@@ -43,9 +46,15 @@ impl Records {
         self.records.push((cf as u8, Bytes::copy_from_slice(suffix), Bytes::copy_from_slice(value)));
     }
 
-    /// A large record gets a frame of its own, so that every frame fits in a command.
-    fn has_room_for(&self, value: &[u8]) -> bool {
-        self.records.is_empty() || self.len + value.len() <= FRAME_LEN
+    /// Whether the frame ends before this record. The key's hash decides, so a changed record does not shift the later
+    /// frames, and backups can share them. A large record gets a frame of its own, so that every frame fits in a command.
+    fn ends_before(&self, key: &[u8], value: &[u8]) -> bool {
+        let is_boundary = || {
+            let [low, high, ..] = *blake3::hash(key.get(PREFIX_LEN..).unwrap_or_default()).as_bytes();
+            // On average, once in 64 KiB.
+            usize::from(u16::from_le_bytes([low, high])) < key.len() + value.len()
+        };
+        !self.records.is_empty() && (self.len + value.len() > FRAME_LEN || self.len >= MIN_FRAME_LEN && is_boundary())
     }
 }
 
@@ -113,11 +122,10 @@ impl GroupStore {
 impl ExportReader<'_> {
     fn frame(&mut self) -> Result<Vec<u8>, MetaError> {
         let mut out = Records::default();
-        while let Some(cf) = SCANNED.get(self.family) {
-            if !self.gather(*cf, &mut out)? {
-                break;
+        while let Some(cf) = SCANNED.get(self.family).filter(|_| out.records.is_empty()) {
+            if self.gather(*cf, &mut out)? {
+                self.family += 1;
             }
-            self.family += 1;
         }
         self.has_ended = out.records.is_empty();
         let content = if self.has_ended { Content::End(self.end()?) } else { Content::Records(out.records) };
@@ -130,13 +138,14 @@ impl ExportReader<'_> {
     fn gather(&mut self, cf: Cf, out: &mut Records) -> Result<bool, MetaError> {
         let mut iter = self.view.iter(&self.view.keys.all(cf).starting_at(std::mem::take(&mut self.from)))?;
         while let Some((key, value)) = iter.item() {
-            if !out.has_room_for(value) {
+            let is_exported = is_portable(cf, key.get(PREFIX_LEN..).unwrap_or_default());
+            if is_exported && out.ends_before(key, value) {
                 self.from = key.to_vec();
                 return Ok(false);
             }
             if cf == Cf::Manifests {
                 self.manifests.push(&self.view, key, value, out)?;
-            } else if is_portable(cf, key.get(PREFIX_LEN..).unwrap_or_default()) {
+            } else if is_exported {
                 out.push(cf, key, value);
             }
             iter.next();

@@ -1,7 +1,7 @@
 //! The frames of a backup, and the stored records of holds and loads.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::backup::{CompletedBackup, Hold};
+use cairn_storage_api::meta::backup::{CompletedBackup, Destination, Hold};
 use cairn_storage_base::types::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,11 @@ impl Frame {
         postcard::to_extend(self, FRAME_HEAD.to_vec()).map_err(|_| MetaError::BadSnapshot("failed to encode a frame"))
     }
 
+    /// Returns the encoded `content` of an encoded frame.
+    pub(crate) fn content_of(bytes: &[u8]) -> Option<&[u8]> {
+        Some(postcard::take_from_bytes::<(u32, GroupId, Chain)>(bytes.strip_prefix(&FRAME_HEAD)?).ok()?.1)
+    }
+
     /// The inverse of [`Frame::encode`]. Rejects a frame whose records this release cannot read.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
         let rest = bytes.strip_prefix(&FRAME_HEAD).ok_or(MetaError::BadSnapshot("a frame has an unknown version"))?;
@@ -78,6 +83,10 @@ impl Frame {
 /// The backups that forbid the collection of manifests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holds(pub Vec<Hold>);
+
+/// The repositories of the cluster's backups, least recently used first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Destinations(pub Vec<Destination>);
 
 /// The progress of loading a backup into the group. It stays after the load, so that there is no second one.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -100,6 +109,7 @@ pub(crate) struct Origin {
 
 stored! {
     Holds, "backup holds";
+    Destinations, "backup destinations";
     Loading, "load progress";
     VersionBase, "version base";
     CompletedBackup, "completed backup";
@@ -143,6 +153,8 @@ mod tests {
         assert_eq!(encode(&VersionBase(300)).unwrap(), [1, 0xac, 2]);
         let completed = CompletedBackup { id: 2, name: "n".to_owned(), time_ms: 3 };
         assert_eq!(encode(&completed).unwrap(), [1, 2, 1, b'n', 3]);
+        let destination = Destination { location: [0xab; 32], name: "n".to_owned(), time_ms: 3, lost_chunks: 4 };
+        assert_eq!(hex::encode(encode(&Destinations(vec![destination])).unwrap()), format!("0101{digest}016e0304"));
         assert_eq!(encode(&Verbatim(Bytes::from_static(&[9, 8]))).unwrap(), [9, 8]);
     }
 }
