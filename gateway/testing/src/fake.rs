@@ -147,7 +147,8 @@ impl State {
                 entry.ok_or(Rejection::Invalid)?.state = DirectoryState::Active;
                 Ok(Outcome::Done)
             }
-            RootCommand::FreeBucket { name, bucket } => {
+            RootCommand::FreeBucket { name, bucket }
+            | RootCommand::SettleBucket { entry: DirectoryEntry { name, id: bucket, .. }, keep: false } => {
                 if self.directory.get(&name).is_some_and(|entry| entry.id == bucket) {
                     self.directory.remove(&name);
                 }

@@ -1,4 +1,4 @@
-//! `cairn bucket`: a bucket's rules for deduplication and compression.
+//! `cairn bucket`: a bucket's rules for deduplication and compression. `history` has its commands on deleted buckets.
 
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
@@ -7,6 +7,8 @@ use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, StorageRule};
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
+
+use crate::history::deleted_buckets;
 
 /// The cluster-wide settings that make up the default rule.
 pub const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
@@ -45,6 +47,8 @@ pub enum Bucket {
         #[command(flatten)]
         filter: Filter,
     },
+    #[command(flatten)]
+    Deleted(deleted_buckets::Command),
 }
 
 #[derive(Debug, Args)]
@@ -75,7 +79,10 @@ pub fn run(command: Bucket) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_unboxed(command: Bucket) -> Result<()> {
-    let (Bucket::Show { target } | Bucket::Set { target, .. } | Bucket::Unset { target, .. }) = &command;
+    let target = match command {
+        Bucket::Show { ref target } | Bucket::Set { ref target, .. } | Bucket::Unset { ref target, .. } => target,
+        Bucket::Deleted(command) => return deleted_buckets::run(command).await,
+    };
     let name = target.bucket.strip_prefix("s3://").unwrap_or(&target.bucket).trim_end_matches('/');
     ensure!(
         !name.is_empty() && !name.contains(['/', '?', '#', '%']),

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::client::ServiceError;
+use cairn_storage_api::client::{ServiceError, undelete};
 use cairn_storage_api::meta::queries::Page;
-use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
+use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState};
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, queries};
 use cairn_storage_base::types::{ROOT_GROUP, now_ms};
 
@@ -36,12 +36,17 @@ pub(crate) async fn run(world: Arc<dyn World>, _options: RepairOptions) {
     }
 }
 
-/// Completes the bucket creations that were interrupted at least `older_than_ms` ago.
+/// Completes the bucket creations and undeletes that were interrupted at least `older_than_ms` ago.
 pub async fn finish_creations(world: &dyn World, older_than_ms: u64) -> Result<(), ServiceError> {
     let client = world.client();
     let entries = client.read(ROOT_GROUP, queries::DirectoryUnfinished {}).await?;
     for entry in entries {
         if now_ms().saturating_sub(entry.created_ms) < older_than_ms {
+            continue;
+        }
+        if matches!(entry.state, DirectoryState::Undeleting { .. }) {
+            tracing::info!(bucket = %entry.name, "finishing the undelete of a bucket");
+            drop(undelete::finish(client, entry).await?);
             continue;
         }
         let DirectoryEntry { name, id, group, owner, region, created_ms, .. } = entry;
@@ -73,10 +78,10 @@ pub async fn finish_deletions(world: &dyn World) -> Result<(), ServiceError> {
         let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: PAGE };
         let Page { entries, more } = client.read(ROOT_GROUP, query).await?;
         after = entries.last().map(|entry| entry.name.clone());
-        for DirectoryEntry { name, id, group, .. } in entries {
-            if client.read(group, queries::Bucket { bucket: id }).await?.is_none() {
-                tracing::info!(bucket = %name, "finishing the deletion of a bucket");
-                drop(client.submit(ROOT_GROUP, Command::Root(RootCommand::FreeBucket { name, bucket: id })).await?);
+        for entry in entries {
+            if client.read(entry.group, queries::Bucket { bucket: entry.id }).await?.is_none() {
+                tracing::info!(bucket = %entry.name, "finishing the deletion of a bucket");
+                drop(undelete::free_name(client, &entry).await?);
             }
             tokio::time::sleep(PAUSE).await;
         }

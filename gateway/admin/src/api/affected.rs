@@ -8,13 +8,13 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_gateway_protocol::operation::version_name;
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, undelete};
 use cairn_storage_api::meta::history::SavedState;
 use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry};
 use cairn_storage_api::meta::record::{Body, DirectoryEntry, UploadRecord, VersionRecord, VersionSelector};
 use cairn_storage_api::meta::{TypedQuery, queries};
-use cairn_storage_base::types::{ChunkId, Level, ManifestId, UploadId};
+use cairn_storage_base::types::{BucketId, ChunkId, GroupId, Level, ManifestId, UploadId};
 
 /// The most entries (manifests, versions, chunks or parts) that one metadata query returns.
 const PAGE: u32 = 10_000;
@@ -26,6 +26,21 @@ const MAX_CHUNKS_LEN: usize = 1 << 20;
 const UPLOAD_PREFIX: &str = "upload-";
 /// The prefix of a `version` cursor that holds a position in a key's history, which is searched last.
 const HISTORY_PREFIX: &str = "history-";
+/// Joins the name and the id of a deleted bucket, in cursors and results. No bucket name contains it.
+const DELETED: &str = "_deleted_";
+
+/// A bucket to search. Deleted buckets that are still retained come after all others.
+struct Searched {
+    name: String,
+    id: BucketId,
+    group: GroupId,
+}
+
+impl From<DirectoryEntry> for Searched {
+    fn from(DirectoryEntry { name, id, group, .. }: DirectoryEntry) -> Self {
+        Self { name, id, group }
+    }
+}
 
 /// Searches one page of a bucket for the objects and parts that need the chunks listed in the request body.
 ///
@@ -41,7 +56,10 @@ pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Res
     let chunks = chunks.map_err(|_| invalid_argument("The list contains an invalid chunk ID."))?;
 
     let bucket = match request.query.get("bucket") {
-        Some(name) => gateway.directory_entry(pass, name).await?,
+        Some(name) => match deleted_id(name) {
+            Some(id) => deleted_after(gateway, pass, id.saturating_sub(1)).await?,
+            None => gateway.directory_entry(pass, name).await?.map(Searched::from),
+        },
         None => bucket_after(gateway, pass, None).await?,
     };
     let Some(bucket) = bucket else {
@@ -82,7 +100,7 @@ pub async fn objects(gateway: &Gateway, pass: Pass, mut request: Request) -> Res
 /// The search through one page of a bucket.
 struct Search<'a> {
     client: &'a Client,
-    bucket: &'a DirectoryEntry,
+    bucket: &'a Searched,
     hashes: HashSet<[u8; 32]>,
     /// The manifests (chunk lists) that list one of the requested chunks directly. This excludes the manifest of a
     /// multipart or appended object, which lists only the object's parts.
@@ -96,7 +114,7 @@ struct Search<'a> {
 type Next = Option<(String, String)>;
 
 impl<'a> Search<'a> {
-    async fn new(client: &'a Client, bucket: &'a DirectoryEntry, hashes: HashSet<[u8; 32]>) -> Result<Self, S3Error> {
+    async fn new(client: &'a Client, bucket: &'a Searched, hashes: HashSet<[u8; 32]>) -> Result<Self, S3Error> {
         let mut manifests = BTreeSet::new();
         if !hashes.is_empty() {
             let query = queries::Referrers { hashes: hashes.iter().copied().collect(), limit: PAGE };
@@ -192,7 +210,25 @@ impl<'a> Search<'a> {
     }
 }
 
-async fn bucket_after(gateway: &Gateway, pass: Pass, after: Option<String>) -> Result<Option<DirectoryEntry>, S3Error> {
+async fn bucket_after(gateway: &Gateway, pass: Pass, after: Option<String>) -> Result<Option<Searched>, S3Error> {
+    if let Some(id) = after.as_deref().and_then(deleted_id) {
+        return deleted_after(gateway, pass, id).await;
+    }
     let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: 1 };
-    Ok(gateway.read_root(pass, query).await?.entries.into_iter().next())
+    match gateway.read_root(pass, query).await?.entries.pop() {
+        Some(entry) => Ok(Some(entry.into())),
+        None => deleted_after(gateway, pass, 0).await,
+    }
+}
+
+fn deleted_id(name: &str) -> Option<u64> {
+    name.split_once(DELETED)?.1.parse().ok()
+}
+
+async fn deleted_after(gateway: &Gateway, pass: Pass, id: u64) -> Result<Option<Searched>, S3Error> {
+    let next = undelete::list(gateway.client(pass), BucketId(id), 1).await?.pop();
+    Ok(next.map(|(group, bucket)| {
+        let id = bucket.record.id;
+        Searched { name: format!("{}{DELETED}{}", bucket.record.name, id.0), id, group }
+    }))
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, undelete};
 use cairn_storage_api::meta::command::NewEntity;
 use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, TypedQuery, queries};
@@ -48,8 +48,7 @@ impl Gateway {
     /// Frees the name of a bucket that its group has sealed, which is the first step of a deletion.
     pub async fn free_bucket_name(&self, pass: Pass, entry: &DirectoryEntry) -> Result<(), S3Error> {
         self.forget_bucket(&entry.name);
-        let command = RootCommand::FreeBucket { name: entry.name.clone(), bucket: entry.id };
-        self.submit_to_root(pass, command).await?.map(drop).map_err(unexpected_rejection)
+        undelete::free_name(self.client(pass), entry).await?.map_err(unexpected_rejection)
     }
 
     /// Returns the command with its secret access key, if any, sealed with the master key. Fails if the command stores

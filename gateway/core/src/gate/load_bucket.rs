@@ -8,6 +8,7 @@ use cairn_gateway_protocol::error::{S3Error, no_such_bucket};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::queries::Settings;
 use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Setting};
+use cairn_storage_api::meta::undelete::incarnation;
 
 use super::{Access, Pass};
 use crate::bucket::Bucket;
@@ -28,7 +29,7 @@ impl Bucket {
     ///
     /// # Errors
     /// Fails if the group is unavailable.
-    pub(super) async fn of(gateway: &Gateway, entry: Arc<DirectoryEntry>) -> Result<Arc<Self>, S3Error> {
+    pub(super) async fn of(gateway: &Gateway, mut entry: Arc<DirectoryEntry>) -> Result<Arc<Self>, S3Error> {
         let client = gateway.client(Pass(()));
         let generation = client.map().generation.stamp();
         let asked = Instant::now();
@@ -41,7 +42,14 @@ impl Bucket {
             return Ok(known);
         }
         let query = queries::BucketSettings { bucket: entry.id };
-        let Settings { epoch, values } = client.read(entry.group, query).await?;
+        let Settings { mut epoch, mut values } = client.read(entry.group, query).await?;
+        if epoch.is_some_and(|epoch| incarnation(epoch) > 0) {
+            // `entry` may be from before the bucket was deleted, and an undelete can change the name and the owner.
+            match gateway.directory_entry(Pass(()), &entry.name).await? {
+                Some(now) if now.id == entry.id && now.state == DirectoryState::Active => entry = Arc::new(now),
+                _ => (epoch, values) = (None, Vec::new()),
+            }
+        }
         let bucket = Arc::new(Self::read(entry, epoch, &values, (asked, generation)));
         gateway.remember_bucket(bucket.clone());
         Ok(bucket)

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod blocks;
 pub mod cache;
 mod ranges;
+pub mod undelete;
 pub mod upgrade;
 
 use std::ops::Range;

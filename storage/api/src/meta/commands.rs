@@ -91,6 +91,7 @@ request!(Command, Outcome; HistoryCommand, history, Some, Outcome { outcome => o
 
 requests! { Command, Outcome, RootCommand, Command::Root, Some;
     ReserveBucket { name: String, owner: UserId, region: String, group: GroupId } -> DirectoryEntry { Outcome::Directory(entry) => entry }
+    ReclaimBucket { bucket: record::BucketRecord, group: GroupId, incarnation: u32 } -> DirectoryEntry { Outcome::Directory(entry) => entry }
     ReplaceMap { expected: Epoch, map: ClusterMap } -> ClusterMap { Outcome::Map(map) => *map }
     SealAnew { secret_keys: Vec<ResealedSecret> } -> u32 { Outcome::Progress { taken, .. } => taken }
 }

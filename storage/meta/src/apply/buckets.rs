@@ -1,5 +1,5 @@
 //! Bucket commands. A bucket is created after the root group reserves its name, sealed (closed for deletion) when
-//! empty, and then purged in bounded steps.
+//! empty, retained for its history window if it has one (`history/undelete.rs`), and then purged in bounded steps.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{Outcome, Rejection};
@@ -85,14 +85,22 @@ impl Applier<'_> {
             return Err(Rejection::BucketNotEmpty.into());
         }
 
+        let is_retained = self.retain_bucket(bucket)?;
         let record = BucketRecord { sealed: true, ..record };
         self.put_bucket(bucket, &StoredBucket::Kept { record: record.clone(), epoch, versioning })?;
-        self.overlay.put(self.keys.sealed_bucket(bucket), &Flag)?;
-        self.put_usage(bucket, None)?;
-        self.end_history(bucket)?;
+        if !is_retained {
+            self.queue_purge(bucket)?;
+        }
         self.overlay.delete(self.keys.bookmark(bucket));
         decrease(&mut self.state.statistics.buckets, 1);
         Ok(Outcome::Bucket(record))
+    }
+
+    /// Hands a sealed bucket to garbage collection.
+    pub(super) fn queue_purge(&mut self, bucket: BucketId) -> Result<(), MetaError> {
+        self.overlay.put(self.keys.sealed_bucket(bucket), &Flag)?;
+        self.put_usage(bucket, None)?;
+        self.end_history(bucket)
     }
 
     /// Applies `Command::PurgeBucket`: removes up to `limit` records of a sealed (deleted) bucket. A sealed bucket has
@@ -103,6 +111,7 @@ impl Applier<'_> {
             Some(StoredBucket::Kept { .. }) => return Err(Rejection::Invalid.into()),
             Some(StoredBucket::Purged) | None => return Err(Rejection::UnknownBucket.into()),
         }
+        require(!self.overlay.contains(&self.keys.retained(bucket))?)?;
         let limit = limit.max(1);
         let mut left = limit;
 

@@ -57,7 +57,7 @@ impl Applier<'_> {
     pub(super) fn collect_garbage(&mut self, limit: u32, grace_ms: u64) -> Applied<Outcome> {
         let limit = limit.max(1);
         let mut left = limit;
-        let history = self.collect_history(&mut left)?;
+        let history = self.expire_retained(&mut left)? | self.collect_history(&mut left)?;
         let is_held = self.is_held_for_backup()?;
         let annotations = self.collect_annotations(&mut left)?;
         let garbage = match self.state.time_ms.checked_sub(grace_ms) {

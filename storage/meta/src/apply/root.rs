@@ -1,7 +1,9 @@
 //! The root group: the cluster map, the users, and the directory of buckets.
 
 use cairn_storage_api::meta::command::{Outcome, Rejection, RootCommand};
-use cairn_storage_api::meta::record::{AccessKey, DirectoryEntry, DirectoryState, Entity, KeyChange, UserRecord};
+use cairn_storage_api::meta::record::{
+    AccessKey, BucketRecord, DirectoryEntry, DirectoryState, Entity, KeyChange, UserRecord,
+};
 use cairn_storage_base::types::{BucketId, ClusterMap, Epoch, Pressure, UserId};
 
 use super::{Applied, Applier, require};
@@ -43,6 +45,14 @@ impl Applier<'_> {
                 };
                 self.reserve_bucket(entry)
             }
+            RootCommand::ReclaimBucket { bucket, group, incarnation } => {
+                let BucketRecord { id, name, owner, region, .. } = bucket.clone();
+                let state = DirectoryState::Undeleting { incarnation: *incarnation };
+                // The new time distinguishes this entry from the one that a delayed delete frees.
+                let created_ms = self.timestamp_ms;
+                self.reserve_bucket(DirectoryEntry { name, id, group: *group, owner, region, created_ms, state })
+            }
+            RootCommand::SettleBucket { entry, keep } => self.settle_bucket(entry, *keep),
             RootCommand::ActivateBucket { name, bucket } => self.activate_bucket(name, *bucket),
             RootCommand::FreeBucket { name, bucket } => self.free_bucket(name, *bucket),
             RootCommand::GiveUpBucket { name, bucket } => self.abandon_bucket(name, *bucket),
@@ -234,9 +244,16 @@ impl Applier<'_> {
         Ok(Outcome::Done)
     }
 
+    fn settle_bucket(&mut self, entry: &DirectoryEntry, keep: bool) -> Applied<Outcome> {
+        if self.overlay.load::<DirectoryEntry>(&self.keys.directory(&entry.name))?.as_ref() != Some(entry) {
+            return Ok(Outcome::Done);
+        }
+        if keep { self.activate_bucket(&entry.name, entry.id) } else { self.free_bucket(&entry.name, entry.id) }
+    }
+
     fn abandon_bucket(&mut self, name: &str, bucket: BucketId) -> Applied<Outcome> {
         let entry: Option<DirectoryEntry> = self.overlay.load(&self.keys.directory(name))?;
-        if entry.is_some_and(|entry| entry.id == bucket && entry.state == DirectoryState::Active) {
+        if entry.is_some_and(|entry| entry.id == bucket && entry.state != DirectoryState::Creating) {
             return Err(Rejection::Exists.into());
         }
         self.free_bucket(name, bucket)

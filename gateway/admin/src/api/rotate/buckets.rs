@@ -5,10 +5,11 @@ use bytes::Bytes;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_gateway_sse::{Resealed, reseal};
 use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::history::HistoryCommand;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_api::seal::Keyring;
-use cairn_storage_base::types::{BucketId, GroupId};
+use cairn_storage_base::types::{BucketId, GroupId, Level};
 use futures::{StreamExt, TryStreamExt};
 
 /// The number of buckets queried concurrently.
@@ -44,18 +45,20 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
             if is_locked {
                 rotated.locked.push(format!("bucket {bucket}"));
             }
-            if value.is_none() {
-                continue;
-            }
+            let Some(new) = value else { continue };
             if rotated.sealed == KEYS_PER_REQUEST {
                 rotated.more = true;
                 return Ok(rotated);
             }
-            let command = Command::SetBucketSetting { bucket, setting: Setting::Keys, value };
-            match client.submit_as(None, vec![(bucket, epoch)], group, command).await? {
+            let command = match epoch {
+                Some(_) => Command::SetBucketSetting { bucket, setting: Setting::Keys, value: Some(new) },
+                None => Command::History(Box::new(HistoryCommand::ResealDeleted { bucket, old, new })),
+            };
+            let expected = epoch.map(|epoch| (bucket, epoch)).into_iter().collect();
+            match client.submit_as(None, expected, group, command).await? {
                 Ok(_) => rotated.sealed += 1,
-                Err(Rejection::SettingsChanged) => rotated.more = true,
-                Err(Rejection::UnknownBucket) => {}
+                // A bucket that was just deleted may be retained, and then still needs its key.
+                Err(Rejection::SettingsChanged | Rejection::UnknownBucket) => rotated.more = true,
                 Err(rejection) => return Err(unexpected_rejection(rejection)),
             }
         }
@@ -63,13 +66,18 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
     Ok(rotated)
 }
 
-/// Returns the version number of a bucket's settings and the bucket's encrypted key, or `None` if either no longer
-/// exists.
-async fn key_of(
-    client: &Client,
-    group: GroupId,
-    bucket: BucketId,
-) -> Result<(BucketId, Option<(u64, Bytes)>), S3Error> {
-    let settings = client.read(group, queries::BucketSettings { bucket }).await?;
-    Ok((bucket, settings.epoch.zip(settings.get(Setting::Keys).cloned())))
+/// A bucket's settings epoch, or `None` if it is deleted but retained, and its encrypted key.
+type StoredKey = (Option<u64>, Bytes);
+
+/// Returns a bucket's key, unless the key or the bucket is gone for good.
+async fn key_of(client: &Client, group: GroupId, bucket: BucketId) -> Result<(BucketId, Option<StoredKey>), S3Error> {
+    let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
+    if settings.epoch.is_none() && client.level() >= Level::V5 {
+        settings = match client.read(group, queries::DeletedBucket { bucket }).await? {
+            Some((_, values)) => queries::Settings { epoch: None, values },
+            // It may have been undeleted between the two queries.
+            None => client.read(group, queries::BucketSettings { bucket }).await?,
+        };
+    }
+    Ok((bucket, settings.get(Setting::Keys).map(|key| (settings.epoch, key.clone()))))
 }

@@ -472,7 +472,7 @@ impl Command {
                 | Self::DeleteVersions { .. }
                 | Self::AbortUpload { .. }
                 | Self::SealBucket { .. }
-        ) || matches!(self, Self::History(command) if matches!(**command, super::history::HistoryCommand::DeleteSnapshot { .. }))
+        ) || matches!(self, Self::History(command) if command.deletes())
     }
 
     /// Whether the command consumes space, and so is rejected while disks are full. Deletes, aborts, garbage

@@ -5,7 +5,10 @@ use cairn_storage_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::super::record::{AccessKey, Entity, KeyChange, OidcProvider, ProviderChange, Role, RoleChange, UserRecord};
+use super::super::record::{
+    AccessKey, BucketRecord, DirectoryEntry, Entity, KeyChange, OidcProvider, ProviderChange, Role, RoleChange,
+    UserRecord,
+};
 
 /// A change to the root group's state. As with [`Outcome`], variants are encoded by position, so add new ones at the
 /// end.
@@ -154,6 +157,11 @@ pub enum RootCommand {
     /// Changes a setting or the state of disk space pressure (whether a disk is nearly full). `Rejection::Invalid` for
     /// a change that `Pressure::changed` rejects.
     ChangePressure(PressureChange),
+    /// Reserves a name for the undelete of a bucket, which keeps its id. Otherwise like `ReserveBucket`.
+    ReclaimBucket { bucket: BucketRecord, group: GroupId, incarnation: u32 },
+    /// Activates a name if `keep`, and otherwise frees it. Does nothing unless its entry still equals `entry`: the id
+    /// alone would also match after an undelete.
+    SettleBucket { entry: DirectoryEntry, keep: bool },
 }
 
 /// The state of an IAM entity at the time a command was authorized.
@@ -222,6 +230,9 @@ impl RootCommand {
             | Self::ActivateBucket { .. }
             | Self::FreeBucket { .. }
             | Self::GiveUpBucket { .. }
+            // A deleted bucket must not expire because the disks are full.
+            | Self::ReclaimBucket { .. }
+            | Self::SettleBucket { .. }
             | Self::RemovePolicy { .. }
             | Self::RemoveGroup { .. }
             | Self::SetUserDisabled { .. }

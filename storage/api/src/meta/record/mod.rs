@@ -273,7 +273,7 @@ pub struct BucketRecord {
     pub owner: UserId,
     pub region: String,
     pub created_ms: UnixMillis,
-    /// Set when the empty bucket is deleted. Every later command on this id fails with `UnknownBucket`.
+    /// Set when the empty bucket is deleted. Until an undelete, commands on this id fail with `UnknownBucket`.
     pub sealed: bool,
 }
 
@@ -520,6 +520,10 @@ pub enum DirectoryState {
     /// Reserved by the root group, not yet known to be created by its metadata group.
     Creating,
     Active,
+    /// Reserved for the undelete of this incarnation of a deleted bucket. Needs cluster level 5.
+    Undeleting {
+        incarnation: u32,
+    },
 }
 
 /// An entry of the bucket directory, kept by the root group.

@@ -53,7 +53,7 @@ impl Applier<'_> {
         Ok(self.overlay.load(&self.keys.schedules(bucket))?.unwrap_or_default())
     }
 
-    fn replace_schedules(&mut self, mut timeline: Timeline, schedules: &Schedules) -> Applied<Outcome> {
+    pub(super) fn replace_schedules(&mut self, mut timeline: Timeline, schedules: &Schedules) -> Applied<Outcome> {
         let slot = self.keys.schedules(timeline.bucket);
         timeline.history.has_schedules = !schedules.0.is_empty();
         match timeline.history.has_schedules {

@@ -1,0 +1,158 @@
+//! `cairn bucket deleted`, `undelete` and `purge`: the deleted buckets that their history windows still keep.
+
+use anyhow::{Context, Result, bail};
+use bytesize::ByteSize;
+use cairn_cli_common::confirm::{confirm, count, must_ask};
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_gateway_admin_types::deleted_buckets::{DeletedBucket, PurgeDeleted, Undelete};
+use cairn_gateway_admin_types::routes;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::arguments::{Consent, Matching, RestoreOptions};
+use super::moment::Moment;
+use super::output::{Output, whole_seconds};
+use super::restore;
+use super::target::{Target, bucket_name};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the deleted buckets that can be brought back.
+    Deleted {
+        /// List only the buckets that had this name.
+        #[arg(value_parser = bucket_name)]
+        bucket: Option<String>,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
+    /// Bring back a deleted bucket with its settings, and the objects that it had before it was emptied.
+    ///
+    /// A deleted bucket is kept for the length of its history window. Noncurrent versions do not return.
+    Undelete {
+        #[command(flatten)]
+        choice: Choice,
+        /// Give the bucket another name, for example because its own is taken.
+        #[arg(long = "as", value_name = "NAME", value_parser = bucket_name)]
+        name: Option<String>,
+        /// Give the bucket to this user, for example because its owner was removed. Needs root.
+        #[arg(long, value_name = "USER")]
+        owner: Option<String>,
+        /// Restore no objects, so that you can choose the time with `cairn rewind`.
+        #[arg(long)]
+        empty: bool,
+    },
+    /// Discard a deleted bucket for good, and free its space.
+    Purge {
+        #[command(flatten)]
+        choice: Choice,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Choice {
+    /// Name of the deleted bucket.
+    #[arg(value_parser = bucket_name)]
+    bucket: String,
+    /// The id from `cairn bucket deleted`, if several deleted buckets had this name.
+    #[arg(long)]
+    id: Option<u64>,
+    #[command(flatten)]
+    endpoint: Endpoint,
+}
+
+pub(crate) async fn run(command: Command) -> Result<()> {
+    match command {
+        Command::Deleted { bucket, endpoint } => {
+            let buckets = list(&endpoint, bucket.as_deref()).await?;
+            Output::new(&endpoint).result(&table(&buckets), &json!({ "buckets": buckets }))
+        }
+        Command::Undelete { choice, name, owner, empty } => {
+            let deleted = find(&choice).await?;
+            undelete(&choice.endpoint, &deleted, &Undelete { id: deleted.id, name, owner }, empty).await
+        }
+        Command::Purge { choice, consent } => purge(&choice.endpoint, &find(&choice).await?, consent).await,
+    }
+}
+
+async fn list(endpoint: &Endpoint, name: Option<&str>) -> Result<Vec<DeletedBucket>> {
+    let (mut buckets, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let page = endpoint.call(routes::deleted_buckets().with_some("after", after).with_some("bucket", name)).await?;
+        buckets.extend(page.buckets);
+        after = page.next;
+        if after.is_none() {
+            return Ok(buckets);
+        }
+    }
+}
+
+fn table(buckets: &[DeletedBucket]) -> Vec<String> {
+    if buckets.is_empty() {
+        return vec!["No deleted buckets.".to_owned()];
+    }
+    let line = |[id, deleted, expires, size, owner, name]: [&str; 6]| {
+        format!("{id:<7} {deleted:<21} {expires:<21} {size:<11} {owner:<15} {name}")
+    };
+    let rows = buckets.iter().map(|DeletedBucket { id, name, owner, deleted, expires, usage, .. }| {
+        let (size, owner) = (ByteSize(usage.bytes).to_string(), owner.as_deref().unwrap_or("(removed)"));
+        line([&id.to_string(), &whole_seconds(deleted), &whole_seconds(expires), &size, owner, name])
+    });
+    std::iter::once(line(["ID", "DELETED", "KEPT UNTIL", "SIZE", "OWNER", "NAME"])).chain(rows).collect()
+}
+
+/// Returns the one deleted bucket that the arguments select.
+async fn find(Choice { bucket, id, endpoint }: &Choice) -> Result<DeletedBucket> {
+    let mut found = list(endpoint, Some(bucket)).await?;
+    found.retain(|deleted| id.is_none_or(|id| id == deleted.id));
+    match (found.as_slice(), id) {
+        ([one], _) => Ok(one.clone()),
+        ([], Some(id)) => bail!("no deleted bucket named {bucket} has the id {id}; see `cairn bucket deleted`"),
+        ([], None) => bail!(
+            "you have no deleted bucket named {bucket}; a bucket is kept only for the length of its history window. If \
+             an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete`"
+        ),
+        (several, _) => bail!(
+            "{} deleted buckets were named {bucket}; choose one with --id from `cairn bucket deleted {bucket}`",
+            several.len()
+        ),
+    }
+}
+
+async fn undelete(endpoint: &Endpoint, deleted: &DeletedBucket, request: &Undelete, empty: bool) -> Result<()> {
+    let undeleted = endpoint.call(routes::undelete_bucket(&deleted.name, request)).await?;
+    let (mut output, bucket) = (Output::new(endpoint), &undeleted.bucket);
+    for warning in &undeleted.warnings {
+        output.note(&format!("warning: {warning}"));
+    }
+    let done = format!("Undeleted bucket {bucket} with its settings.");
+    let Some(snapshot) = &undeleted.snapshot else {
+        let reason =
+            format!("It is empty: its window shows no deletes that emptied it. See `cairn history show {bucket}`.");
+        return output.result(&[done, reason], &undeleted);
+    };
+    let time = deleted.emptied.as_deref().map(whole_seconds).unwrap_or_default();
+    let command = format!("cairn snapshot restore s3://{bucket} {snapshot}");
+    if empty {
+        return output.result(&[done, format!("To restore its objects as of {time}: {command}")], &undeleted);
+    }
+    output.result(&[done, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
+    // The bucket is empty, so there is nothing to confirm, and every key that returns is a gain.
+    let (matching, consent) = (Matching { skip_failed: true, ..Matching::default() }, Consent { yes: true });
+    let options = RestoreOptions { dry_run: false, no_undo: false, quiet: true, matching, consent };
+    let target = Target { bucket: bucket.clone(), prefix: String::new() };
+    let restored = restore::run(endpoint, &target, &Moment::Snapshot(snapshot.clone()), options).await;
+    restored.with_context(|| format!("the bucket is back, but not all of its objects; finish with `{command}`"))
+}
+
+async fn purge(endpoint: &Endpoint, deleted: &DeletedBucket, consent: Consent) -> Result<()> {
+    let DeletedBucket { id, name, usage, .. } = deleted;
+    let (time, versions) = (whole_seconds(&deleted.deleted), count(usage.objects, "past version"));
+    let subject = format!("the bucket {name} that was deleted at {time}, with {versions} ({})", ByteSize(usage.bytes));
+    if must_ask(consent.yes) {
+        confirm(&format!("This discards {subject}, and cannot be undone."))?;
+    }
+    endpoint.call(routes::purge_deleted_bucket(name, &PurgeDeleted { id: *id })).await?;
+    Output::new(endpoint).result(&[format!("Purged {subject}. Garbage collection frees the space.")], deleted)
+}

@@ -1,0 +1,82 @@
+//! Tracks when a bucket's latest run of deletes began. S3 deletes only empty buckets, so that is the moment to which an
+//! undelete returns.
+//!
+//! The rows of history cannot tell: deleting the versions of a key one by one makes older versions current, and so
+//! looks like writing.
+
+use cairn_storage_api::meta::command::Command;
+use cairn_storage_api::meta::history::HistoryCommand;
+use cairn_storage_base::types::{BucketId, Level};
+
+use crate::apply::{Applier, increase};
+use crate::error::MetaError;
+use crate::history::timeline::Timeline;
+use crate::overlay::Read;
+use crate::stored::undelete::DeleteRun;
+
+/// A delete after a longer pause starts a new run, unless the bucket has no current objects left.
+const MAX_PAUSE_MS: u64 = 10 * 60 * 1000;
+
+/// A run ends once it has a write for this many deletes. A client that still writes does not end a mass delete.
+const DELETES_PER_WRITE: u64 = 10;
+
+/// A bucket with its new run, or with `None` if its run ends.
+type RunChange = (BucketId, Option<DeleteRun>);
+
+/// Returns the bucket in which a client's command changes objects, and its numbers of deletes and of writes.
+fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
+    Some(match command {
+        Command::DeleteObjects { bucket, targets } => (*bucket, targets.len(), 0),
+        Command::DeleteVersions { bucket, targets, .. } => (*bucket, targets.len(), 0),
+        Command::PutObject { bucket, .. }
+        | Command::CopyObject { bucket, .. }
+        | Command::CompleteUpload { bucket, .. }
+        | Command::AppendObject { bucket, .. }
+        | Command::RenameObject { bucket, .. } => (*bucket, 0, 1),
+        Command::PutAnnotated(put) => (put.bucket, 0, 1),
+        Command::History(command) => {
+            let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return None };
+            let writes = keys.iter().filter(|key| key.source.is_some()).count();
+            (*bucket, keys.len() - writes, writes)
+        }
+        _ => return None,
+    })
+}
+
+impl Applier<'_> {
+    /// Returns how `command`, which has not been applied yet, changes its bucket's run if it succeeds.
+    pub(in crate::apply) fn plan_delete_run(&self, command: &Command) -> Result<Option<RunChange>, MetaError> {
+        let Some((bucket, deletes, writes)) = effect(command) else { return Ok(None) };
+        if self.level()? < Level::V5 {
+            return Ok(None);
+        }
+        let old: Option<DeleteRun> = self.overlay.load(&self.keys.delete_run(bucket))?;
+        if old.is_none() && deletes == 0 {
+            return Ok(None);
+        }
+        if Timeline::load(&self.overlay, &self.keys, bucket, self.history_time())?.horizon().is_none() {
+            return Ok(old.map(|_| (bucket, None)));
+        }
+        let now_ms = self.timestamp_ms;
+        let mut run = match old {
+            Some(run) if now_ms.abs_diff(run.last_ms) <= MAX_PAUSE_MS => run,
+            Some(run) if deletes > 0 && self.overlay.is_empty(&self.keys.current_of(bucket, b""))? => run,
+            _ => DeleteRun { first_ms: now_ms, last_ms: now_ms, deletes: 0, writes: 0 },
+        };
+        if deletes > 0 {
+            run.last_ms = now_ms;
+        }
+        increase(&mut run.deletes, deletes as u64);
+        increase(&mut run.writes, writes as u64);
+        Ok(Some((bucket, (run.writes.saturating_mul(DELETES_PER_WRITE) < run.deletes).then_some(run))))
+    }
+
+    pub(in crate::apply) fn change_delete_run(&mut self, change: Option<RunChange>) -> Result<(), MetaError> {
+        match change {
+            Some((bucket, Some(run))) => self.overlay.put(self.keys.delete_run(bucket), &run)?,
+            Some((bucket, None)) => self.overlay.delete(self.keys.delete_run(bucket)),
+            None => {}
+        }
+        Ok(())
+    }
+}
