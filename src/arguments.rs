@@ -147,7 +147,7 @@ pub enum Command {
     Config(Config),
     /// Show or set the quota of a bucket or user, and show its usage.
     Quota(Quota),
-    /// Show or set how a bucket deduplicates and compresses new objects.
+    /// Undelete a bucket, or set how it deduplicates and compresses new objects.
     #[command(subcommand)]
     Bucket(Bucket),
     /// Benchmark Cairn or any other S3 endpoint.

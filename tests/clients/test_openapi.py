@@ -118,12 +118,21 @@ def call_history(api, s3):
     s3.put_object(Bucket="things", Key="small", Body=b"changed")
     api("overview", "things")
     api("diff", "things", to="now", **{"from": "before"})
+    api("activity", "things", bins=10)
+    api("deleted_keys", "things", delimiter="/")
+    api("previous", "things", key="small")
     api("restore", "things", body={"to": "before"})
     eventually(lambda: api("fork", "things", body={"name": "copy", "at": "before"})["done"])
     api("abort_fork", "things")
     api("purge", "things", body={"key": "small"})
     api("remove_schedule", "things", "daily")
     api("remove_snapshot", "things", "before")
+    if "deleted_buckets" in api("status"):
+        s3.create_bucket(Bucket="gone")
+        api("set_window", "gone", body={"window_ms": 3_600_000})
+        for operation in ["undelete_bucket", "purge_deleted_bucket"]:
+            s3.delete_bucket(Bucket="gone")
+            api(operation, "gone", body={"id": api("deleted_buckets", bucket="gone")["buckets"][0]["id"]})
 
 
 def call_chunks_and_backup(api, disk):

@@ -1,6 +1,7 @@
 //! The table of routes. Each row is a function that builds a [`Call`], and an operation of the OpenAPI document.
 
 use crate::call::{Call, Empty, Payload, Raw, Request, Route};
+use crate::deleted_buckets::{DeletedBuckets, PurgeDeleted, Undelete, Undeleted};
 use crate::status::Status;
 use crate::{backup, chunks, faults, history, identities as iam, replication, settings, site};
 
@@ -195,6 +196,12 @@ routes! {
     remove_snapshot(bucket, name) => Empty = DELETE "history/{bucket}/snapshots/{name}";
     /// List the keys that differ between the points `from` and `to`. Repeat with `after` until `next` is null.
     diff(bucket) ["after", "from", "limit", "prefix", "to"] => history::Diff = GET "history/{bucket}/diff";
+    /// Count writes and deletes over time. The range defaults to the whole history window, and `bins` to 120.
+    activity(bucket) ["bins", "from-ms", "to-ms"] => history::Activity = GET "history/{bucket}/activity";
+    /// List one page of the deleted keys that history can restore.
+    deleted_keys(bucket) ["delimiter", "limit", "prefix", "start"] => history::DeletedKeys = GET "history/{bucket}/deleted-keys";
+    /// Show the current and the previous state of one key.
+    previous(bucket) ["key"] => history::KeyStates = GET "history/{bucket}/previous";
     /// Return the keys under a prefix to a point, for about a second. Repeat with `cursor` until it is null.
     restore(bucket) <= history::Restore => history::RestoreStep = POST "history/{bucket}/restore";
     /// Fill a new bucket with the objects at a point, for about a second. Repeat until `done` or a failure.
@@ -203,6 +210,12 @@ routes! {
     abort_fork(bucket) => history::AbortStep = DELETE "history/{bucket}/fork";
     /// Remove the past states of a key from all snapshots and from the window. Repeat until `done`.
     purge(bucket) <= history::Purge => history::PurgeStep = POST "history/{bucket}/purge";
+    /// List the caller's deleted buckets, or all for root, optionally only those named `bucket`. Pass `next` as `after`.
+    deleted_buckets() ["after", "bucket"] => DeletedBuckets = GET "history";
+    /// Bring back a deleted bucket with its settings and history. Restore the returned snapshot to get its objects.
+    undelete_bucket(bucket) <= Undelete => Undeleted = POST "history/{bucket}/undelete";
+    /// Discard a deleted bucket for good. Garbage collection then frees its space.
+    purge_deleted_bucket(bucket) <= PurgeDeleted => Empty = POST "history/{bucket}/purge-deleted";
 
     /// Show whether a backup is running, and the last completed one.
     backups() => backup::Backups = GET "admin/v1/backup", "ServerInfo";
@@ -212,7 +225,8 @@ routes! {
     /// Extend a session's lease. Success proves that no chunk of the backup was collected.
     renew_backup(id) => Empty = POST "admin/v1/backup/sessions/{id}/renew";
     /// End a session, and record the name in `completed` as that of the last completed backup.
-    end_backup(id) ["completed"] => Empty = DELETE "admin/v1/backup/sessions/{id}";
+    /// A partial backup gives `partial` and `lost-chunks` instead. `destination` identifies the repository, in 64 hex digits.
+    end_backup(id) ["completed", "partial", "lost-chunks", "destination"] => Empty = DELETE "admin/v1/backup/sessions/{id}";
     /// Read a frame of a group's metadata, in order from 0. The last request may be repeated. Returns 204 at the end.
     backup_frame(id, group, number) ["source"] => Raw = GET "admin/v1/backup/sessions/{id}/groups/{group}/frames/{number}";
     /// Read a whole chunk as it is stored. Returns 404 if it is lost.

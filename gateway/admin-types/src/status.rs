@@ -101,6 +101,7 @@ bodies! {
         #[serde(default)] pub events: Vec<EventQueue>,
         #[serde(default)] pub replication: Vec<ReplicationQueue>,
         pub backup: Option<Backup>,
+        pub deleted_buckets: Option<crate::deleted_buckets::DeletedTotals>,
     }
 
     /// Something that makes requests fail, puts data at risk, or is in progress.
@@ -270,7 +271,7 @@ bodies! {
         pub needs_resync: bool,
         /// Why the destination may be behind, apart from its queue. For people to read.
         pub reasons: Vec<String>,
-        /// What to do about `reasons`.
+        /// The remedy for `reasons`.
         pub action: Option<String>,
     }
 
@@ -280,6 +281,9 @@ bodies! {
         pub running: bool,
         /// In milliseconds since the Unix epoch; `None` if no online backup has ever completed.
         pub last_completed_ms: Option<u64>,
+        /// The number of chunks that the newest backup lacks, if it is partial.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub lost_chunks: Option<u64>,
     }
 }
 

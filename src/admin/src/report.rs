@@ -12,6 +12,10 @@ const BAR: usize = 20;
 pub(crate) fn render(status: &Status) -> String {
     let mut out = heading(status) + &nodes(status) + "\n" + &disks(status) + "\n" + &groups(status);
     out += &space(status.space);
+    if let Some(deleted) = status.deleted_buckets.filter(|deleted| deleted.buckets > 0) {
+        let (buckets, size) = (deleted.buckets, ByteSize(deleted.bytes));
+        out += &format!("Deleted buckets: {buckets}, holding {size}; see `cairn bucket deleted`\n");
+    }
     out += &progress(status);
     for EventQueue { target, waiting, lost } in status.events.iter().filter(|queue| queue.waiting + queue.lost > 0) {
         out += &format!("\n{waiting} events are queued for {target}; {lost} were lost\n");

@@ -26,7 +26,7 @@ pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 const RECORD_OVERHEAD: usize = 16;
 
 /// The tables that every write reads.
-const CACHED: [Table; 7] = [
+const CACHED: [Table; 8] = [
     Table::Bucket,
     Table::Usage,
     Table::VersionBase,
@@ -34,7 +34,12 @@ const CACHED: [Table; 7] = [
     Table::DefaultWindow,
     Table::Replicated,
     Table::Level,
+    Table::DeleteRun,
 ];
+
+fn is_cached(key: &Key) -> bool {
+    key.cf == Cf::General && CACHED.iter().any(|table| key.bytes.get(PREFIX_LEN) == Some(&(*table as u8)))
+}
 
 /// A value waiting to be written to the database.
 enum Value {
@@ -66,7 +71,7 @@ pub(crate) struct Overlay<'a> {
     /// Ranges to delete before all puts. Earlier pending writes in them are discarded; later ones are kept. Scans
     /// ignore these deletions, so the ranges must not be scanned.
     dropped: Vec<KeyRange>,
-    /// Cached database reads of the tables in [`CACHED`].
+    /// Cached reads of the tables in [`CACHED`], which spare a search of `pending` too. A write evicts its key.
     seen: RefCell<BTreeMap<Key, Option<Vec<u8>>>>,
 }
 
@@ -77,23 +82,30 @@ impl<'a> Overlay<'a> {
 
     pub(crate) fn put<T: Stored>(&mut self, key: Key, value: &T) -> Result<(), MetaError> {
         let bytes = stored::encode(value)?;
-        self.pending.insert(key, Some(Value::Encoded(bytes)));
+        self.write(key, Some(Value::Encoded(bytes)));
         Ok(())
     }
 
     /// Adds a pending write of a small object's body. Unlike [`Overlay::put`], it does not copy the body.
     pub(crate) fn put_body(&mut self, key: Key, body: InlineBody) {
-        self.pending.insert(key, Some(Value::Body(body)));
+        self.write(key, Some(Value::Body(body)));
     }
 
     pub(crate) fn delete(&mut self, key: Key) {
-        self.pending.insert(key, None);
+        self.write(key, None);
+    }
+
+    fn write(&mut self, key: Key, value: Option<Value>) {
+        if is_cached(&key) {
+            self.seen.get_mut().remove(&key);
+        }
+        self.pending.insert(key, value);
     }
 
     /// Moves a value from one key to another.
     pub(crate) fn rename(&mut self, from: Key, to: Key) -> Result<(), MetaError> {
         let value = self.get(&from)?.ok_or_else(|| MetaError::corrupt("value to move", &from.bytes))?;
-        self.pending.insert(to, Some(Value::Encoded(value)));
+        self.write(to, Some(Value::Encoded(value)));
         self.delete(from);
         Ok(())
     }
@@ -103,20 +115,17 @@ impl<'a> Overlay<'a> {
         if range.from < range.to {
             let is_inside = |key: &Key| key.cf == range.cf && key.bytes >= range.from && key.bytes < range.to;
             self.pending.retain(|key, _| !is_inside(key));
+            self.seen.get_mut().retain(|key, _| !is_inside(key));
             self.dropped.push(range);
         }
     }
 
-    fn stored(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
-        if let Some(value) = self.seen.borrow().get(key) {
-            return Ok(value.clone());
+    fn get_uncached(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
+        match self.pending.get(key) {
+            Some(pending) => pending.as_ref().map(Value::encoded).transpose(),
+            None if self.is_dropped(key) => Ok(None),
+            None => Ok(self.db.get_cf(&handle(self.db, key.cf)?, &key.bytes)?),
         }
-        let value = self.db.get_cf(&handle(self.db, key.cf)?, &key.bytes)?;
-        let is_of = |table: &Table| key.cf == Cf::General && key.bytes.get(PREFIX_LEN) == Some(&(*table as u8));
-        if CACHED.iter().any(is_of) {
-            self.seen.borrow_mut().insert(key.clone(), value.clone());
-        }
-        Ok(value)
     }
 
     fn is_dropped(&self, key: &Key) -> bool {
@@ -167,6 +176,39 @@ impl<'a> Overlay<'a> {
         Ok(out)
     }
 
+    /// Passes the pairs of `range`, including buffered writes, to `each` in descending order until it returns false.
+    pub(crate) fn scan_back(
+        &self,
+        range: &KeyRange,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, MetaError>,
+    ) -> Result<(), MetaError> {
+        if range.from >= range.to {
+            return Ok(());
+        }
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(range.from.clone()..range.to.clone());
+        let mut stored = self.db.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
+        stored.seek_to_last();
+        let bound = |bytes: &Vec<u8>| Key { cf: range.cf, bytes: bytes.clone() };
+        let mut pending = self.pending.range(bound(&range.from)..bound(&range.to)).rev().peekable();
+        loop {
+            stored.status()?;
+            let over = pending.next_if(|(over, _)| stored.key().is_none_or(|key| key <= over.bytes.as_slice()));
+            let wants_more = match (over, stored.item()) {
+                (Some((key, Some(value))), _) => each(&key.bytes, &value.encoded()?)?,
+                (Some((_, None)), _) => true,
+                (None, Some((key, value))) => each(key, value)?,
+                (None, None) => false,
+            };
+            if !wants_more {
+                return Ok(());
+            }
+            if over.is_none_or(|(over, _)| stored.key() == Some(over.bytes.as_slice())) {
+                stored.prev();
+            }
+        }
+    }
+
     pub(crate) fn is_empty(&self, range: &KeyRange) -> Result<bool, MetaError> {
         Ok(self.scan(range, 1)?.is_empty())
     }
@@ -202,11 +244,15 @@ impl<'a> Overlay<'a> {
 
 impl Read for Overlay<'_> {
     fn get(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
-        match self.pending.get(key) {
-            Some(pending) => pending.as_ref().map(Value::encoded).transpose(),
-            None if self.is_dropped(key) => Ok(None),
-            None => self.stored(key),
+        if !is_cached(key) {
+            return self.get_uncached(key);
         }
+        if let Some(value) = self.seen.borrow().get(key) {
+            return Ok(value.clone());
+        }
+        let value = self.get_uncached(key)?;
+        self.seen.borrow_mut().insert(key.clone(), value.clone());
+        Ok(value)
     }
 }
 

@@ -2,6 +2,9 @@
 //! signed like the admin API, and authorized against the bucket (`gate/history`).
 //! A restore, a fork and a purge each do about a second of work per request, and the client repeats the request.
 
+mod changes;
+mod attempts;
+mod deleted_buckets;
 mod diff;
 mod fork;
 mod input;
@@ -29,10 +32,15 @@ enum Route<'a> {
     PutSchedule(&'a str),
     DeleteSchedule(&'a str),
     Diff,
+    Activity,
+    DeletedKeys,
+    Previous,
     Restore,
     Fork,
     AbortFork,
     Purge,
+    Undelete,
+    PurgeDeleted,
 }
 
 impl<'a> Route<'a> {
@@ -45,10 +53,15 @@ impl<'a> Route<'a> {
             ("PUT", ("schedules", name)) => Self::PutSchedule(name),
             ("DELETE", ("schedules", name)) => Self::DeleteSchedule(name),
             ("GET", ("diff", "")) => Self::Diff,
+            ("GET", ("activity", "")) => Self::Activity,
+            ("GET", ("deleted-keys", "")) => Self::DeletedKeys,
+            ("GET", ("previous", "")) => Self::Previous,
             ("POST", ("restore", "")) => Self::Restore,
             ("POST", ("fork", "")) => Self::Fork,
             ("DELETE", ("fork", "")) => Self::AbortFork,
             ("POST", ("purge", "")) => Self::Purge,
+            ("POST", ("undelete", "")) => Self::Undelete,
+            ("POST", ("purge-deleted", "")) => Self::PurgeDeleted,
             _ => return None,
         })
     }
@@ -64,10 +77,15 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
         Some(Route::PutSchedule(_)) => "PutSnapshotSchedule",
         Some(Route::DeleteSchedule(_)) => "DeleteSnapshotSchedule",
         Some(Route::Diff) => "DiffBucket",
+        Some(Route::Activity) => "GetHistoryActivity",
+        Some(Route::DeletedKeys) => "ListDeletedKeys",
+        Some(Route::Previous) => "GetPreviousState",
         Some(Route::Restore) => "RestoreBucket",
         Some(Route::Fork) => "ForkBucket",
         Some(Route::AbortFork) => "AbortFork",
         Some(Route::Purge) => "PurgeHistory",
+        Some(Route::Undelete) => "UndeleteBucket",
+        Some(Route::PurgeDeleted) => "PurgeDeletedBucket",
         None => "History",
     }
 }
@@ -82,6 +100,9 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
     let path = std::mem::take(&mut request.key);
     request.trail.place(&request.bucket, "");
     check_available(gateway, &request.caller)?;
+    if request.bucket.is_empty() && Route::of(&request.method, &path) == Some(Route::Overview) {
+        return Box::pin(deleted_buckets::list(gateway, request)).await.map(json_response);
+    }
     let route = Route::of(&request.method, &path).filter(|_| !request.bucket.is_empty());
     match route.ok_or(Code::MethodNotAllowed)? {
         Route::Overview => Box::pin(overview::get(gateway, request)).await.map(json_response),
@@ -93,9 +114,14 @@ async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
             Box::pin(overview::delete_schedule(gateway, request, name)).await.map(json_response)
         }
         Route::Diff => Box::pin(diff::get(gateway, request)).await.map(json_response),
+        Route::Activity => Box::pin(changes::activity(gateway, request)).await.map(json_response),
+        Route::DeletedKeys => Box::pin(changes::deleted_keys(gateway, request)).await.map(json_response),
+        Route::Previous => Box::pin(changes::previous(gateway, request)).await.map(json_response),
         Route::Restore => Box::pin(restore::step(gateway, request)).await.map(json_response),
         Route::Fork => Box::pin(fork::step(gateway, request)).await.map(json_response),
         Route::AbortFork => Box::pin(fork::abort(gateway, request)).await.map(json_response),
+        Route::Undelete => Box::pin(deleted_buckets::undelete(gateway, request)).await.map(json_response),
+        Route::PurgeDeleted => Box::pin(deleted_buckets::purge(gateway, request)).await.map(json_response),
         Route::Purge => Box::pin(purge::step(gateway, request)).await.map(json_response),
     }
 }

@@ -4,15 +4,18 @@
 //! History covers the current version of each key. Noncurrent versions, open uploads and bucket settings are not part
 //! of it.
 
-use cairn_storage_base::types::{BucketId, UnixMillis, UserId, VersionId};
+use bytes::Bytes;
+use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
 use serde::{Deserialize, Serialize};
 
+use super::changes::{Activity, DeletedKeys, PastState, Summary};
 use super::command::{Deletion, Rejection};
 use super::query::{Answer, ListFrom, ObjectQuery, Query};
-use super::record::{VersionRecord, VersionSelector};
+use super::record::{Setting, VersionRecord, VersionSelector};
 use super::scope::Scope;
+use super::undelete::DeletedBucket;
 
-/// The most snapshots of one bucket.
+/// The most snapshots of one bucket. From cluster level 5, undo and job snapshots have a reserve beyond it.
 pub const MAX_SNAPSHOTS: usize = 1_000;
 /// The most snapshot schedules of one bucket.
 pub const MAX_SCHEDULES: usize = 8;
@@ -115,9 +118,36 @@ pub enum HistoryCommand {
     /// Removes up to `limit` past states of a key from all snapshots and from the window, which then show it as absent.
     /// The current version is not affected. Returns `Outcome::Progress`.
     Purge { bucket: BucketId, key: String, limit: u32 },
+    /// Reopens a retained bucket (see the `undelete` module) with this name and owner. Also succeeds if that is already
+    /// done. `Rejection::UnknownBucket` if this incarnation is not retained.
+    Undelete { bucket: BucketId, incarnation: u32, name: String, owner: UserId },
+    /// Ends the retention of a deleted bucket, so that it is purged. `Rejection::UnknownBucket` as for `Undelete`.
+    DiscardDeleted { bucket: BucketId, incarnation: u32 },
+    /// Replaces `Setting::Keys` of a retained bucket. `Rejection::SettingsChanged` unless it is retained and has `old`.
+    ResealDeleted { bucket: BucketId, old: Bytes, new: Bytes },
 }
 
 impl HistoryCommand {
+    /// See `Command::level`.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Undelete { .. } | Self::DiscardDeleted { .. } | Self::ResealDeleted { .. } => Level::V5,
+            Self::CreateSnapshot { .. }
+            | Self::DeleteSnapshot { .. }
+            | Self::SetWindow { .. }
+            | Self::SetDefaultWindow { .. }
+            | Self::PutSchedule { .. }
+            | Self::DeleteSchedule { .. }
+            | Self::Copy { .. }
+            | Self::Purge { .. } => Level::V4,
+        }
+    }
+
+    /// See `Command::deletes`.
+    pub fn deletes(&self) -> bool {
+        matches!(self, Self::DeleteSnapshot { .. } | Self::DiscardDeleted { .. })
+    }
+
     /// See `Command::grows`.
     pub fn grows(&self) -> bool {
         matches!(self, Self::CreateSnapshot { .. } | Self::Copy { .. })
@@ -127,6 +157,7 @@ impl HistoryCommand {
     pub fn scopes(&self) -> Vec<Scope<'_>> {
         match self {
             Self::Copy { bucket, keys, .. } => keys.iter().map(|copy| Scope::Key(*bucket, &copy.key)).collect(),
+            Self::Undelete { bucket, .. } => vec![Scope::Bucket(*bucket)],
             _ => Vec::new(),
         }
     }
@@ -261,6 +292,19 @@ pub enum HistoryQuery {
     /// [`HistoryAnswer::Saved`]: the past states that history holds, by key and then oldest first. `after` is the key
     /// and position of the last state of the previous page.
     Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 },
+    /// [`HistoryAnswer::Activity`] for the part of the Unix seconds `from_s..to_s` that is within the window, in at most
+    /// `bins` bins. Needs cluster level 5.
+    Activity { bucket: BucketId, from_s: u64, to_s: u64, bins: u32 },
+    /// [`HistoryAnswer::DeletedKeys`], in byte order from the key `start` on. Needs cluster level 5.
+    DeletedKeys { bucket: BucketId, prefix: String, delimiter: Option<String>, start: String, limit: u32 },
+    /// [`HistoryAnswer::Previous`]. Needs cluster level 5.
+    Previous { bucket: BucketId, key: String },
+    /// [`HistoryAnswer::LastTags`]. Needs cluster level 5.
+    LastTags { bucket: BucketId, key: String, point: Point },
+    /// [`HistoryAnswer::DeletedBuckets`]: the retained buckets with greater ids, in order. Needs cluster level 5.
+    DeletedBuckets { after: BucketId, limit: u16 },
+    /// [`HistoryAnswer::DeletedBucket`]: a retained bucket with its settings. Needs cluster level 5.
+    DeletedBucket { bucket: BucketId },
 }
 
 /// A past state of a key that history holds.
@@ -327,6 +371,27 @@ pub enum HistoryAnswer {
         entries: Vec<SavedState>,
         more: bool,
     },
+    Activity {
+        settings: Option<u64>,
+        activity: Activity,
+    },
+    DeletedKeys {
+        settings: Option<u64>,
+        page: DeletedKeys,
+    },
+    Previous {
+        settings: Option<u64>,
+        current: Option<Summary>,
+        previous: Option<PastState>,
+    },
+    /// `Label::Tags` of the first object with new tags that was deleted or replaced under the key after the point.
+    /// `labels` is empty if there was no such object.
+    LastTags {
+        settings: Option<u64>,
+        labels: Vec<Option<bytes::Bytes>>,
+    },
+    DeletedBuckets(Vec<DeletedBucket>),
+    DeletedBucket(Option<(DeletedBucket, Vec<(Setting, Bytes)>)>),
 }
 
 impl HistoryAnswer {
@@ -336,9 +401,13 @@ impl HistoryAnswer {
             Self::Overview { settings, .. }
             | Self::Diff { settings, .. }
             | Self::Failed { settings, .. }
+            | Self::LastTags { settings, .. }
             | Self::Skipped { settings, .. }
+            | Self::Activity { settings, .. }
+            | Self::DeletedKeys { settings, .. }
+            | Self::Previous { settings, .. }
             | Self::Saved { settings, .. } => Some(*settings),
-            Self::DefaultWindow(_) => None,
+            Self::DefaultWindow(_) | Self::DeletedBuckets(_) | Self::DeletedBucket(_) => None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The commands, queries and records of the metadata groups. `cairn-storage-meta` applies and stores them.
 
 pub mod backup;
+pub mod changes;
 pub mod command;
 pub mod commands;
 mod error;
@@ -15,6 +16,7 @@ pub mod record;
 pub mod replication;
 mod request;
 mod scope;
+pub mod undelete;
 
 pub use command::{Batch, Command, Envelope, Outcome, Rejection, RootCommand};
 pub use error::StoreError;

@@ -6,7 +6,8 @@ use std::convert::identity;
 use bytes::Bytes;
 use cairn_storage_base::types::{self, BucketId, ClusterMap, ManifestId, UnixMillis, UploadId, UserId, VersionId};
 
-use super::backup::{BackupStatus, ExportAnswer, ExportRequest};
+use super::backup::{self, BackupStatus, ExportAnswer, ExportRequest};
+use super::changes::{self, PastState, Summary};
 use super::history::{self, Difference, HistoryAnswer, HistoryQuery, Point, SavedState};
 use super::lineage::Lineage;
 use super::query::{
@@ -19,7 +20,7 @@ use super::record::{
 };
 use super::replication::{Audit, Backlog, Destination, Entry, ReplicationAnswer, ReplicationQuery};
 use super::request::{request, requests};
-use super::{Answer, Query, lifecycle};
+use super::{Answer, Query, lifecycle, undelete};
 
 type Hash = [u8; 32];
 
@@ -69,6 +70,7 @@ requests! { Query, Answer, Query, identity, Some;
     Clock {} -> (UnixMillis, u64) { Answer::Clock { time_ms, grace_ms } => (time_ms, grace_ms) }
     Statistics {} -> GroupStatistics { Answer::Statistics(statistics) => statistics }
     Backup {} -> BackupStatus { Answer::Backup(status) => *status }
+    BackupDestinations {} -> Vec<backup::Destination> { Answer::BackupDestinations(all) => all }
 
     UserByAccessKey { access_key: String } -> Option<Box<UserRecord>> { Answer::User(user) => user }
     UserById { id: UserId } -> Option<Box<UserRecord>> { Answer::User(user) => user }
@@ -147,9 +149,22 @@ requests! { Query, Answer, HistoryQuery, |query| Query::History(Box::new(query))
     Diff {
         bucket: BucketId, from: Option<Point>, to: Point, prefix: String, after: Option<String>, limit: u32
     } -> (Vec<Difference>, Option<String>) { HistoryAnswer::Diff { entries, next, .. } => (entries, next) }
+    DeletedBuckets { after: BucketId, limit: u16 } -> Vec<undelete::DeletedBucket> { HistoryAnswer::DeletedBuckets(buckets) => buckets }
+    DeletedBucket { bucket: BucketId } -> Option<(undelete::DeletedBucket, Vec<(Setting, Bytes)>)> {
+        HistoryAnswer::DeletedBucket(found) => found
+    }
     DefaultWindow {} -> u64 { HistoryAnswer::DefaultWindow(window_ms) => window_ms }
     Saved { bucket: BucketId, after: Option<(String, u128)>, limit: u32 } -> Page<SavedState> {
         HistoryAnswer::Saved { entries, more, .. } => Page { entries, more }
+    }
+    Activity { bucket: BucketId, from_s: u64, to_s: u64, bins: u32 } -> changes::Activity {
+        HistoryAnswer::Activity { activity, .. } => activity
+    }
+    DeletedKeys {
+        bucket: BucketId, prefix: String, delimiter: Option<String>, start: String, limit: u32
+    } -> changes::DeletedKeys { HistoryAnswer::DeletedKeys { page, .. } => page }
+    Previous { bucket: BucketId, key: String } -> (Option<Summary>, Option<PastState>) {
+        HistoryAnswer::Previous { current, previous, .. } => (current, previous)
     }
 }
 

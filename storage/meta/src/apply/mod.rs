@@ -11,6 +11,7 @@ mod feeds;
 mod garbage;
 mod history;
 mod identities;
+mod ledger;
 mod level;
 mod lineage;
 mod objects;
@@ -118,9 +119,11 @@ impl<'a> Applier<'a> {
         if let Some(known) = self.known_result(envelope.operation)? {
             return Ok(known);
         }
+        let delete_run = self.plan_delete_run(&envelope.command)?;
         let checked = self.check_settings_epochs(&envelope.judged);
         let result = match checked.and_then(|()| self.command_with_replication(envelope)) {
             Ok(outcome) => {
+                self.change_delete_run(delete_run)?;
                 if let Some(author) = &envelope.author {
                     self.emit_events(&envelope.command, &outcome, author)?;
                 }

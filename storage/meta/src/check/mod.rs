@@ -1,6 +1,7 @@
 //! Test helper that reads a Raft group's whole state and checks its invariants, using only the stored records.
 
 mod history;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -234,7 +235,7 @@ fn general(store: &GroupStore, found: &mut Found) {
                 }
                 StoredBucket::Purged => {}
             }
-        } else if is(Table::SealedBucket) {
+        } else if is(Table::SealedBucket) || is(Table::Retained) {
             sealed_index += 1;
         } else if is(Table::Setting) {
             let StoredSetting(value) = stored::decode(value, key)?;
@@ -399,18 +400,19 @@ fn usages(store: &GroupStore, found: &Found) {
     // Bucket, key, object count and bytes.
     let mut held: Vec<(Vec<u8>, Vec<u8>, u64, u64)> = Vec::new();
     let (mut uploads, mut parts) = (BTreeMap::new(), Vec::new());
+    let (mut versions, mut ledgers) = (Vec::new(), BTreeMap::<Vec<u8>, usize>::new());
     for family in [Cf::Current, Cf::Versions] {
         view.scan(&view.keys.all(family), usize::MAX, |key, value| {
             let head: VersionHead = stored::decode(value, key)?;
             let name = if family == Cf::Current { current_key(key) } else { versioned_key(key) };
             if !head.is_delete_marker() {
-                let bytes = head.size + head.annotations.map_or(0, |set| set.bytes);
-                held.push((key[PREFIX_LEN..][..8].to_vec(), name.unwrap().into_owned(), 1, bytes));
+                versions.push((key[PREFIX_LEN..][..8].to_vec(), name.unwrap().into_owned(), head));
             }
             Ok(())
         })
         .unwrap();
     }
+    held.extend(versions.iter().map(|(bucket, key, head)| (bucket.clone(), key.clone(), 1, history::size(head))));
     held.extend(found.saved.iter().map(|(bucket, key, head)| (bucket.clone(), key.clone(), 0, history::size(head))));
     let (mut usages, mut uncounted) = (BTreeMap::new(), BTreeSet::new());
     view.scan(&view.keys.all(Cf::General), usize::MAX, |key, value| {
@@ -426,6 +428,8 @@ fn usages(store: &GroupStore, found: &Found) {
             usages.insert(rest, usage);
         } else if tag == Table::Uncounted as u8 {
             uncounted.insert(rest);
+        } else if tag == Table::Ledger as u8 {
+            *ledgers.entry(rest[..8].to_vec()).or_default() += 1;
         }
         Ok(())
     })
@@ -438,8 +442,16 @@ fn usages(store: &GroupStore, found: &Found) {
         let is_counted = |key: &[u8]| usage.counts_from.as_ref().is_none_or(|from| key < from.as_bytes());
         let counted = held.iter().filter(|(of, key, ..)| of == bucket && is_counted(key));
         let (objects, bytes) = counted.fold((0u64, 0u64), |sum, (.., objects, size)| (sum.0 + objects, sum.1 + size));
-        assert_eq!((usage.objects, usage.bytes), (objects, bytes), "bucket usage");
+        let shared = ledgers.remove(bucket).map_or(0, |records| {
+            assert!(bytes > 0 || records == 1, "ledger entries without a holder");
+            let is_own = |(of, key, _): &&(Vec<u8>, Vec<u8>, VersionHead)| of == bucket && is_counted(key);
+            let rows = found.saved.iter().filter(is_own).map(|(.., head)| (None, head));
+            let own = versions.iter().filter(is_own).map(|(_, key, head)| (Some(key), head));
+            usage::shared_bytes(&view, &own.chain(rows).collect::<Vec<_>>())
+        });
+        assert_eq!((usage.objects, usage.bytes), (objects, bytes - shared), "bucket usage");
         assert_eq!(usage.counts_from.is_some(), uncounted.contains(bucket));
     }
+    assert!(ledgers.is_empty(), "a ledger without a usage record");
     assert!(uncounted.iter().all(|bucket| usages.contains_key(bucket)), "an uncounted bucket has no usage record");
 }

@@ -5,18 +5,24 @@
 //! unless the key has a row at or after that mark. So a key's state at a live mark is its first row at or after that
 //! mark or, without one, its entry in `Cf::Current`.
 
+mod activity;
 mod cursor;
+mod deleted_buckets;
 mod diff;
+pub(crate) mod gaps;
+mod last_tags;
 mod list;
+mod previous;
 pub(crate) mod timeline;
 
 use cairn_storage_api::meta::history::{HistoryAnswer, HistoryError, HistoryQuery, Overview, PastRead, Point};
-use cairn_storage_api::meta::query::{Answer, ListEntry, ObjectQuery, VersionEntry, Wanted};
+use cairn_storage_api::meta::query::{Answer, ListEntry, ListFrom, ObjectQuery, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Label, VersionRecord, VersionSelector};
 use cairn_storage_base::types::BucketId;
 
 use self::cursor::Cursor;
 use self::list::Listing;
+use self::previous::Search;
 use self::timeline::{Now, Timeline};
 use crate::error::MetaError;
 use crate::list::{MAX_ENTRIES, Rules};
@@ -33,6 +39,8 @@ const IDLE_MS: u64 = 2 * 60 * 1000;
 pub(crate) fn evaluate(view: &View<'_>, query: &HistoryQuery) -> Result<Answer, MetaError> {
     let answer = match query {
         HistoryQuery::Read { point, read } => return read_at(view, point, read),
+        HistoryQuery::DeletedBuckets { after, limit } => deleted_buckets::list(view, *after, *limit)?,
+        HistoryQuery::DeletedBucket { bucket } => deleted_buckets::get(view, *bucket)?,
         HistoryQuery::DefaultWindow => {
             let default: Option<DefaultWindow> = view.load(&view.keys.default_window())?;
             HistoryAnswer::DefaultWindow(default.unwrap_or_default().window_ms)
@@ -43,10 +51,29 @@ pub(crate) fn evaluate(view: &View<'_>, query: &HistoryQuery) -> Result<Answer, 
             }
             None => HistoryAnswer::Overview { settings: None, overview: Overview::default() },
         },
+        HistoryQuery::LastTags { bucket, key, point } => last_tags::read(view, *bucket, key, point)?,
         HistoryQuery::Saved { bucket, after, limit } => {
             let settings = view.settings(*bucket)?;
             let (entries, more) = list::saved(view, *bucket, after.as_ref(), (*limit as usize).clamp(1, MAX_ENTRIES))?;
             HistoryAnswer::Saved { settings, entries, more }
+        }
+        HistoryQuery::Activity { bucket, from_s, to_s, bins } => {
+            let (settings, activity) =
+                with_timeline(view, *bucket, |timeline| activity::sum(view, timeline, *from_s..*to_s, *bins))?;
+            HistoryAnswer::Activity { settings, activity }
+        }
+        HistoryQuery::DeletedKeys { bucket, prefix, delimiter, start, limit } => {
+            let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
+            let limit = (*limit as usize).clamp(1, MAX_ENTRIES);
+            let rules = Rules { bucket: *bucket, prefix, delimiter, from: &ListFrom::Start, limit };
+            let (settings, page) =
+                with_timeline(view, *bucket, |timeline| Search::new(view, timeline)?.deleted_keys(&rules, start))?;
+            HistoryAnswer::DeletedKeys { settings, page }
+        }
+        HistoryQuery::Previous { bucket, key } => {
+            let (settings, (current, previous)) =
+                with_timeline(view, *bucket, |timeline| Search::new(view, timeline)?.states(key.as_bytes()))?;
+            HistoryAnswer::Previous { settings, current, previous }
         }
         HistoryQuery::Diff { bucket, from, to, prefix, after, limit } => match timeline(view, *bucket)? {
             Some((settings, timeline)) => {
@@ -77,6 +104,16 @@ fn timeline(view: &View<'_>, bucket: BucketId) -> Result<Option<(u64, Timeline)>
     let latest_ms = state.stamped_ms.max(state.time_ms).saturating_add(IDLE_MS);
     let now = Now { latest_ms, expiry_ms: state.expiry_time_ms() };
     Ok(Some((settings, Timeline::load(view, &view.keys, bucket, now)?.created_at(record.created_ms))))
+}
+
+/// Returns a bucket's settings epoch and the result of `read`, or an empty result if the bucket is unknown or deleted.
+fn with_timeline<T: Default>(
+    view: &View<'_>,
+    bucket: BucketId,
+    read: impl FnOnce(&Timeline) -> Result<T, MetaError>,
+) -> Result<(Option<u64>, T), MetaError> {
+    let Some((settings, timeline)) = timeline(view, bucket)? else { return Ok((None, T::default())) };
+    Ok((Some(settings), read(&timeline)?))
 }
 
 fn overview(view: &View<'_>, timeline: &Timeline) -> Result<Overview, MetaError> {

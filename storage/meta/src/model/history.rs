@@ -150,6 +150,13 @@ impl Model {
                 // The tests purge with a limit that is never reached.
                 return Ok(Outcome::Progress { taken: 0, more: false });
             }
+            HistoryCommand::Undelete { bucket, incarnation, name, owner } => {
+                return self.undelete(bucket, incarnation, name, owner);
+            }
+            HistoryCommand::DiscardDeleted { bucket, incarnation } => {
+                self.check_retained(bucket, incarnation)?;
+                self.discard(bucket);
+            }
             other => panic!("{other:?}"),
         }
         Ok(Outcome::Done)

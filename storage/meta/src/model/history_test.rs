@@ -10,6 +10,9 @@ use super::*;
 use crate::model::history::Objects;
 use crate::schema::{Cf, Table};
 
+#[path = "undelete_test.rs"]
+mod undelete_tests;
+
 const NAMES: [&str; 5] = ["s0", "s1", "s2", "s3", "s4"];
 const WINDOWS: [u64; 4] = [0, 2_500, 9_000, 3_600_000];
 
@@ -213,6 +216,10 @@ impl Run {
 
     fn end_history(&mut self) {
         let mut commands = vec![history(HistoryCommand::SetDefaultWindow { window_ms: 0 })];
+        for &bucket in self.model.deletions.retained.keys() {
+            let incarnation = self.model.incarnation(bucket);
+            commands.push(history(HistoryCommand::DiscardDeleted { bucket, incarnation }));
+        }
         for (&bucket, modeled) in &self.model.history.buckets {
             commands.push(history(HistoryCommand::SetWindow { bucket, window_ms: None }));
             let names = modeled.snapshots.keys().cloned();

@@ -2,6 +2,8 @@
 //! tracks only which bytes are where, without manifests or reference counts.
 
 mod history;
+mod quota;
+mod undelete;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +15,7 @@ use cairn_storage_api::meta::record::{
     Attributes, Body, BucketRecord, ETag, Label, Lock, PartRecord, Quota, Setting, VersionRecord, VersionSelector,
     Versioning,
 };
-use cairn_storage_base::types::{BucketId, OperationId, UnixMillis, UploadId, UserId, VersionId};
+use cairn_storage_base::types::{BucketId, Level, OperationId, UnixMillis, UploadId, UserId, VersionId};
 
 type Answer = Result<Outcome, Rejection>;
 
@@ -38,6 +40,7 @@ pub(crate) struct Settings {
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     pub time_ms: UnixMillis,
+    pub level: Option<Level>,
     pub buckets: BTreeMap<BucketId, BucketRecord>,
     pub purged: Vec<BucketId>,
     pub settings: BTreeMap<BucketId, Settings>,
@@ -46,6 +49,7 @@ pub(crate) struct Model {
     pub uploads: BTreeMap<(BucketId, String, UploadId), Upload>,
     pub quotas: BTreeMap<BucketId, Quota>,
     pub history: history::Histories,
+    pub deletions: undelete::Deletions,
     /// Bodies with a parts manifest. An append keeps such a manifest unless it is shared.
     of_parts: Vec<Body>,
     results: HashMap<OperationId, Answer>,
@@ -75,35 +79,11 @@ impl Model {
             true => Err(Rejection::SettingsChanged),
             false => self.within_quotas(place, &envelope.command),
         };
+        if answer.is_ok() {
+            self.track_deletions(&envelope.command);
+        }
         self.results.insert(envelope.operation, answer.clone());
         answer
-    }
-
-    /// Returns a bucket's object count and bytes, including noncurrent versions and parts.
-    fn held(&self, bucket: BucketId) -> (u64, u64) {
-        let versions = self.versions.iter().filter(|((of, _), _)| *of == bucket).flat_map(|(_, versions)| versions);
-        let objects = versions.filter(|(record, _)| !record.is_delete_marker());
-        let uploads = self.uploads.iter().filter(|((of, ..), _)| *of == bucket);
-        let parts: u64 = uploads.flat_map(|(_, upload)| upload.parts.values()).map(|(part, _)| part.size).sum();
-        objects.fold((0, parts), |sum, (record, _)| (sum.0 + 1, sum.1 + record.size))
-    }
-
-    /// Applies a command, and rolls it back if it grows a bucket beyond its quota.
-    fn within_quotas(&mut self, place: VersionId, command: &Command) -> Answer {
-        let before = (self.versions.clone(), self.uploads.clone());
-        let held: Vec<_> = self.quotas.keys().map(|bucket| (*bucket, self.held(*bucket))).collect();
-        let outcome = self.command(place, command)?;
-        let exceeds =
-            |quota: Option<u64>, before: u64, now: u64| quota.is_some_and(|quota| now > quota && now > before);
-        let is_past = |(bucket, before): &(BucketId, (u64, u64))| {
-            let (quota, now) = (self.quotas.get(bucket).copied().unwrap_or_default(), self.held(*bucket));
-            exceeds(quota.objects, before.0, now.0) || exceeds(quota.bytes, before.1, now.1)
-        };
-        if held.iter().any(is_past) {
-            (self.versions, self.uploads) = before;
-            return Err(Rejection::QuotaExceeded);
-        }
-        Ok(outcome)
     }
 
     fn live(&self, bucket: BucketId) -> Result<(), Rejection> {
@@ -204,14 +184,14 @@ impl Model {
                 if self.versions.iter().any(|((at, _), versions)| *at == bucket && !versions.is_empty()) {
                     return Err(Rejection::BucketNotEmpty);
                 }
+                self.retain(place, bucket);
                 let record = self.buckets.get_mut(&bucket).ok_or(Rejection::UnknownBucket)?;
                 record.sealed = true;
-                self.quotas.remove(&bucket);
                 Ok(Outcome::Bucket(record.clone()))
             }
             Command::PurgeBucket { bucket, .. } => match self.buckets.get(&bucket) {
                 None => Err(Rejection::UnknownBucket),
-                Some(record) if !record.sealed => Err(Rejection::Invalid),
+                Some(record) if !record.sealed || self.deletions.retained.contains_key(&bucket) => Err(Rejection::Invalid),
                 Some(_) => {
                     // The tests purge with a limit that is never reached.
                     self.buckets.remove(&bucket);
@@ -434,7 +414,10 @@ impl Model {
                 settings.epoch += u64::from(settings.values != before);
                 Ok(Outcome::Settings(settings.epoch))
             }
-            Command::SetLevel { .. } => Ok(Outcome::Done),
+            Command::SetLevel { level } => {
+                self.level = self.level.max(Some(level));
+                Ok(Outcome::Done)
+            }
             Command::History(command) => self.history_command(place, *command),
             other => panic!("{other:?}"),
         }

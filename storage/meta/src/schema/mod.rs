@@ -13,6 +13,7 @@ mod identities;
 mod parts;
 pub(crate) mod replication;
 mod tables;
+mod undelete;
 mod usage;
 
 use std::borrow::Cow;

@@ -17,6 +17,7 @@ pub(crate) enum Table {
     Share = 0x17,
     Annotation = 0x18,
     DeadAnnotations = 0x19,
+    Ledger = 0x1a,
     Bookmark = 0x1f,
     UploadHandle = 0x20,
     Upload = 0x21,
@@ -62,6 +63,9 @@ pub(crate) enum Table {
     DefaultWindow = 0x81,
     HistoryRecords = 0x82,
     HistoryWork = 0x83,
+    Retained = 0x8c,
+    RetainedOrder = 0x8d,
+    DeleteRun = 0x8e,
     Replicated = 0x90,
     ReplicationRecords = 0x91,
 }

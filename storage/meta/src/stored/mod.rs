@@ -11,6 +11,7 @@ mod fields;
 mod group;
 pub(crate) mod history;
 pub(crate) mod replication;
+pub(crate) mod undelete;
 mod version;
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_api::meta::lifecycle::Bookmark;
@@ -21,7 +22,7 @@ use cairn_storage_api::meta::record::{
     Role, Share, UploadRecord, Usage, UserRecord, UserRights, Versioning,
 };
 use cairn_storage_base::types::{
-    ClusterMap, ClusterMapV1, DiskId, Level, Pressure, UnixMillis, UploadId, UserId, VersionId,
+    ClusterMap, ClusterMapV1, DiskId, Level, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId,
 };
 
 pub(crate) use self::version::{Listed, VersionHead};
@@ -117,6 +118,7 @@ stored! {
     NamedDetails, "details";
     OidcProvider, "identity provider";
     Usage, "usage";
+    LedgerEntry, "quota ledger entry";
     Bookmark, "bookmark";
     Share, "quota share";
     Event, "event";
@@ -393,6 +395,14 @@ pub(crate) struct UploadHandle {
 /// How many uploads of a bucket, or of a user, are open.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct UploadCount(pub u64);
+
+/// A reference count in a bucket's quota ledger; see `apply/ledger.rs`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct LedgerEntry {
+    pub holders: u64,
+    /// The only manifest that begins with this part, if its other parts have no entries.
+    pub whole: Option<ManifestId>,
+}
 
 /// The header of a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

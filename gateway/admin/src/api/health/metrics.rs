@@ -50,6 +50,9 @@ fn publish(status: Option<&Status>, problems: &mut BTreeMap<String, u32>) {
     gauge!("cairn_corrupt_chunks").set(number(status.map(|status| status.corrupt_chunks)));
     let backup = status.and_then(|status| status.backup).map(|backup| backup.last_completed_ms.unwrap_or(0) / 1000);
     gauge!("cairn_backup_last_success_timestamp_seconds").set(number(backup));
+    let deleted = status.and_then(|status| status.deleted_buckets);
+    gauge!("cairn_deleted_buckets").set(number(deleted.map(|deleted| deleted.buckets)));
+    gauge!("cairn_deleted_bucket_bytes").set(number(deleted.map(|deleted| deleted.bytes)));
     let Some(status) = status else { return };
     problems.values_mut().for_each(|count| *count = 0);
     status.problems.iter().for_each(|problem| *problems.entry(problem.kind.clone()).or_default() += 1);

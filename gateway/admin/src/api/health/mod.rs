@@ -4,6 +4,7 @@
 //! without I/O. Only chunks that are queued for repair or known to be damaged are looked up, and only a few are read.
 
 mod damage;
+mod deleted_buckets;
 mod events;
 mod evidence;
 mod in_flight;
@@ -17,6 +18,7 @@ mod work;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use cairn_gateway_admin_types::deleted_buckets::DeletedTotals;
 use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQueue, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
@@ -61,6 +63,7 @@ pub(super) struct Observation {
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
     backup: Option<Backup>,
+    deleted_buckets: Option<DeletedTotals>,
 }
 
 /// Returns the cluster's health report.
@@ -74,18 +77,20 @@ pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3E
 
 /// `probe_age` is how old the last check of a replication target may be.
 async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Result<Status, S3Error> {
-    let (observation, events, (replication, _), backup) = tokio::join!(
+    let (observation, deleted_buckets, events, (replication, _), backup) = tokio::join!(
         observe(client),
+        async { timeout(GROUP_TIMEOUT, deleted_buckets::totals(client)).await.ok().flatten() },
         events::waiting(client),
         replication::backlogs(client, &gateway.settings().replication, probe_age),
-        timeout(GROUP_TIMEOUT, backup::status(client)),
+        timeout(GROUP_TIMEOUT, backup::overview(client)),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
-        running: !backup.holds.is_empty(),
-        last_completed_ms: backup.last_completed.map(|last| last.time_ms),
+        running: !backup.status.holds.is_empty(),
+        lost_chunks: backup.partial().map(|newest| newest.lost_chunks),
+        last_completed_ms: backup.status.last_completed.map(|last| last.time_ms),
     });
     let own_problem = gateway.master_key_problem();
-    let mut observation = Observation { own_problem, events, replication, backup, ..observation? };
+    let mut observation = Observation { own_problem, deleted_buckets, events, replication, backup, ..observation? };
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
     let status = model::evaluate(&observation);
     let is_in_flight = status.queued_repairs == 0
@@ -145,6 +150,7 @@ impl Observation {
             events: Vec::new(),
             replication: Vec::new(),
             backup: None,
+            deleted_buckets: None,
         }
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     }
     findings.0.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
 
-    let warnings = [layout::warnings(map), damage::file_system_warnings(seen)].concat();
+    let warnings = [layout::warnings(map), damage::file_system_warnings(seen), backup_warnings(seen)].concat();
     let condition = match () {
         () if is_metadata_down => Condition::MetadataUnavailable,
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
@@ -129,8 +129,18 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         rows_leaving: progress.rows.leaving,
         events: seen.events.clone(),
         replication: seen.replication.clone(),
+        deleted_buckets: seen.deleted_buckets,
         backup: seen.backup,
     }
+}
+
+fn backup_warnings(seen: &Observation) -> Vec<String> {
+    let Some(lost) = seen.backup.and_then(|backup| backup.lost_chunks) else { return Vec::new() };
+    vec![format!(
+        "the newest backup is partial: it lacks {} that the cluster had lost; `cairn backup ls DEST --damaged` names \
+         the objects",
+        counted(lost, "chunk", "chunks")
+    )]
 }
 
 /// Returns the health that a diagnosed problem implies. A kind that is not listed here makes the cluster degraded.

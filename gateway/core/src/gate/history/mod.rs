@@ -4,6 +4,7 @@
 //! `s3:ReadSnapshot`, and one that reveals key names also needs `s3:ListBucket`. [`Transfer`] authorizes each key that
 //! a restore or a fork copies.
 
+pub mod deleted_buckets;
 mod transfer;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -38,6 +39,10 @@ pub enum Action<'a> {
     Diff {
         prefix: &'a str,
     },
+    /// Listing past states, with the names of the snapshots that hold them.
+    FindChanges {
+        prefix: &'a str,
+    },
     /// A restore or a rewind.
     Restore {
         prefix: &'a str,
@@ -58,6 +63,7 @@ impl<'a> Action<'a> {
             Self::Configure => (&["s3:ConfigureHistory"], None),
             Self::Purge => (&["s3:PurgeHistory"], None),
             Self::Diff { prefix } => (&[LIST, READ_SNAPSHOT], Some(prefix)),
+            Self::FindChanges { prefix } => (&[LIST, "s3:ListSnapshots", READ_SNAPSHOT], Some(prefix)),
             Self::Restore { prefix } => (&[LIST, READ_SNAPSHOT, "s3:RewindBucket"], Some(prefix)),
             Self::Fork { of_past: true } => (&[LIST, READ_SNAPSHOT, "s3:ForkBucket"], Some("")),
             Self::Fork { of_past: false } => (&[LIST, "s3:ForkBucket"], Some("")),

@@ -17,7 +17,8 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => Level::V1,
-            Self::Backup(_) | Self::History(_) => Level::V4,
+            Self::Backup(command) => command.level(),
+            Self::History(command) => command.level(),
             Self::Replication(command) => command.level(),
             Self::SetBucketSetting { setting, .. } => setting.level(),
             Self::CreateBucketWith { settings, .. } => {
@@ -105,6 +106,7 @@ impl RootCommand {
     pub fn level(&self) -> Level {
         match self {
             Self::FormCluster { map } | Self::ReplaceMap { map, .. } => map.level(),
+            Self::ReclaimBucket { .. } | Self::SettleBucket { .. } => Level::V5,
             Self::FormClusterV1 { .. }
             | Self::ReplaceMapV1 { .. }
             | Self::AddUser { .. }

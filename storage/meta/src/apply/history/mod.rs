@@ -1,11 +1,16 @@
 //! Snapshots, the history window, restores and forks. The crate's `history` module describes marks and rows.
 
+mod activity;
 mod collect;
 mod copy;
+mod delete_run;
+mod gaps;
+mod last_tags;
 mod rows;
 mod schedules;
 mod sharing;
 mod snapshots;
+mod undelete;
 
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_api::meta::history::{HistoryCommand, HistoryError, MAX_WINDOW_MS};
@@ -33,6 +38,11 @@ impl Applier<'_> {
                 self.copy_keys((*source, at), *bucket, *owner, keys)
             }
             HistoryCommand::Purge { bucket, key, limit } => self.purge_key((*bucket, key), *limit),
+            HistoryCommand::Undelete { bucket, incarnation, name, owner } => {
+                self.undelete_bucket((*bucket, *incarnation), name, *owner)
+            }
+            HistoryCommand::DiscardDeleted { bucket, incarnation } => self.discard_deleted(*bucket, *incarnation),
+            HistoryCommand::ResealDeleted { bucket, old, new } => self.reseal_deleted(*bucket, old, new),
         }
     }
 
