@@ -1,0 +1,118 @@
+//! `cairn backup ls`: lists the buckets or objects in a backup. With `--json`, each line is one JSON object.
+
+use std::io::{self, ErrorKind, Write};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Result, ensure};
+use bytesize::ByteSize;
+use cairn_cli_common::errln;
+use cairn_cli_common::scope::{folder_prefix, is_folder};
+use cairn_cli_common::terminal::printable;
+use cairn_storage_api::meta::query::VersionEntry;
+use cairn_storage_base::types::{ROOT_GROUP, UnixMillis};
+use serde_json::{Value, json};
+
+use super::locked;
+use crate::arguments::Ls;
+use crate::contents::{Damage, Group, version_name};
+use crate::repository::{Depth, Index, Purpose, Repository};
+
+/// The last time that RFC 3339 can express.
+const MAX_TIME_MS: UnixMillis = 253_402_300_799_999;
+
+pub(super) async fn run(arguments: &Ls) -> Result<()> {
+    let destination = &arguments.destination;
+    let repository = Repository::open(&destination.location, &destination.options).await?;
+    match locked(&repository, Purpose::Verify, async |_| list(&repository, arguments).await).await {
+        Err(error) if error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::BrokenPipe) => Ok(()),
+        result => result,
+    }
+}
+
+async fn list(repository: &Repository, arguments: &Ls) -> Result<()> {
+    let index = repository.select(arguments.backup.as_deref()).await?;
+    if !arguments.destination.json {
+        errln!("Backup {} of {}", index.name, index.time());
+    }
+    if arguments.damaged {
+        return list_damaged(repository, &index, arguments).await;
+    }
+    let root = Group::unpack(repository, &index, ROOT_GROUP).await?;
+    let Some(location) = &arguments.path else {
+        return root.buckets()?.iter().try_for_each(|bucket| {
+            let (name, created) = (&bucket.name, time(bucket.created_ms));
+            print(arguments, &json!({ "bucket": name, "created": created }), &format!("{created}  {name}"))
+        });
+    };
+    let location = location.strip_prefix("s3://").unwrap_or(location);
+    let (name, path) = location.split_once('/').unwrap_or((location, ""));
+    let bucket = root.bucket(&index, name)?;
+    let group = Group::unpack(repository, &index, bucket.group).await?;
+    let mut is_found = path.is_empty();
+
+    // The versions of the key itself sort before all other keys that start with it.
+    let mut listing = group.list(bucket.id, path).versions(arguments.versions);
+    'key: while !is_folder(path)
+        && let Some(page) = listing.next_page().await?
+    {
+        for entry in &page {
+            if !matches!(entry, VersionEntry::Version { key, .. } if key == path) {
+                break 'key;
+            }
+            is_found = true;
+            print_entry(arguments, entry)?;
+        }
+    }
+    let mut listing =
+        group.list(bucket.id, &folder_prefix(path)).versions(arguments.versions).folders(!arguments.recursive);
+    while let Some(page) = listing.next_page().await? {
+        is_found |= !page.is_empty();
+        page.iter().try_for_each(|entry| print_entry(arguments, entry))?;
+    }
+    ensure!(is_found, "backup {} has no object or folder s3://{}", index.name, printable(location));
+    Ok(())
+}
+
+async fn list_damaged(repository: &Repository, index: &Index, arguments: &Ls) -> Result<()> {
+    let depth = if arguments.read_data { Depth::Data } else { Depth::Presence };
+    let (damage, mut printed) = (Damage::find(repository, index, depth).await?, Ok(()));
+    let named = damage.name(repository, index, |loss| {
+        if printed.is_ok() {
+            printed = print(arguments, &json!(loss), &loss.to_string());
+        }
+    });
+    named.await?;
+    printed
+}
+
+fn print_entry(arguments: &Ls, entry: &VersionEntry) -> Result<()> {
+    let (key, record, is_latest) = match entry {
+        VersionEntry::CommonPrefix(prefix) => {
+            return print(arguments, &json!({ "prefix": prefix }), &format!("{:>32}  {prefix}", "folder"));
+        }
+        VersionEntry::Version { key, record, is_latest } => (key, record, is_latest),
+    };
+    let (modified, version, is_marker) = (time(record.modified_ms), version_name(record), record.is_delete_marker());
+    let value = json!({
+        "key": key,
+        "size": record.size,
+        "modified": modified,
+        "etag": (!is_marker).then(|| record.etag.to_string()),
+        "version_id": version,
+        "latest": is_latest,
+        "delete_marker": is_marker,
+    });
+    let size = if is_marker { "deleted".to_owned() } else { ByteSize(record.size).to_string() };
+    let version = if arguments.versions { format!("{version:24}  ") } else { String::new() };
+    print(arguments, &value, &format!("{modified}  {size:>10}  {version}{key}"))
+}
+
+/// Prints one line. `outln!` would exit on a closed pipe, and leave the unencrypted metadata and the lock behind.
+fn print(arguments: &Ls, value: &Value, text: &str) -> Result<()> {
+    let line = if arguments.destination.json { printable(&value.to_string()) } else { printable(text) };
+    Ok(writeln!(io::stdout(), "{line}")?)
+}
+
+fn time(time_ms: UnixMillis) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS))).to_string()
+}

@@ -1,0 +1,152 @@
+//! One metadata group of a backup, unpacked into a temporary database.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::{Context, Result, ensure};
+use cairn_cli_common::scope::{Found, folder_prefix};
+use cairn_storage_api::meta::query::{ListEntry, ListFrom, VersionEntry};
+use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord, VersionSelector};
+use cairn_storage_api::meta::{TypedQuery, queries};
+use cairn_storage_base::types::{BucketId, GroupId};
+use cairn_storage_meta::archive::{Archive, GroupReader};
+use futures::StreamExt;
+use tempfile::TempDir;
+
+use crate::progress::Progress;
+use crate::repository::{Index, Repository};
+use crate::task::blocking;
+
+/// The number of entries that one query requests.
+pub(super) const PAGE: u32 = 1_000;
+
+/// An unpacked group. The fields are dropped in order, so the database is closed before its files are removed.
+pub struct Group {
+    reader: GroupReader,
+    _directory: TempDir,
+}
+
+impl Group {
+    /// Unpacks a group in `TMPDIR`, unencrypted and readable only by this user.
+    ///
+    /// # Errors
+    /// The group's metadata is missing or damaged, or the directory cannot be written.
+    pub async fn unpack(repository: &Repository, index: &Index, group: GroupId) -> Result<Self> {
+        let mut frames = repository.frames(index, group);
+        let total = index.groups.iter().find(|other| other.group == group).map(|group| group.frames.bytes);
+        let (runtime, progress) = (tokio::runtime::Handle::current(), Progress::new("Reading metadata", total));
+        let directory =
+            tempfile::Builder::new().prefix("cairn-restore-").permissions(Permissions::from_mode(0o700)).tempdir();
+        // This future owns the directory, so a signal removes it without waiting for the blocking task.
+        let directory = directory.context("cannot create a temporary directory; set TMPDIR")?;
+        let archive = Archive::open(directory.path())?;
+        let reader = blocking(move || {
+            let frames = std::iter::from_fn(|| runtime.block_on(frames.next())).map(|frame| {
+                let frame = frame.map_err(|error| std::io::Error::other(format!("{error:#}")))?;
+                progress.add(frame.len() as u64);
+                Ok(frame.into())
+            });
+            archive.install(group, frames)?;
+            Ok(archive.into_reader(group)?)
+        });
+        let reader = reader.await.with_context(|| format!("failed to read group {group} of backup {}", index.name))?;
+        Ok(Self { reader, _directory: directory })
+    }
+
+    /// Evaluates a query on the calling thread, because most take less time than a switch of threads. A loop of
+    /// queries must yield now and then, so that signals are handled and the repository's lock is renewed.
+    pub fn query<Q: TypedQuery>(&self, query: Q) -> Result<Q::Response> {
+        Ok(Q::decode(self.reader.query(&query.encode())?)?)
+    }
+
+    /// Looks up a bucket in the root group.
+    pub fn bucket(&self, index: &Index, name: &str) -> Result<DirectoryEntry> {
+        let entry = self.query(queries::Directory { name: name.to_owned() })?;
+        entry.with_context(|| format!("backup {} has no bucket {name}; `cairn backup ls` lists them", index.name))
+    }
+
+    /// Lists the buckets in the root group, sorted by name.
+    pub fn buckets(&self) -> Result<Vec<DirectoryEntry>> {
+        let mut buckets = Vec::<DirectoryEntry>::new();
+        loop {
+            let after = buckets.last().map(|bucket| bucket.name.clone());
+            let page = self.query(queries::DirectoryList { owner: None, prefix: String::new(), after, limit: PAGE })?;
+            if page.entries.is_empty() {
+                return Ok(buckets);
+            }
+            buckets.extend(page.entries);
+        }
+    }
+
+    /// Returns whether `path` is a current object, and whether it is a folder of current objects.
+    pub fn find(&self, bucket: BucketId, path: &str) -> Result<Found> {
+        let first = |prefix| {
+            let query = queries::List { bucket, prefix, delimiter: None, from: ListFrom::Start, limit: 1 };
+            self.query(query).map(|mut page| page.entries.pop())
+        };
+        let key = matches!(first(path.to_owned())?, Some(ListEntry::Key(key, _)) if key == path);
+        Ok(Found { key, folder: first(folder_prefix(path))?.is_some() })
+    }
+
+    /// Starts a recursive listing of the current objects below `prefix`.
+    pub fn list(&self, bucket: BucketId, prefix: &str) -> Listing<'_> {
+        let (prefix, next) = (prefix.to_owned(), Some((ListFrom::Start, None)));
+        Listing { group: self, bucket, prefix, delimiter: None, has_versions: false, next }
+    }
+}
+
+/// A listing in progress.
+pub struct Listing<'a> {
+    group: &'a Group,
+    bucket: BucketId,
+    prefix: String,
+    delimiter: Option<String>,
+    has_versions: bool,
+    next: Option<(ListFrom, Option<VersionSelector>)>,
+}
+
+impl Listing<'_> {
+    /// Selects whether noncurrent versions and delete markers are listed too.
+    pub(crate) fn versions(self, has_versions: bool) -> Self {
+        Self { has_versions, ..self }
+    }
+
+    /// Selects whether folders are listed in place of their keys.
+    pub(crate) fn folders(self, has_folders: bool) -> Self {
+        Self { delimiter: has_folders.then(|| "/".to_owned()), ..self }
+    }
+
+    /// Returns the next page, or `None` after the last.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<VersionEntry>>> {
+        tokio::task::yield_now().await;
+        let Some((from, after)) = self.next.take() else { return Ok(None) };
+        let (bucket, prefix, delimiter, limit) = (self.bucket, self.prefix.clone(), self.delimiter.clone(), PAGE);
+        let (entries, more) = if self.has_versions {
+            let page = self.group.query(queries::Versions { bucket, prefix, delimiter, from, after, limit })?;
+            (page.entries, page.more)
+        } else {
+            let page = self.group.query(queries::List { bucket, prefix, delimiter, from, limit })?;
+            (page.entries.into_iter().map(as_version).collect(), page.more)
+        };
+        ensure!(!more || !entries.is_empty(), "a listing of the backup's metadata does not advance");
+        self.next = entries.last().filter(|_| more).map(|last| match last {
+            VersionEntry::Version { key, record, .. } => {
+                (ListFrom::AfterKey(key.clone()), Some(VersionSelector::Id(record.version)))
+            }
+            VersionEntry::CommonPrefix(prefix) => (ListFrom::AfterPrefix(prefix.clone()), None),
+        });
+        Ok(Some(entries))
+    }
+}
+
+fn as_version(entry: ListEntry) -> VersionEntry {
+    match entry {
+        ListEntry::Key(key, record) => VersionEntry::Version { key, record: Box::new(record), is_latest: true },
+        ListEntry::CommonPrefix(prefix) => VersionEntry::CommonPrefix(prefix),
+    }
+}
+
+/// Returns a version's id as S3 clients know it.
+pub fn version_name(record: &VersionRecord) -> String {
+    if record.null { "null".to_owned() } else { record.version.to_string() }
+}
