@@ -5,24 +5,29 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use cairn_cli_common::{outln, terminal::print};
-use cairn_cli_restore::{NewNode, Restore};
+use cairn_cli_common::{confirm::confirm, outln};
+use cairn_cli_restore::{NewNode, OperatorKeys, Restore};
 use cairn_storage::node::{Plan, Recovering, Salvage, Salvaging};
 use cairn_storage::types::{UnixMillis, now_ms};
 
-use crate::{credentials, directories, logging, master_key};
+use crate::{credentials, directories, kms, logging, master_key};
 
 /// Runs `cairn restore`. A new cluster takes its secrets from the environment, as a server does.
 ///
 /// # Errors
 /// See [`cairn_cli_restore::new_cluster`] and [`cairn_cli_restore::into_running_cluster`].
 pub async fn restore(arguments: Restore) -> Result<()> {
+    let master_keys =
+        master_key::Source { file: arguments.master_key_file.clone(), command: arguments.master_key_command.clone() };
+    if arguments.objects.is_requested() {
+        let kms = kms::Source { key_file: arguments.objects.kms_key_file.clone(), ..kms::Source::default() };
+        let keys = OperatorKeys { master: master_keys.load().await?, kms: kms.load()? };
+        return cairn_cli_restore::objects(&arguments, keys).await;
+    }
     if arguments.directories.is_empty() {
         return cairn_cli_restore::into_running_cluster(&arguments).await;
     }
     logging::start_for_warnings();
-    let master_keys =
-        master_key::Source { file: arguments.master_key_file.clone(), command: arguments.master_key_command.clone() };
     let node = NewNode {
         directories: directories::expand(&arguments.directories)?,
         master_keys: master_keys.load().await?,
@@ -174,9 +179,5 @@ fn confirm_or_abort(yes: bool) -> Result<()> {
         return Ok(());
     }
     ensure!(std::io::stdin().is_terminal(), "cannot ask for confirmation without a terminal; pass --yes to proceed");
-    print("Continue? Type yes: ");
-    let mut response = String::new();
-    std::io::stdin().read_line(&mut response)?;
-    ensure!(response.trim() == "yes", "canceled; nothing was changed");
-    Ok(())
+    confirm("")
 }

@@ -187,7 +187,7 @@ def test_a_damaged_backup_is_refused_with_what_is_missing(lost, sites, tmp_path)
     shutil.copytree(lost.repository.path, repository.path)
     words = ["restore", *repository.words, *site.disks]
     *_, other, chunk = repository.files("chunks")
-    frames = repository.files("metadata")[-1]
+    frames = [path for path in repository.files("metadata") if "-frames-" in path.name][-1]
 
     for path in (chunk, frames):
         aside = path.rename(tmp_path / "aside")

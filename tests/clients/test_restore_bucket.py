@@ -139,6 +139,26 @@ def test_a_restore_that_is_killed_again_and_again_writes_each_version_once(old, 
     assert history(other.s3) == history(old.s3) and len(history(old.s3)) == keys * versions
 
 
+@pytest.mark.full
+def test_small_objects_share_requests(tmp_path):
+    audit, count = tmp_path / "audit", 1100
+    site = Site(tmp_path).start("--audit-file", audit)
+    try:
+        site.s3.create_bucket(Bucket="small")
+        # The largest inline bodies fill a batch by size, and the others by count.
+        bodies = {f"{number:04}": content(16 << 10 if number < 450 else 9, number) for number in range(count)}
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            list(pool.map(lambda key: site.s3.put_object(Bucket="small", Key=key, Body=bodies[key]), bodies))
+        report = site.cairn("restore", *site.back_up().words, "--bucket", "small", "--as", "batched", "--json")
+        assert (report["versions_written"], report["bytes_written"]) == (count, sum(map(len, bodies.values())))
+        assert listed_versions(site.s3, "batched") == listed_versions(site.s3, "small")
+        assert site.s3.get_object(Bucket="batched", Key="0000")["Body"].read() == bodies["0000"]
+        eventually(lambda: "GetObject" in audit.read_text())
+        assert sum("batched" in line for line in audit.read_text().splitlines()) < 25
+    finally:
+        site.kill()
+
+
 def test_an_interrupted_restore_leaves_neither_unencrypted_metadata_nor_its_lock(old, other, tmp_path):
     repository, scratch = Repository(tmp_path), tmp_path / "scratch"
     shutil.copytree(old.repository.path, repository.path)

@@ -9,6 +9,7 @@ mod cipher;
 #[cfg(test)]
 mod coded_test;
 mod compression;
+mod decode;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -47,6 +48,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
 pub use self::cipher::{DataKey, Seal, sealed_len};
+pub use self::decode::decode_chunk;
 pub use self::error::ReadError;
 use self::hash::HashPermits;
 pub use self::intake::Intake;

@@ -7,7 +7,7 @@ use cairn_gateway_core::encryption::stored::locked;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::Setting;
-use cairn_storage_api::seal::{Keyring, SealError};
+use cairn_storage_api::seal::{Keyring, SealError, key_id_of};
 use cairn_storage_base::types::BucketId;
 use rand::RngCore;
 use zeroize::Zeroizing;
@@ -153,6 +153,12 @@ pub fn inherit_keys(
     Ok(encode(&keys))
 }
 
+/// Returns the id of the master key that encrypts the current key in a value of `Setting::Keys`. An older key has
+/// another master key only if that was given up as lost.
+pub fn master_key_id(stored: &Bytes) -> Option<String> {
+    key_id_of(decode(stored).first()?)
+}
+
 fn new_key() -> Zeroizing<Vec<u8>> {
     let mut key = Zeroizing::new(vec![0; 32]);
     rand::rng().fill_bytes(&mut key);
@@ -163,7 +169,7 @@ fn seal(keyring: &Keyring, bucket: BucketId, key: &[u8]) -> Result<Bytes, SealEr
     Ok(keyring.seal(&purpose(bucket), key)?.into())
 }
 
-fn purpose(bucket: BucketId) -> String {
+pub(crate) fn purpose(bucket: BucketId) -> String {
     format!("key of bucket {bucket}")
 }
 
@@ -173,7 +179,7 @@ fn encode(keys: &[Bytes]) -> Bytes {
 
 /// Decodes the bucket setting into its encrypted keys. An unreadable value is treated as a single key that cannot be
 /// decrypted.
-fn decode(kept: &Bytes) -> Vec<Bytes> {
+pub(crate) fn decode(kept: &Bytes) -> Vec<Bytes> {
     let keys = kept.strip_prefix(&[VERSION]).and_then(|keys| postcard::take_from_bytes::<Vec<Bytes>>(keys).ok());
     keys.filter(|(keys, rest)| !keys.is_empty() && rest.is_empty()).map_or_else(|| vec![kept.clone()], |(keys, _)| keys)
 }

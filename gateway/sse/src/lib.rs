@@ -10,6 +10,7 @@
 mod annotated;
 mod bucket;
 mod data_key;
+pub mod offline;
 
 use bytes::Bytes;
 use cairn_gateway_core::bucket::Bucket;
@@ -29,7 +30,7 @@ use cairn_storage_base::types::BucketId;
 use http::{HeaderMap, HeaderName};
 
 pub use self::annotated::{Annotated, insert_of_annotation};
-pub use self::bucket::{InheritError, Resealed, inherit_keys, reseal};
+pub use self::bucket::{InheritError, Resealed, inherit_keys, master_key_id, reseal};
 use self::data_key::{GENERATE_DATA_KEY, not_applicable};
 
 /// How a new object is encrypted.

@@ -2,20 +2,27 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::RepositoryOptions;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_storage::types::Form;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 
 const NEW_CLUSTER: &str = "New cluster";
 const RUNNING_CLUSTER: &str = "Running cluster";
+const OBJECTS: &str = "Objects of a bucket (with --bucket)";
+const KEYS: &str = "Keys, for a new cluster or for objects";
+/// The arguments that exclude a restore of objects.
+const NOT_FOR_OBJECTS: [&str; 5] = ["directories", "damaged", "owner", "abandon", "keep_lifecycle"];
 
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("what").required(true).args(["directories", "bucket", "damaged"])),
+    group(ArgGroup::new("objects").multiple(true).args(["key", "prefix", "to"]).conflicts_with_all(NOT_FOR_OBJECTS)),
     override_usage = "cairn restore [OPTIONS] --key-file <FILE> <SOURCE> <DIR>...\n       \
-                      cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --bucket <NAME>\n       \
+                      cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --bucket <NAME> [--key <KEY> | --prefix <FOLDER>] [--to <DIR>]\n       \
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --damaged"
 )]
 pub struct Restore {
@@ -38,6 +45,10 @@ pub struct Restore {
     #[arg(long, conflicts_with = "damaged")]
     pub(crate) keep_lifecycle: bool,
 
+    /// Restore all the rest if some objects cannot be restored, and name those.
+    #[arg(long, conflicts_with_all = ["damaged", "abandon"])]
+    pub(crate) allow_missing: bool,
+
     #[command(flatten)]
     pub(crate) endpoint: Endpoint,
 
@@ -58,7 +69,7 @@ pub struct Restore {
     pub(crate) reserve: Option<ByteSize>,
 
     /// File with the master keys of the old cluster, if it had any. CAIRN_MASTER_KEY works too.
-    #[arg(long, env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE", help_heading = NEW_CLUSTER)]
+    #[arg(long, env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE", help_heading = KEYS)]
     pub master_key_file: Option<PathBuf>,
 
     /// Shell command that prints the master keys of the old cluster.
@@ -67,7 +78,7 @@ pub struct Restore {
         env = "CAIRN_MASTER_KEY_COMMAND",
         value_name = "COMMAND",
         hide_env_values = true,
-        help_heading = NEW_CLUSTER
+        help_heading = KEYS
     )]
     pub master_key_command: Option<String>,
 
@@ -83,11 +94,11 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["directories", "bucket"], help_heading = RUNNING_CLUSTER)]
     pub(crate) verify: bool,
 
-    /// Create this bucket of the backup, with its settings and versions.
+    /// Create this bucket of the backup, with its settings and versions. With --key, --prefix or --to, read from it.
     #[arg(long, value_name = "NAME", help_heading = RUNNING_CLUSTER)]
     pub(crate) bucket: Option<String>,
 
-    /// With --bucket: give the restored bucket another name.
+    /// With --bucket: give the restored bucket another name, or put the objects into this bucket.
     #[arg(long = "as", value_name = "NEW", conflicts_with_all = ["directories", "damaged"])]
     #[arg(help_heading = RUNNING_CLUSTER)]
     pub(crate) new_name: Option<String>,
@@ -99,4 +110,67 @@ pub struct Restore {
     /// With --bucket: give up its unfinished restore, and open the bucket with what it has.
     #[arg(long, conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) abandon: bool,
+
+    #[command(flatten)]
+    pub objects: ObjectOptions,
+}
+
+// Not a doc comment, which clap would take for the description of the command.
+#[derive(Debug, Args)]
+pub struct ObjectOptions {
+    /// Restore only this object, into the existing bucket or to --to.
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new(), help_heading = OBJECTS)]
+    pub(crate) key: Option<String>,
+
+    /// Restore only the current objects in this folder. `a` covers `a/b`, and not `ab`. `/` is the whole bucket.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "key", help_heading = OBJECTS)]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) prefix: Option<String>,
+
+    /// With --key: the version, as `cairn backup ls --versions` shows it [default: the current one]
+    #[arg(long, value_name = "ID", requires = "key", conflicts_with = "prefix", help_heading = OBJECTS)]
+    #[arg(conflicts_with_all = NOT_FOR_OBJECTS)]
+    pub(crate) version_id: Option<String>,
+
+    /// Write files named DIR/KEY, which needs no cluster. `-` prints one object.
+    #[arg(long, value_name = "DIR", conflicts_with = "new_name", help_heading = OBJECTS)]
+    pub(crate) to: Option<PathBuf>,
+
+    /// Keep the objects or files that exist, and restore the others.
+    #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
+    pub(crate) skip_existing: bool,
+
+    /// Replace the objects or files that exist.
+    #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
+    #[arg(conflicts_with = "skip_existing")]
+    pub(crate) overwrite: bool,
+
+    /// Do not ask before replacing.
+    #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
+    pub(crate) yes: bool,
+
+    /// Show the totals, and change nothing.
+    #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
+    pub(crate) dry_run: bool,
+
+    /// File with the SSE-KMS keys of the old cluster, if the objects use any.
+    #[arg(long, env = "CAIRN_KMS_KEY_FILE", value_name = "FILE", help_heading = OBJECTS)]
+    pub kms_key_file: Option<PathBuf>,
+}
+
+impl ObjectOptions {
+    /// Whether the command restores objects, as opposed to a cluster, a whole bucket or lost chunks.
+    pub fn is_requested(&self) -> bool {
+        self.key.is_some() || self.prefix.is_some() || self.to.is_some()
+    }
+}
+
+impl Restore {
+    /// Returns the name of the bucket to write, which is safe to use in a URL. The server checks the other naming rules.
+    pub(crate) fn target_name<'a>(&'a self, old_name: &'a str) -> Result<&'a str> {
+        let name = self.new_name.as_deref().unwrap_or(old_name);
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+        ensure!(is_plain && name.len() >= 3, "{name} is not a valid bucket name");
+        Ok(name)
+    }
 }

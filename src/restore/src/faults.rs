@@ -2,6 +2,7 @@
 
 use anyhow::{Error, Result, bail};
 use cairn_cli_backup::repository::Fault;
+use cairn_cli_common::errln;
 use cairn_cli_common::terminal::printable;
 
 /// The most faults that are listed. All are counted.
@@ -32,6 +33,13 @@ impl Faults {
 
     pub fn count(&self) -> u64 {
         self.count
+    }
+
+    /// Prints the message of [`Self::ensure_none`] as a warning.
+    pub fn warn(&self, what: &str, advice: &str) {
+        if let Err(message) = self.ensure_none(what, advice) {
+            errln!("warning: {message}");
+        }
     }
 
     /// Fails if there are faults. `what` names them in the plural, and `advice` says what to do next.

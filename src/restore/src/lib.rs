@@ -1,4 +1,5 @@
-//! `cairn restore`: forms a new cluster from a backup, or puts a bucket or lost chunks back into a running one.
+//! `cairn restore`: forms a new cluster from a backup, puts a bucket, objects or lost chunks back into a running one,
+//! or writes objects as local files.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod api;
@@ -7,15 +8,18 @@ mod bucket;
 mod cluster;
 mod damaged;
 mod faults;
+mod objects;
 mod rules;
+mod source;
 
 use anyhow::{Context, Result};
 use cairn_cli_backup::repository::{Purpose, Repository};
 use cairn_cli_common::shutdown::Shutdown;
 use futures::future::LocalBoxFuture;
 
-pub use self::arguments::Restore;
+pub use self::arguments::{ObjectOptions, Restore};
 pub use self::cluster::NewNode;
+pub use self::objects::OperatorKeys;
 
 /// Forms a new cluster on the directories of `node`.
 ///
@@ -28,6 +32,19 @@ pub fn new_cluster(arguments: &Restore, node: NewNode) -> LocalBoxFuture<'_, Res
 
 async fn new_cluster_unboxed(arguments: &Restore, node: NewNode) -> Result<()> {
     with_repository(arguments, async |repository| Box::pin(cluster::restore(repository, arguments, node)).await).await
+}
+
+/// Restores one key or a folder, into an existing bucket or as local files.
+///
+/// # Errors
+/// An object cannot be read or written, or would replace another without `--overwrite`.
+#[inline(never)]
+pub fn objects(arguments: &Restore, keys: OperatorKeys) -> LocalBoxFuture<'_, Result<()>> {
+    Box::pin(objects_unboxed(arguments, keys))
+}
+
+async fn objects_unboxed(arguments: &Restore, keys: OperatorKeys) -> Result<()> {
+    with_repository(arguments, async |repository| Box::pin(objects::restore(repository, arguments, keys)).await).await
 }
 
 /// Restores a bucket, or lost chunks, through the admin API.

@@ -1,26 +1,31 @@
 //! One run of a bucket's restore: writes the versions that the new bucket lacks, one page of keys at a time.
 
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_backup::contents::version_name;
 use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::Repository;
-use cairn_cli_common::endpoint::Endpoint;
-use cairn_gateway_admin::api::restore::wire::{Begun, Content, Data, Existing, Step, StepOfRun};
+use cairn_cli_backup::repository::{Fault, Repository};
+use cairn_cli_common::endpoint::{Endpoint, status_of};
+use cairn_gateway_admin::api::restore::wire::{Begun, Content, Data, Existing, NewVersion, Step, StepOfRun};
 use cairn_gateway_admin_types::routes;
 use cairn_storage::types::{ChunkId, VersionId};
 use cairn_storage_api::meta::command::NamedPart;
 use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::query::ObjectPart;
-use cairn_storage_api::meta::record::{AnnotationSet, VersionRecord, Versioning};
+use cairn_storage_api::meta::record::{AnnotationSet, Body, VersionRecord, VersionSelector, Versioning};
 use futures::{StreamExt, TryStreamExt, stream};
+use http::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use super::plan::{Key, Phase};
-use super::source::Source;
+use super::batch::{Batch, MAX_VERSIONS_OF_KEY};
+use super::plan::Phase;
 use crate::api;
+use crate::arguments::Restore;
 use crate::faults::Faults;
+use crate::source::{Key, Source};
 
 const CONCURRENT_KEYS: usize = 32;
 const CONCURRENT_PARTS: usize = 8;
@@ -39,6 +44,11 @@ impl Totals {
         Self { versions: AtomicU64::new(0), bytes: AtomicU64::new(0), progress: Progress::new("Restoring", None) }
     }
 
+    fn add(&self, versions: u64, bytes: u64) {
+        self.versions.fetch_add(versions, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// Returns the number of versions and delete markers, and their size.
     pub fn get(&self) -> (u64, u64) {
         (self.versions.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
@@ -53,18 +63,34 @@ pub struct Copier<'a> {
     source: &'a Source,
     totals: &'a Totals,
     chunk_permits: Semaphore,
+    allows_missing: bool,
+    /// Whether the gateway knows `Step::PutMany`.
+    has_batches: bool,
+    faults: RefCell<Faults>,
 }
 
 impl<'a> Copier<'a> {
     pub fn new(
-        endpoint: &'a Endpoint,
+        arguments: &'a Restore,
         bucket: &str,
         begun: Begun,
         (repository, source): (&'a Repository, &'a Source),
         totals: &'a Totals,
     ) -> Self {
         let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(CONCURRENT_CHUNKS));
-        Self { endpoint, bucket, begun, repository, source, totals, chunk_permits }
+        let (endpoint, allows_missing, faults) = (&arguments.endpoint, arguments.allow_missing, RefCell::default());
+        Self {
+            endpoint,
+            bucket,
+            begun,
+            repository,
+            source,
+            totals,
+            chunk_permits,
+            allows_missing,
+            has_batches: false,
+            faults,
+        }
     }
 
     pub async fn step<T: DeserializeOwned>(&self, step: Step) -> Result<T> {
@@ -77,19 +103,23 @@ impl<'a> Copier<'a> {
     }
 
     /// Writes all keys, and returns those whose data the repository lacks.
-    pub async fn copy_all(&self) -> Result<Faults> {
-        let (mut after, mut faults, mut is_enabled) = (self.begun.after.clone(), Faults::default(), None);
+    pub async fn copy_all(&mut self) -> Result<Faults> {
+        self.has_batches = match self.step::<()>(Step::PutMany { versions: Vec::new() }).await {
+            Err(error) if status_of(&error) == Some(StatusCode::BAD_REQUEST) => false,
+            result => result.map(|()| true)?,
+        };
+        let (mut after, mut is_enabled) = (self.begun.after.clone(), None);
         loop {
-            let keys = self.source.keys_after(after.as_deref()).await?;
+            let keys = self.source.keys_after(after.as_deref())?;
             let Some(last) = keys.last().map(|key| key.name.clone()) else { break };
-            self.copy_page(&keys, &mut is_enabled, &mut faults).await?;
-            if faults.count() == 0 {
+            self.copy_page(&keys, &mut is_enabled).await?;
+            if self.faults.borrow().count() == 0 {
                 self.step::<()>(Step::Checkpoint { after: last.clone() }).await?;
             }
             after = Some(last);
         }
         self.set_versioning(self.source.versioning == Versioning::Enabled, &mut is_enabled).await?;
-        Ok(faults)
+        Ok(self.faults.take())
     }
 
     /// `is_enabled` is the state that this run has set, if any.
@@ -100,7 +130,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    async fn copy_page(&self, keys: &[Key], is_enabled: &mut Option<bool>, faults: &mut Faults) -> Result<()> {
+    async fn copy_page(&self, keys: &[Key], is_enabled: &mut Option<bool>) -> Result<()> {
         let existing: Vec<Existing> = match self.begun.is_resumed {
             true => self.step(Step::Count { keys: keys.iter().map(|key| key.name.clone()).collect() }).await?,
             false => vec![Existing::default(); keys.len()],
@@ -110,22 +140,84 @@ impl<'a> Copier<'a> {
             .iter()
             .zip(existing)
             .map(|(key, existing)| async move { (key, existing.count, self.complete_newest(key, existing).await) });
-        let mut intact = run_all(completions, faults).await?;
+        let mut intact = run_all(completions, &self.faults).await?;
         for phase in Phase::ALL {
             if intact.iter().all(|(key, existing)| key.versions_in(phase, *existing).is_empty()) {
                 continue;
             }
             self.set_versioning(phase != Phase::Null, is_enabled).await?;
-            let copies = intact.into_iter().map(|(key, existing)| async move {
+            let (mut batch, mut large) = (Batch::default(), Vec::new());
+            for (key, existing) in std::mem::take(&mut intact) {
+                let Some(versions) = self.small_versions(&key.name, key.versions_in(phase, existing))? else {
+                    large.push((key, existing));
+                    continue;
+                };
+                if let Some(full) = batch.push(versions)? {
+                    self.send(full).await?;
+                }
+                intact.push((key, existing));
+            }
+            self.send(batch).await?;
+            let copies = large.into_iter().map(|(key, existing)| async move {
                 (key, existing, self.copy_versions(&key.name, key.versions_in(phase, existing)).await)
             });
-            intact = run_all(copies, faults).await?;
+            intact.extend(run_all(copies, &self.faults).await?);
         }
         Ok(())
     }
 
+    /// Returns a key's versions for a batch, or `None` if they need steps of their own.
+    fn small_versions(&self, key: &str, listed: &[VersionRecord]) -> Result<Option<Vec<NewVersion>>> {
+        let is_large = |record: &VersionRecord| matches!(record.body, Body::Manifest(_)) || record.etag.parts.is_some();
+        if !self.has_batches || listed.len() > MAX_VERSIONS_OF_KEY || listed.iter().any(is_large) {
+            return Ok(None);
+        }
+        let mut versions = Vec::new();
+        for listed in listed {
+            let (record, content) = if listed.is_delete_marker() {
+                (listed.clone(), Content::DeleteMarker)
+            } else {
+                let object = self.source.object(key, VersionSelector::Id(listed.version))?;
+                let object = object.context("the backup lacks a version that it lists")?;
+                (object.record.clone(), Content::Whole(self.source.data_of(object)?))
+            };
+            if AnnotationSet::of(&record.attributes).is_some() {
+                return Ok(None);
+            }
+            versions.push(NewVersion { key: key.to_owned(), record: self.with_new_owner(record), content });
+        }
+        Ok(Some(versions))
+    }
+
+    async fn send(&self, Batch { versions, .. }: Batch) -> Result<()> {
+        let (count, bytes) = (versions.len() as u64, versions.iter().map(|version| version.record.size).sum());
+        if count > 0 {
+            self.step::<()>(Step::PutMany { versions }).await?;
+            self.totals.add(count, bytes);
+            self.totals.progress.add(bytes);
+        }
+        Ok(())
+    }
+
+    fn with_new_owner(&self, record: VersionRecord) -> VersionRecord {
+        let owner = if record.owner == self.source.entry.owner { self.begun.owner } else { record.owner };
+        VersionRecord { owner, ..record }
+    }
+
+    /// With `--allow-missing`, records that the repository lacks the data of `what`, and returns `None`.
+    fn unless_missing<T>(&self, result: Result<T>, what: impl FnOnce() -> String) -> Result<Option<T>> {
+        match result {
+            Err(error) if self.allows_missing && error.is::<Fault>() => {
+                self.faults.borrow_mut().add(&format!("{}: {error:#}", what()));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
     /// Repeats what follows the creation of the key's newest version, in case an earlier run was interrupted there.
-    async fn complete_newest(&self, key: &Key, Existing { count, newest }: Existing) -> Result<()> {
+    async fn complete_newest(&self, key: &Key, existing: Existing) -> Result<()> {
+        let Existing { count, newest, markers, is_newest_marker } = existing;
         let Some(version) = newest else { return Ok(()) };
         let old = count.checked_sub(1).and_then(|at| key.versions.get(at));
         let old = old.context("the bucket has more versions than the backup")?;
@@ -134,30 +226,35 @@ impl<'a> Copier<'a> {
             // The gateway may be of an older release. Any other failure repeats here.
             self.step::<()>(Step::SetModified { key: key.name.clone(), version, modified_ms }).await?;
         }
-        self.copy_annotations(&key.name, old.version, version).await
+        for _ in key.versions.iter().take(count).filter(|old| old.is_delete_marker()).count()..markers {
+            self.faults.borrow_mut().add(&format!("key {:?}: an earlier run left out a version", key.name));
+        }
+        if is_newest_marker { Ok(()) } else { self.copy_annotations(&key.name, old.version, version).await }
     }
 
     async fn copy_versions(&self, key: &str, versions: &[VersionRecord]) -> Result<()> {
         for listed in versions {
-            Box::pin(self.copy_version(key, listed)).await?;
-            self.totals.versions.fetch_add(1, Ordering::Relaxed);
-            self.totals.bytes.fetch_add(listed.size, Ordering::Relaxed);
+            let copied = Box::pin(self.copy_version(key, listed)).await;
+            if self.unless_missing(copied, || format!("key {key:?}, version {}", version_name(listed)))?.is_some() {
+                self.totals.add(1, listed.size);
+            } else if self.source.versioning != Versioning::Unversioned {
+                // Without a marker, an older version could pass for the current one, and a later run would miscount.
+                Box::pin(self.copy_version(key, &VersionRecord { body: Body::DeleteMarker, ..listed.clone() })).await?;
+            }
         }
         Ok(())
     }
 
     async fn copy_version(&self, key: &str, listed: &VersionRecord) -> Result<()> {
-        let (mut record, parts) = match listed.is_delete_marker() {
+        let (record, parts) = match listed.is_delete_marker() {
             true => (listed.clone(), Vec::new()),
-            false => self.source.version(key, listed.version).await?,
+            false => self.source.version(key, listed.version)?,
         };
-        if record.owner == self.source.entry.owner {
-            record.owner = self.begun.owner;
-        }
+        let record = self.with_new_owner(record);
         let content = if record.is_delete_marker() {
             Content::DeleteMarker
         } else if parts.is_empty() {
-            Content::Whole(self.upload(self.source.data(key, record.version, None).await?).await?)
+            Content::Whole(self.upload(self.source.data(key, record.version, None)?).await?)
         } else {
             self.copy_parts(key, &record, parts).await?
         };
@@ -170,7 +267,7 @@ impl<'a> Copier<'a> {
         let (owner, attributes) = (record.owner, Box::new(record.attributes.clone()));
         let upload = self.step(Step::CreateUpload { key: key.to_owned(), owner, attributes }).await?;
         let parts = stream::iter(parts).map(|part| async move {
-            let data = self.upload(self.source.data(key, record.version, Some(part.number)).await?).await?;
+            let data = self.upload(self.source.data(key, record.version, Some(part.number))?).await?;
             self.step::<NamedPart>(Step::PutPart { key: key.to_owned(), upload, part, data }).await
         });
         Ok(Content::Parts { upload, parts: parts.buffered(CONCURRENT_PARTS).try_collect().await? })
@@ -178,9 +275,11 @@ impl<'a> Copier<'a> {
 
     async fn copy_annotations(&self, key: &str, old: VersionId, version: VersionId) -> Result<()> {
         let mut after = String::new();
-        while let Some((name, record, data)) = self.source.annotation_after(key, old, after).await? {
+        while let Some((name, record, data)) = self.source.annotation_after(key, old, after)? {
             after = name.clone();
-            let (key, record, data) = (key.to_owned(), Box::new(record), self.upload(data).await?);
+            let data = self.unless_missing(self.upload(data).await, || format!("key {key:?}, annotation {name:?}"))?;
+            let Some(data) = data else { continue };
+            let (key, record) = (key.to_owned(), Box::new(record));
             self.step::<()>(Step::Annotate { key, version, name, record, data }).await?;
         }
         Ok(())
@@ -212,13 +311,13 @@ impl<'a> Copier<'a> {
 /// keys that succeeded. The others must get no newer version, which would take the place of the missing one.
 async fn run_all<'k>(
     work: impl Iterator<Item = impl Future<Output = (&'k Key, usize, Result<()>)>>,
-    faults: &mut Faults,
+    faults: &RefCell<Faults>,
 ) -> Result<Vec<(&'k Key, usize)>> {
     let (mut results, mut intact) = (stream::iter(work).buffer_unordered(CONCURRENT_KEYS), Vec::new());
     while let Some((key, existing, result)) = results.next().await {
         match result.with_context(|| format!("key {:?}", key.name)) {
             Ok(()) => intact.push((key, existing)),
-            Err(error) => faults.add_if_of_repository(error)?,
+            Err(error) => faults.borrow_mut().add_if_of_repository(error)?,
         }
     }
     Ok(intact)

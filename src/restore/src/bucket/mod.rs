@@ -3,11 +3,11 @@
 //! A step whose response is lost may have taken effect, so no step is retried. Instead a new run begins, which fences
 //! the old one and counts the versions that each key already has.
 
+mod batch;
 mod copy;
 mod plan;
-mod source;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::{Index, Repository};
@@ -23,8 +23,8 @@ use cairn_storage_api::meta::record::Setting;
 use serde_json::json;
 
 use self::copy::{Copier, Totals};
-use self::source::Source;
 use crate::arguments::Restore;
+use crate::source::Source;
 use crate::{api, rules};
 
 /// The settings of the new bucket.
@@ -38,25 +38,32 @@ struct Settings {
 }
 
 pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &str) -> Result<()> {
-    let (endpoint, name) = (&arguments.endpoint, new_name(arguments, old_name)?);
+    let (endpoint, name) = (&arguments.endpoint, arguments.target_name(old_name)?);
     // Not retried, so that a wrong endpoint or key is reported at once.
     endpoint.call(routes::status()).await?;
     let index = repository.select(arguments.backup.as_deref()).await?;
     let source = Source::open(repository, &index, old_name).await?;
     let settings = settings(&source, name, arguments.keep_lifecycle)?;
     let totals = Totals::new();
+    let incomplete = format!("keys whose data is damaged or missing in backup {}", index.name);
     let run = || async {
         let begin = begin(arguments, &index, &source, &settings).await?;
         let begun = api::post(endpoint, |body| routes::begin_restore(name, body), &begin).await?;
-        let copier = Copier::new(endpoint, name, begun, (repository, &source), &totals);
-        Box::pin(copier.copy_all()).await?.ensure_none(
-            &format!("keys whose data is damaged or missing in backup {}", index.name),
-            "All other keys are restored. Repair the repository and repeat the restore, or repeat it with --abandon to \
-             open the bucket as it is.",
-        )?;
-        copier.step::<()>(Step::Finish { settings: settings.at_finish.clone(), quota: source.quota }).await
+        let mut copier = Copier::new(arguments, name, begun, (repository, &source), &totals);
+        let faults = Box::pin(copier.copy_all()).await?;
+        if !arguments.allow_missing {
+            faults.ensure_none(
+                &incomplete,
+                "All other keys are restored, and the bucket is still closed. Repair the repository and repeat the \
+                 restore, or repeat it with --allow-missing to finish without that data.",
+            )?;
+        }
+        copier.step::<()>(Step::Finish { settings: settings.at_finish.clone(), quota: source.quota }).await?;
+        anyhow::Ok(faults)
     };
-    retry(api::retry_status, || Box::pin(run())).await.with_context(|| format!("bucket {name} was not restored"))?;
+    let faults = retry(api::retry_status, || Box::pin(run())).await;
+    let faults = faults.with_context(|| format!("bucket {name} was not restored"))?;
+    faults.warn(&incomplete, "In a versioned bucket, a delete marker takes the place of each lost version.");
 
     let (versions, bytes) = totals.get();
     let report = json!({
@@ -65,6 +72,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
         "time": index.time(),
         "versions_written": versions,
         "bytes_written": bytes,
+        "not_restored": faults.count(),
         "lifecycle_disabled": settings.is_lifecycle_disabled,
         "left_out": settings.left_out,
     });
@@ -82,7 +90,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
 }
 
 pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
-    let name = new_name(arguments, old_name)?;
+    let name = arguments.target_name(old_name)?;
     arguments.endpoint.call(routes::abandon_restore(name)).await?;
     show(&arguments.endpoint, &json!({ "bucket": name, "abandoned": true }), || {
         outln!(
@@ -91,14 +99,6 @@ pub async fn abandon(arguments: &Restore, old_name: &str) -> Result<()> {
         );
     });
     Ok(())
-}
-
-/// Returns the name of the restored bucket, which is safe to use in a URL. The server checks the other naming rules.
-fn new_name<'a>(arguments: &'a Restore, old_name: &'a str) -> Result<&'a str> {
-    let name = arguments.new_name.as_deref().unwrap_or(old_name);
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-    ensure!(is_plain && name.len() >= 3, "{name} is not a valid bucket name");
-    Ok(name)
 }
 
 fn settings(source: &Source, name: &str, keeps_lifecycle: bool) -> Result<Settings> {

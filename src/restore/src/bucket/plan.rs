@@ -5,12 +5,7 @@
 
 use cairn_storage_api::meta::record::VersionRecord;
 
-/// A key with its versions and delete markers, oldest first. The records are reduced as in a listing.
-#[derive(Debug)]
-pub struct Key {
-    pub name: String,
-    pub versions: Vec<VersionRecord>,
-}
+use crate::source::Key;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {

@@ -1,43 +1,45 @@
 //! Stores the chunks that the loaded metadata needs. Each pass is fsck's check of the metadata against the disks, and
-//! stores what that finds incomplete. The restore ends with a pass that finds nothing.
+//! stores what that finds incomplete. The restore ends with a pass that finds nothing that the repository has.
 
 use anyhow::{Context, Error, Result, bail};
+use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::progress::Progress;
-use cairn_cli_backup::repository::{Index, Repository};
+use cairn_cli_backup::repository::{Fault, Index, Repository};
 use cairn_cli_backup::task::retry;
 use cairn_gateway_admin::api::restore::offline::{check_chunks, status_of};
 use cairn_gateway_data::{DataPath, DataSettings};
 use cairn_storage::client::Client;
 use cairn_storage::types::ChunkId;
-use futures::{StreamExt, TryFutureExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use http::StatusCode;
-
-use crate::faults::Faults;
 
 const CONCURRENT_CHUNKS: usize = 16;
 /// A write gives up on a slow disk once it has a quorum, so more than one pass may store chunks.
 const MAX_PASSES: u32 = 6;
 
-/// Returns the number of chunks, all of which are then complete on their assigned disks.
-pub async fn store(client: &Client, repository: &Repository, index: &Index) -> Result<u64> {
+/// Returns the number of chunks that are then complete on their assigned disks. All others are added to `damage`.
+pub async fn store(client: &Client, repository: &Repository, index: &Index, damage: &mut Damage) -> Result<u64> {
     let defaults = DataSettings::default();
     let data = DataPath::new(client.clone(), DataSettings { background_bytes: defaults.pool_bytes, ..defaults });
     let progress = Progress::new("Storing chunks", Some(index.chunk_bytes));
     for _ in 0..MAX_PASSES {
-        let (mut complete, mut is_clean, mut faults) = (0, true, Faults::default());
+        let (mut complete, mut is_clean) = (0, true);
         for group in client.map().metadata_groups() {
             let mut after = None;
             loop {
                 let page = retry(retry_status, || check_chunks(client, group, after).err_into::<Error>()).await;
                 let page = page.context("failed to check the stored chunks")?;
                 complete += page.complete as u64;
-                is_clean &= page.incomplete.is_empty();
-                let copies = stream::iter(page.incomplete).map(|id| copy(repository, &data, id));
+                let copies =
+                    stream::iter(page.incomplete).map(|id| copy(repository, &data, id).map(move |len| (id, len)));
                 let mut copies = copies.buffer_unordered(CONCURRENT_CHUNKS);
-                while let Some(copied) = copies.next().await {
+                while let Some((id, copied)) = copies.next().await {
                     match copied {
-                        Ok(len) => progress.add(len),
-                        Err(error) => faults.add_if_of_repository(error)?,
+                        Ok(len) => {
+                            progress.add(len);
+                            is_clean = false;
+                        }
+                        Err(error) => damage.add_chunk(group, id.hash, error.downcast::<Fault>()?)?,
                     }
                 }
                 after = page.next;
@@ -46,10 +48,6 @@ pub async fn store(client: &Client, repository: &Repository, index: &Index) -> R
                 }
             }
         }
-        faults.ensure_none(
-            &format!("chunks of backup {} that are damaged or missing", index.name),
-            "Repair the repository from a copy and repeat the restore, or choose another backup with --backup.",
-        )?;
         if is_clean {
             return Ok(complete);
         }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::{Index, Repository};
 use cairn_storage::client::{Client, ServiceError};
@@ -22,7 +23,8 @@ const CONCURRENT_GROUPS: usize = 4;
 const ATTEMPTS: u32 = 24;
 const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
 
-pub async fn load(client: &Client, repository: &Repository, index: &Index) -> Result<()> {
+/// Loads all groups but those that `damage` names, which stay empty.
+pub async fn load(client: &Client, repository: &Repository, index: &Index, damage: &Damage) -> Result<()> {
     let progress = &Progress::new("Loading metadata", Some(index.metadata_bytes()));
     let load_group = |group: GroupId| async move {
         let step = |step| send(client, group, Command::Backup(Box::new(step)));
@@ -35,10 +37,27 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index) -> Re
         }
         step(BackupCommand::FinishLoad).await.map(drop)
     };
-    let groups = stream::iter(&index.groups).map(|group| Ok(group.group));
+    let groups = index.groups.iter().map(|group| group.group).filter(|group| !damage.lacks_group(*group));
+    let groups = stream::iter(groups).map(Ok);
     let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
     groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
+    free_lost_buckets(client, damage).await?;
     set_storage_rule(client, index).await
+}
+
+/// Frees the names of the buckets whose group is lost, so that they can be restored from another backup.
+async fn free_lost_buckets(client: &Client, damage: &Damage) -> Result<()> {
+    let mut after = None;
+    loop {
+        let query = queries::DirectoryList { owner: None, prefix: String::new(), after, limit: 1_000 };
+        let entries = client.read(ROOT_GROUP, query).await?.entries;
+        let Some(last) = entries.last() else { return Ok(()) };
+        after = Some(last.name.clone());
+        for entry in entries.into_iter().filter(|entry| damage.lacks_group(entry.group)) {
+            let free = RootCommand::FreeBucket { name: entry.name, bucket: entry.id };
+            send(client, ROOT_GROUP, Command::Root(free)).await?;
+        }
+    }
 }
 
 /// Gives the new cluster's map the default storage rule of the old one.

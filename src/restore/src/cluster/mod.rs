@@ -11,6 +11,7 @@ mod summary;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::repository::{Depth, Index, Repository};
 use cairn_cli_backup::task::blocking;
 use cairn_cli_common::errln;
@@ -22,6 +23,7 @@ use cairn_storage::types::Level;
 use self::directories::{Directories, Stage};
 use self::summary::Summary;
 use crate::arguments::Restore;
+use crate::faults::Faults;
 
 /// The settings of the new cluster's node that come from the environment, as those of a server do.
 pub struct NewNode {
@@ -39,15 +41,19 @@ pub(crate) async fn restore(repository: &Repository, arguments: &Restore, new: N
     let options = node_options(&index, arguments, &new)?;
     let paths = new.directories.clone();
     blocking(move || directories::check_usable(&paths)).await?;
-    repository.check(&index, Depth::Presence).await?.ensure_complete()?;
+    let damage = Box::pin(Damage::find(repository, &index, Depth::Presence)).await?;
+    if !arguments.allow_missing {
+        report_losses(repository, &index, &damage, false).await?;
+    }
 
-    let (paths, plan) = (new.directories.clone(), plan(&index, arguments));
+    let (paths, plan) = (new.directories.clone(), plan(&index, arguments, &damage));
     let (directories, stage) = blocking(move || Directories::claim(paths, &plan)).await?;
     let summary = match stage {
         Stage::Complete(summary) => summary,
         stage => {
             let node = Box::pin(Node::start(options)).await?;
-            let filled = Box::pin(fill(&node, (repository, &index), arguments, &new, (&directories, stage))).await;
+            let filled =
+                Box::pin(fill(&node, (repository, &index, damage), arguments, &new, (&directories, stage))).await;
             node.shutdown().await;
             filled?
         }
@@ -88,10 +94,31 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
     Ok(options)
 }
 
+/// Names the data that cannot be restored, in a warning if that `is_allowed` and otherwise in an error. Returns the
+/// number of entries.
+async fn report_losses(repository: &Repository, index: &Index, damage: &Damage, is_allowed: bool) -> Result<u64> {
+    let mut losses = Faults::default();
+    Box::pin(damage.name(repository, index, |loss| losses.add(&loss.to_string()))).await?;
+    let what = format!("objects of backup {} whose data is missing or damaged", index.name);
+    let list = "`cairn backup ls --damaged --read-data` lists them all.";
+    if is_allowed {
+        let advice = "Such objects are listed in the new cluster, but cannot be read. Delete them, or heal them from \
+                      another repository with --damaged. Restore a lost bucket from another backup with --bucket.";
+        losses.warn(&what, &format!("{list}\n{advice}"));
+    } else {
+        let advice = "To restore all the rest, add --allow-missing. Otherwise repair the repository from a copy, or \
+                      choose another backup with --backup.";
+        losses.ensure_none(&what, &format!("{list}\n{advice}"))?;
+    }
+    Ok(losses.count())
+}
+
 /// Describes everything that must be the same for a repeated restore to continue an interrupted one.
-fn plan(index: &Index, arguments: &Restore) -> String {
+fn plan(index: &Index, arguments: &Restore, damage: &Damage) -> String {
+    let lost = index.groups.iter().filter(|group| damage.lacks_group(group.group));
+    let lost: String = lost.map(|group| format!(", without group {}", group.group)).collect();
     format!(
-        "backup {} of cluster {}, redundancy {}, failures {}, keep lifecycle {}, keep replication {}",
+        "backup {} of cluster {}, redundancy {}, failures {}, keep lifecycle {}, keep replication {}{lost}",
         index.name,
         index.cluster,
         arguments.redundancy.unwrap_or_default(),
@@ -103,7 +130,7 @@ fn plan(index: &Index, arguments: &Restore) -> String {
 
 async fn fill(
     node: &Node,
-    (repository, index): (&Repository, &Index),
+    (repository, index, mut damage): (&Repository, &Index, Damage),
     arguments: &Restore,
     new: &NewNode,
     (directories, stage): (&Directories, Stage),
@@ -116,7 +143,7 @@ async fn fill(
             (summary, Some(locked))
         }
         _ => {
-            metadata::load(&client, repository, index).await?;
+            metadata::load(&client, repository, index, &damage).await?;
             (metadata::prepare(&client, arguments).await?, None)
         }
     };
@@ -124,7 +151,8 @@ async fn fill(
     let (directories, loaded) = (directories.clone(), Stage::Loaded(summary.clone()));
     blocking(move || directories.mark(loaded)).await?;
 
-    summary.chunks = chunks::store(&client, repository, index).await?;
+    summary.chunks = chunks::store(&client, repository, index, &mut damage).await?;
+    summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);
     summary.is_root_saved = !new.has_root_keys;

@@ -21,6 +21,9 @@ pub struct Summary {
     pub versions: u64,
     pub bytes: u64,
     pub chunks: u64,
+    /// The number of objects, versions and buckets whose data the repository lacks.
+    #[serde(default)]
+    pub not_restored: u64,
     /// The buckets whose rules were disabled.
     pub lifecycle_disabled: Vec<String>,
     pub replication_disabled: Vec<String>,
@@ -52,7 +55,10 @@ impl Summary {
                 index.time(),
                 ByteSize(*bytes)
             );
-            outln!("All {chunks} chunks are on their disks.");
+            match self.not_restored {
+                0 => outln!("All {chunks} chunks are on their disks."),
+                lost => outln!("The restore is partial: {lost} of the backup's objects or buckets are missing."),
+            }
             self.print_warnings();
             self.print_next_steps(directories, has_secret);
         });

@@ -1,5 +1,7 @@
 //! `POST restore/buckets/NAME/steps`: writes the versions of a bucket that is being restored.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_data::{Since, aged};
@@ -20,11 +22,13 @@ use cairn_storage_base::types::{
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::target::{Target, rejected};
-use super::wire::{Content, Data, Existing, MAX_KEYS, Restored, Step};
+use super::wire::{Content, Data, Existing, MAX_KEYS, NewVersion, Restored, Step};
 use crate::response::json_response;
 
 /// The number of keys whose versions are counted concurrently.
 const CONCURRENT_COUNTS: usize = 32;
+/// The number of keys that one step writes concurrently. Their commands share log entries and syncs.
+const CONCURRENT_PUTS: usize = 128;
 /// The longest object key, in bytes.
 const MAX_KEY_LEN: usize = 1024;
 /// How far a restored version's time may be ahead of this gateway's clock, in milliseconds.
@@ -37,11 +41,9 @@ pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
             return Ok(json_response(counts.try_collect::<Vec<_>>().await?));
         }
         Step::Put { key, record, content } => {
-            let (modified_ms, lineage) = (record.modified_ms, Lineage::of(&record));
-            let version = put(&target, &key, *record, content).await?;
-            set_modified(&target, &key, version, modified_ms, Some(lineage)).await?;
-            return Ok(json_response(version));
+            return Ok(json_response(put_version(&target, NewVersion { key, record: *record, content }).await?));
         }
+        Step::PutMany { versions } if versions.len() <= MAX_KEYS => put_many(&target, versions).await?,
         Step::CreateUpload { key, owner, attributes } => {
             return Ok(json_response(create_upload(&target, &key, owner, *attributes).await?));
         }
@@ -66,7 +68,9 @@ pub async fn apply(mut target: Target<'_>, step: Step) -> Reply {
             target.save_progress().await?;
         }
         Step::Finish { settings, quota } => finish(target, settings, quota).await?,
-        Step::Count { .. } | Step::Checkpoint { .. } => return Err(invalid_argument("The step exceeds a limit.")),
+        Step::Count { .. } | Step::Checkpoint { .. } | Step::PutMany { .. } => {
+            return Err(invalid_argument("The step exceeds a limit."));
+        }
     }
     Ok(json_response(()))
 }
@@ -81,6 +85,8 @@ async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
         for entry in &entries {
             match entry {
                 VersionEntry::Version { key: listed, record, .. } if *listed == key => {
+                    existing.is_newest_marker |= existing.count == 0 && record.is_delete_marker();
+                    existing.markers += usize::from(record.is_delete_marker());
                     existing.count += 1;
                     existing.newest.get_or_insert(record.version);
                     after = Some(VersionSelector::Id(record.version));
@@ -93,6 +99,30 @@ async fn count(target: &Target<'_>, key: String) -> Result<Existing, S3Error> {
         }
         limit = 1_000;
     }
+}
+
+async fn put_many(target: &Target<'_>, versions: Vec<NewVersion>) -> Result<(), S3Error> {
+    let mut keys = BTreeMap::<String, Vec<NewVersion>>::new();
+    for version in versions {
+        keys.entry(version.key.clone()).or_default().push(version);
+    }
+    let puts = stream::iter(keys.into_values()).map(|versions| async move {
+        for version in versions {
+            Box::pin(put_version(target, version)).await?;
+        }
+        Ok::<(), S3Error>(())
+    });
+    puts.buffer_unordered(CONCURRENT_PUTS).try_collect().await
+}
+
+async fn put_version(
+    target: &Target<'_>,
+    NewVersion { key, record, content }: NewVersion,
+) -> Result<VersionId, S3Error> {
+    let (modified_ms, lineage) = (record.modified_ms, Lineage::of(&record));
+    let version = put(target, &key, record, content).await?;
+    set_modified(target, &key, version, modified_ms, Some(lineage)).await?;
+    Ok(version)
 }
 
 async fn put(target: &Target<'_>, key: &str, record: VersionRecord, content: Content) -> Result<VersionId, S3Error> {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// The longest request, in bytes: enough for all settings of a bucket at their largest.
 pub const MAX_LEN: usize = 6 << 20;
-/// The most keys in [`Step::Count`].
+/// The most keys in [`Step::Count`], and the most versions in [`Step::PutMany`].
 pub const MAX_KEYS: usize = 1_000;
 
 const VERSION: u8 = 1;
@@ -136,6 +136,16 @@ pub enum Step {
     Finish { settings: Vec<(Setting, Bytes)>, quota: Option<Quota> },
     /// Like `SetModified`, with the lineage. Releases before cluster level 5 reject it.
     SetLineage { key: String, version: VersionId, modified_ms: UnixMillis, lineage: Lineage },
+    /// Like `Put` for each version. Each key keeps its order. Releases before cluster level 5 reject it.
+    PutMany { versions: Vec<NewVersion> },
+}
+
+/// The fields of [`Step::Put`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NewVersion {
+    pub key: String,
+    pub record: VersionRecord,
+    pub content: Content,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -149,6 +159,11 @@ pub struct StepOfRun {
 pub struct Existing {
     pub count: usize,
     pub newest: Option<VersionId>,
+    /// How many of `count` are delete markers.
+    #[serde(default)]
+    pub markers: usize,
+    #[serde(default)]
+    pub is_newest_marker: bool,
 }
 
 /// When a bucket gets a setting from its backup.
