@@ -4,6 +4,7 @@ use cairn_storage_api::meta::query::ListFrom;
 use cairn_storage_api::meta::record::VersionRecord;
 use cairn_storage_base::types::BucketId;
 
+use super::gaps;
 use crate::error::MetaError;
 use crate::list::skip_to;
 use crate::overlay::Read;
@@ -22,6 +23,7 @@ pub(super) struct Cursor<'v> {
     current: Iter<'v>,
     /// The rows, and the mark to read them at. `None` for the present.
     rows: Option<(Iter<'v>, Mark)>,
+    gaps: Iter<'v>,
 }
 
 /// Moves `iter` forward to the first key at or after `target`, unless it is already there.
@@ -55,7 +57,8 @@ impl<'v> Cursor<'v> {
             Some(mark) => Some((view.iter(&keys.rows_of(bucket, prefix.as_bytes()).starting_at(rows))?, mark)),
             None => None,
         };
-        Ok(Self { keys, bucket, current, rows })
+        let gaps = view.iter(&keys.gaps_of(bucket, prefix.as_bytes()))?;
+        Ok(Self { keys, bucket, current, rows, gaps })
     }
 
     /// Returns the next object key that has a current version or a row, and the version that it had at the mark.
@@ -91,6 +94,19 @@ impl<'v> Cursor<'v> {
             self.current.next();
         }
         Ok(Some((key, version)))
+    }
+
+    /// Skips the keys after `key`, the last one returned, that gaps show to have been absent, and sets `key` to the
+    /// last of them. Returns the number of gaps that it read.
+    pub(super) fn skip_absent(&mut self, key: &mut Vec<u8>) -> Result<usize, MetaError> {
+        let Some((rows, mark)) = &mut self.rows else { return Ok(0) };
+        reach(&mut self.gaps, &self.keys.gap(self.bucket, key, Mark::from_number(u128::MAX)).bytes);
+        let followed = gaps::follow(&mut self.gaps, key, *mark)?;
+        if followed > 0 {
+            reach(&mut self.current, &[&self.keys.current(self.bucket, key).bytes[..], &[0]].concat());
+            reach(rows, &self.keys.rows_to(self.bucket, key).to);
+        }
+        Ok(followed)
     }
 
     /// Skips the remaining keys that start with `prefix`.

@@ -44,9 +44,12 @@ pub(super) fn everything(view: &View<'_>, page: &Page<'_>, mark: Option<Mark>) -
     let from = page.after.map_or(ListFrom::Start, |key| ListFrom::AfterKey(key.to_owned()));
     let mut cursor = Cursor::new(view, (page.bucket, page.prefix), &from, mark)?;
     let (mut entries, mut len, mut examined, mut last) = (Vec::new(), 0, 0, None);
-    while let Some((key, version)) = cursor.step::<VersionRecord>()? {
-        if entries.len() == page.limit() || len >= MAX_PAGE_LEN || examined == MAX_EXAMINED {
+    while let Some((mut key, version)) = cursor.step::<VersionRecord>()? {
+        if entries.len() == page.limit() || len >= MAX_PAGE_LEN || examined >= MAX_EXAMINED {
             return Ok((entries, last));
+        }
+        if version.is_none() {
+            examined += cursor.skip_absent(&mut key)?;
         }
         let key = text(&key, &key)?;
         if let Some(version) = version {
@@ -84,11 +87,7 @@ pub(super) fn between(
         }
         let from = Cursor::state_of(view, &mut rows, (page.bucket, &key), from)?;
         let to = Cursor::state_of(view, &mut rows, (page.bucket, &key), to)?;
-        let is_same = match (&from, &to) {
-            (Some(from), Some(to)) => is_same_state(from, to),
-            (from, to) => from.is_none() && to.is_none(),
-        };
-        if !is_same {
+        if !is_same_state(from.as_ref(), to.as_ref()) {
             let entry = Difference { key, from: from.map(Box::new), to: to.map(Box::new) };
             len += len_of(&entry);
             entries.push(entry);
@@ -160,7 +159,8 @@ fn search_rows(view: &View<'_>, page: &Page<'_>, first: Mark, end: Option<Mark>)
 
 /// Whether two versions have the same content and metadata. A restore does not bring back a lock or a replication
 /// status, so those are ignored.
-fn is_same_state(one: &VersionRecord, other: &VersionRecord) -> bool {
+pub(super) fn is_same_state(one: Option<&VersionRecord>, other: Option<&VersionRecord>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
     let restorable = |record: &VersionRecord| {
         let mut attributes = record.attributes.clone();
         attributes.labels.retain(|(label, _)| !matches!(label, Label::Lock | Label::Replication | Label::Lineage));

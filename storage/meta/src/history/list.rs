@@ -12,7 +12,7 @@ use crate::stored::history::Row;
 use crate::stored::{self, Listed};
 use crate::view::View;
 
-/// The most keys that one page steps over because they were absent at its mark. Lower in tests.
+/// The number of absent keys and gaps after which a page ends. Lower in tests.
 const MAX_SKIPPED: usize = if cfg!(test) { 2 } else { 100_000 };
 
 /// The result of a listing at a mark.
@@ -30,9 +30,9 @@ pub(super) fn objects(view: &View<'_>, rules: &Rules<'_>, mark: Option<Mark>) ->
         return Ok(Listing::Page(entries, false));
     }
     let mut cursor = Cursor::new(view, (rules.bucket, rules.prefix), rules.from, mark)?;
-    while let Some((key, version)) = cursor.step()? {
+    while let Some((mut key, version)) = cursor.step()? {
         let Some(Listed(record)) = version else {
-            skipped += 1;
+            skipped += 1 + cursor.skip_absent(&mut key)?;
             match (skipped < MAX_SKIPPED, entries.is_empty()) {
                 (true, _) => continue,
                 (false, true) => return Ok(Listing::Skipped(text(&key, &key)?)),

@@ -1,6 +1,7 @@
 //! Database keys of bucket history: saved rows, their index, snapshots, and counts of shared bodies.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use cairn_storage_base::types::{BucketId, ManifestId, VersionId};
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,16 @@ enum Records {
     SharedBody = 6,
     /// Maps the id of an annotation set to its number of holders, if it has more than one.
     SharedSet = 7,
+    /// Maps the bucket, escaped object key and mark of an anchor's first row to its gap.
+    Gap = 0x20,
+    /// Maps bucket and tick to the number of writes and deletes in that second.
+    Changes = 0x21,
+    /// Maps the bucket, escaped object key and mark of a row to the tags of a deleted or replaced object.
+    LastTags = 16,
 }
+
+/// The first bytes of a row's key, after the group and generation.
+pub(crate) const ROW_TAG: [u8; 2] = [Table::HistoryRecords as u8, Records::Row as u8];
 
 /// Where the part of a key in `Table::HistoryRecords` that follows the bucket's id starts.
 const AFTER_BUCKET: usize = PREFIX_LEN + 2 + 8;
@@ -111,6 +121,34 @@ impl Keys {
         starting_with(self.of_bucket(Records::Row, bucket, &[&escaped(prefix)]))
     }
 
+    pub(crate) fn gap(&self, bucket: BucketId, anchor: &[u8], mark: Mark) -> Key {
+        self.of_bucket(Records::Gap, bucket, &[&escaped(anchor), &KEY_END, &mark.number().to_be_bytes()])
+    }
+
+    /// The key range of a bucket's gaps whose anchors start with `prefix`.
+    pub(crate) fn gaps_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+        starting_with(self.of_bucket(Records::Gap, bucket, &[&escaped(prefix)]))
+    }
+
+    pub(crate) fn changes(&self, bucket: BucketId, tick: u64) -> Key {
+        self.of_bucket(Records::Changes, bucket, &[&tick.to_be_bytes()])
+    }
+
+    pub(crate) fn changes_in(&self, bucket: BucketId, ticks: Range<u64>) -> KeyRange {
+        let [from, to] = [ticks.start, ticks.end].map(|tick| self.changes(bucket, tick).bytes);
+        KeyRange { cf: Cf::General, from, to }
+    }
+
+    pub(crate) fn last_tags(&self, bucket: BucketId, key: &[u8], mark: Mark) -> Key {
+        self.of_bucket(Records::LastTags, bucket, &[&escaped(key), &KEY_END, &mark.number().to_be_bytes()])
+    }
+
+    /// The key range of one object key's last tags from `mark` on, oldest first.
+    pub(crate) fn last_tags_from(&self, bucket: BucketId, key: &[u8], mark: Mark) -> KeyRange {
+        let all = starting_with(self.of_bucket(Records::LastTags, bucket, &[&escaped(key), &KEY_END]));
+        all.starting_at(self.last_tags(bucket, key, mark).bytes)
+    }
+
     pub(crate) fn row_index(&self, bucket: BucketId, mark: Mark, key: &[u8]) -> Key {
         self.of_bucket(Records::Index, bucket, &[&mark.number().to_be_bytes(), key])
     }
@@ -151,7 +189,7 @@ impl Keys {
     }
 }
 
-/// Extracts the object key from the database key of a row.
+/// Extracts the object key from the database key of a row or a gap.
 pub(crate) fn row_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
     unescaped(raw.get(AFTER_BUCKET..)?)
 }
@@ -159,6 +197,11 @@ pub(crate) fn row_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
 /// Extracts the mark from the database key of a row.
 pub(crate) fn row_mark(raw: &[u8]) -> Option<Mark> {
     Some(Mark::from_number(u128::from_be_bytes(*raw.last_chunk::<MARK_LEN>()?)))
+}
+
+/// Extracts the tick from a database key that [`Keys::changes`] built.
+pub(crate) fn changes_tick(raw: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(raw.get(AFTER_BUCKET..)?.try_into().ok()?))
 }
 
 /// Extracts the mark and the object key from a database key of the row index.

@@ -12,8 +12,11 @@ stored! {
     DefaultWindow, "default history window";
     StoredSnapshot, "snapshot";
     Schedules, "snapshot schedules";
+    LastTags, "last tags";
     Count, "count of holders";
     Pass, "history collection pass";
+    Gap, "history gap";
+    Changes, "history activity";
 }
 
 /// The history state of one bucket. Absent for a bucket without history.
@@ -69,9 +72,25 @@ pub(crate) struct StoredSnapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Schedules(pub Vec<(Schedule, Option<UnixMillis>)>);
 
+/// The `Label::Tags` that an object had when it was deleted or replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastTags(pub Option<bytes::Bytes>);
+
 /// The number of holders of a shared inline body or annotation set, or the number of those that a group has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Count(pub u64);
+
+/// Ranges of object keys that end with an anchor, shortest first. For each pair, no key after the string, up to and
+/// including the anchor, existed at the mark or before it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Gap(pub Vec<(String, Mark)>);
+
+/// The writes and deletes in one second of a history window.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub writes: u64,
+    pub deletes: u64,
+}
 
 /// An unfinished pass of garbage collection over the buckets that have history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

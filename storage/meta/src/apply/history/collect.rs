@@ -82,6 +82,11 @@ impl Applier<'_> {
     pub(super) fn sweep_rows(&mut self, timeline: &mut Timeline, left: &mut u32) -> Result<bool, MetaError> {
         let (bucket, horizon) = (timeline.bucket, timeline.horizon());
         let is_expired = |mark: Mark| horizon.is_none_or(|horizon| mark < horizon);
+        if timeline.history.sweep.as_ref().is_some_and(|(mark, _)| is_expired(*mark))
+            && self.sweep_activity(bucket, horizon, left)?
+        {
+            return Ok(true);
+        }
         // The last mark seen, and the newest snapshot at or before it.
         let mut known: Option<(Mark, Option<Mark>)> = None;
         while let Some((mark, key)) = timeline.history.sweep.as_ref().filter(|(mark, _)| is_expired(*mark)) {
@@ -94,6 +99,10 @@ impl Applier<'_> {
             timeline.forget_expired();
             let history = &mut timeline.history;
             if page.is_empty() {
+                // The window has no rows, so any counts that remain are of purged keys.
+                if self.sweep_activity(bucket, None, left)? {
+                    return Ok(true);
+                }
                 history.sweep = None;
                 history.top = history.top.min(history.newest_snapshot.unwrap_or_default());
             }
@@ -132,6 +141,9 @@ impl Applier<'_> {
         let slot = self.keys.row(place.0, place.1.as_bytes(), mark);
         let row: EncodedRow = self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("row index", &slot.bytes))?;
         self.delete_row(place, mark);
+        self.release_last_tags(place, mark, snapshot)?;
+        // Only a key's first row has a gap, and that row moves if there is a snapshot.
+        self.move_gap(place, mark, snapshot)?;
         match snapshot {
             Some(snapshot) if !self.overlay.contains(&self.keys.row(place.0, place.1.as_bytes(), snapshot))? => {
                 self.put_row(place, snapshot, &row)
