@@ -87,6 +87,61 @@ bodies! {
         pub to: Option<Object>,
     }
 
+    /// The writes and deletes in a part of the history window. Without a window, there are no bins.
+    pub struct Activity {
+        /// The start of the first bin, in Unix milliseconds.
+        pub from_ms: u64,
+        /// The end of the last bin, which may be shorter than the others.
+        pub to_ms: u64,
+        /// The length of a bin: a whole number of seconds.
+        pub step_ms: u64,
+        /// Consecutive, oldest first.
+        pub bins: Vec<ActivityBin>,
+        /// Set if the range has too many changes for one request: those before this time are not counted.
+        pub counted_from_ms: Option<u64>,
+    }
+
+    pub struct ActivityBin {
+        pub start_ms: u64,
+        pub writes: u64,
+        pub deletes: u64,
+        /// The start of the second of the bin's first delete. The bucket at this time still has the object.
+        pub first_delete_ms: Option<u64>,
+    }
+
+    /// A page may be empty although `next` is set.
+    pub struct DeletedKeys {
+        pub keys: Vec<DeletedKey>,
+        /// The common prefixes that contain a deleted key.
+        pub prefixes: Vec<String>,
+        /// The `start` of the next page.
+        pub next: Option<String>,
+    }
+
+    pub struct DeletedKey {
+        pub key: String,
+        /// The newest point that has the object.
+        pub point: String,
+        pub object: Object,
+        /// The second of the deletion, if that is within the history window.
+        pub deleted: Option<String>,
+    }
+
+    pub struct KeyStates {
+        pub current: Option<Object>,
+        /// The newest state in history that differs from the current one.
+        pub previous: Option<PastState>,
+    }
+
+    pub struct PastState {
+        /// The newest point that shows this state.
+        pub point: String,
+        /// Null if the key was absent.
+        pub object: Option<Object>,
+        /// The second in which the state ended, if that is within the history window.
+        pub ended: Option<String>,
+    }
+
     pub struct Object {
         pub size: u64,
         pub etag: String,
@@ -99,6 +154,9 @@ bodies! {
         pub to: String,
         #[serde(default)]
         pub prefix: String,
+        /// Restores only the key that equals `prefix`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub exact: bool,
         #[serde(default)]
         pub dry_run: bool,
         #[serde(default)]
@@ -109,8 +167,14 @@ bodies! {
     pub struct RestoreStep {
         pub changes: Vec<Restored>,
         pub failures: Vec<Failure>,
-        /// The snapshot of the state before the restore.
+        /// The snapshot of the state before the restore. If it repeats an unfinished one, before the first attempt.
         pub undo: Option<String>,
+        /// The snapshot of the state before this attempt, if it is not the first.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub undo_attempt: Option<String>,
+        /// Names the checks that a dry run could not make.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub warning: Option<String>,
         pub cursor: Option<String>,
     }
 

@@ -78,6 +78,27 @@ impl<'a> View<'a> {
         Ok(false)
     }
 
+    /// Passes the pairs of `range` to `each` in descending order, until it returns false.
+    pub(crate) fn scan_back(
+        &self,
+        range: &KeyRange,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<bool, MetaError>,
+    ) -> Result<(), MetaError> {
+        if range.from >= range.to {
+            return Ok(());
+        }
+        let mut options = self.options();
+        options.set_iterate_range(range.from.clone()..range.to.clone());
+        let mut iter = self.snapshot.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
+        iter.seek_to_last();
+        while let Some((key, value)) = iter.item()
+            && each(key, value)?
+        {
+            iter.prev();
+        }
+        Ok(iter.status()?)
+    }
+
     /// Returns the first `limit` values of `range`, decoded, and whether there are more.
     pub(crate) fn load_range<T: Stored>(&self, range: &KeyRange, limit: usize) -> Result<(Vec<T>, bool), MetaError> {
         let mut out = Vec::new();

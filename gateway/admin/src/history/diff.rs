@@ -5,7 +5,7 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::gate::history::{self, Action};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
-use cairn_gateway_protocol::error::{S3Error, invalid_argument};
+use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::history::{Difference, MAX_KEYS, Point};
 use cairn_storage_api::meta::queries;
@@ -31,11 +31,7 @@ pub async fn get(gateway: &Gateway, request: Request) -> Result<Diff, S3Error> {
     let to = input::point(&request, "to", parameter("to").unwrap_or("now"))?;
     input::check_key("prefix", prefix)?;
     input::check_key("after", after.unwrap_or_default())?;
-    let limit = match parameter("limit").map(str::parse::<u32>) {
-        None => PAGE_LEN,
-        Some(Ok(limit @ 1..)) => limit.min(PAGE_LEN),
-        Some(_) => return Err(invalid_argument("`limit` must be a positive number.")),
-    };
+    let limit = input::count(&request, "limit")?.unwrap_or(PAGE_LEN).min(PAGE_LEN);
     let Page { entries, next } = page(&access, (Some(&from), &to), prefix, after, limit).await?;
     Ok(Diff { changes: entries.iter().map(render).collect(), next })
 }

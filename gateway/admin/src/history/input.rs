@@ -28,6 +28,15 @@ pub fn point(request: &Request, name: &str, text: &str) -> Result<Point, S3Error
     check_point(&point).map(|()| point)
 }
 
+/// Parses the optional query parameter `name` as a positive number.
+pub fn count(request: &Request, name: &str) -> Result<Option<u32>, S3Error> {
+    match request.query.get(name).filter(|value| !value.is_empty()).map(str::parse::<u32>) {
+        None => Ok(None),
+        Some(Ok(count @ 1..)) => Ok(Some(count)),
+        Some(_) => Err(invalid_argument(format!("`{name}` must be a positive number."))),
+    }
+}
+
 /// Checks that the parameter `name`, an object key or a part of one, is not longer than a key.
 pub fn check_key(name: &str, key: &str) -> Result<(), S3Error> {
     match key.len() <= MAX_KEY_LEN {

@@ -58,9 +58,21 @@ impl Timeline {
         self.history.window_ms.unwrap_or(self.default.window_ms)
     }
 
-    fn tick_of(&self, second: u64) -> u64 {
+    pub(crate) fn tick_of(&self, second: u64) -> u64 {
         let shift = self.history.shifts.iter().rev().find(|(from, _)| *from <= second);
         second.saturating_add(shift.map_or(0, |(_, ahead)| *ahead))
+    }
+
+    /// Returns the latest Unix second that starts at or before `tick`.
+    pub(crate) fn second_of(&self, tick: u64) -> u64 {
+        let mut latest = self.second();
+        for (from, ahead) in self.history.shifts.iter().rev() {
+            match tick.checked_sub(*ahead) {
+                Some(second) if second >= *from => return second.min(latest),
+                _ => latest = latest.min(from.saturating_sub(1)),
+            }
+        }
+        tick.min(latest)
     }
 
     /// Whether the group's clock has gone back since the bucket's clock last advanced.
@@ -119,10 +131,14 @@ impl Timeline {
         self.history.window_ms = window_ms;
     }
 
+    /// Whether the window covers the current second.
+    pub(crate) fn is_recording(&self) -> bool {
+        self.recorded_since().is_some_and(|since| since <= self.second())
+    }
+
     /// The mark under which a change is saved, if any mark is live. The clock must have been advanced.
     pub(crate) fn newest_live(&self) -> Option<Mark> {
-        let is_recording = self.recorded_since().is_some_and(|since| since <= self.second());
-        is_recording.then(|| Mark::start_of(self.history.clock)).max(self.history.newest_snapshot)
+        self.is_recording().then(|| Mark::start_of(self.history.clock)).max(self.history.newest_snapshot)
     }
 
     /// Returns a mark that is after every change so far. The clock must have been advanced.
