@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use cairn_storage_api::meta::command::{NewBody, NewContent, Outcome, PutAnnotated, Rejection, SetAnnotation};
 use cairn_storage_api::meta::record::{
-    Amount, AnnotationSet, Label, Lock, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionRecord,
+    AnnotationSet, Label, Lock, MAX_ANNOTATION_LEN, MAX_ANNOTATION_NAME_LEN, MAX_ANNOTATIONS, VersionRecord,
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
-use super::objects::{Content, Place};
+use super::ledger::{Change, Holding};
+use super::objects::Content;
 use super::{Applied, Applier, decrease, increase, require};
 use crate::error::MetaError;
 use crate::overlay::Read;
@@ -35,21 +36,29 @@ impl Applier<'_> {
             if old.is_none() && set.count >= MAX_ANNOTATIONS {
                 return Err(Rejection::LimitExceeded.into());
             }
-            self.check_quota_for_part(*bucket, content.size, old.as_ref().map_or(0, |old| old.size))?;
+            let mut added = content.size;
+            if self.is_in_ledger(place)? {
+                // A set that has another holder is copied, and both count.
+                let is_saved = slot.cf == Cf::Current && self.would_save(place)?;
+                let freed = self.bytes_freed_by(place, Holding::annotations(set), is_saved)?;
+                increase(&mut added, set.bytes.saturating_sub(freed));
+            }
+            self.check_quota_for_part(*bucket, added, old.as_ref().map_or(0, |old| old.size))?;
         }
 
         self.save_before_change(place, &slot)?;
+        self.count_holding(place, Change::Release, Holding::annotations(set))?;
         set.id = self.unshare_annotations(set.id)?;
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release(&old.body)?;
-            self.adjust_usage(place, decrease, Amount::bytes(old.size))?;
             set.count = set.count.saturating_sub(1);
             decrease(&mut set.bytes, old.size);
         }
         if let Some(content) = content {
-            self.add_annotation(place, (&mut set, record.owner), name, content)?;
+            self.add_annotation((&mut set, record.owner), name, content)?;
         }
+        self.count_holding(place, Change::Hold, Holding::annotations(set))?;
         record.attributes.set_label(Label::Annotations, AnnotationSet { changed: self.place, ..set }.encode());
         self.overlay.put(slot, &record)?;
         Ok(Outcome::Version(Box::new(record)))
@@ -83,8 +92,9 @@ impl Applier<'_> {
         if let Outcome::Version(record) = &mut outcome {
             let mut set = self.new_set();
             for (name, content) in annotations {
-                self.add_annotation(place, (&mut set, *owner), name, content)?;
+                self.add_annotation((&mut set, *owner), name, content)?;
             }
+            self.count_holding(place, Change::Hold, Holding::annotations(set))?;
             record.attributes.set_label(Label::Annotations, set.encode());
             self.overlay.put(self.key_of(place), &**record)?;
         }
@@ -126,7 +136,6 @@ impl Applier<'_> {
     /// Writes an annotation that has been validated and whose name is unused.
     fn add_annotation(
         &mut self,
-        place: Place<'_>,
         (set, owner): (&mut AnnotationSet, UserId),
         name: &str,
         content: &NewContent,
@@ -137,7 +146,7 @@ impl Applier<'_> {
         self.overlay.put(self.keys.annotation(set.id, name), &record)?;
         set.count = set.count.saturating_add(1);
         increase(&mut set.bytes, size);
-        self.adjust_usage(place, increase, Amount::bytes(size))
+        Ok(())
     }
 }
 

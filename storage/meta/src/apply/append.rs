@@ -5,6 +5,7 @@ use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteConditi
 use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, VersionRecord, Versioning};
 use cairn_storage_base::types::{ManifestId, VersionId};
 
+use super::ledger::{Change, Holding};
 use super::objects::Place;
 use super::uploads::MAX_PARTS;
 use super::{Applied, Applier, increase, require};
@@ -55,13 +56,22 @@ impl Applier<'_> {
         if self.parts_manifest(&record.body)?.and_then(|(_, header)| count(&header)).unwrap_or(1) >= MAX_PARTS {
             return Err(Rejection::LimitExceeded.into());
         }
-        self.check_quota_for_part(place.0, size, 0)?;
+        self.check_quota_for_append(place, &record, size)?;
 
         // Save first: the row's reference keeps the manifest from growing in place.
         self.save_before_change(place, &slot)?;
+        self.count_write(place.0)?;
         let added =
             PartEntry { number: 2, size, body: self.write_body(body, size)?, checksum: append.part_checksum.cloned() };
-        let id = match self.parts_manifest(&record.body)? {
+        let parts = self.parts_manifest(&record.body)?;
+        // An empty body has no ledger entry to extend.
+        let extended = parts.as_ref().filter(|(_, header)| header.holders == 1 && record.size > 0).map(|(id, _)| *id);
+        match extended {
+            Some(id) if self.is_in_ledger(place)? => self.extend_ledger(place.0, id, &added.body)?,
+            Some(_) => {}
+            None => self.count_holding(place, Change::Release, Holding::record(&record))?,
+        }
+        let id = match parts {
             Some((id, header)) if header.holders == 1 => {
                 self.add_part(id, header, added)?;
                 id
@@ -90,14 +100,30 @@ impl Applier<'_> {
             }
         };
         increase(&mut self.state.statistics.object_bytes, size);
-        self.adjust_usage(place, increase, Amount::bytes(size))?;
         // A new version id lets readers of the old version detect the change.
         (record.version, record.modified_ms) = (self.place, self.timestamp_ms);
         (record.size, record.etag, record.checksum) = (grown, append.etag, append.checksum.cloned());
         record.body = Body::Manifest(id);
         record.attributes.clear_replication();
         self.overlay.put(slot, &record)?;
+        match extended {
+            Some(_) => self.adjust_usage(place, increase, Amount::bytes(size))?,
+            None => self.count_holding(place, Change::Hold, Holding::record(&record))?,
+        }
         Ok(Outcome::Version(Box::new(record)))
+    }
+
+    fn check_quota_for_append(&self, place: Place<'_>, record: &VersionRecord, size: u64) -> Applied<()> {
+        if !self.is_in_ledger(place)? {
+            return self.check_quota_for_part(place.0, size, 0);
+        }
+        // An inline body is stored again as chunks. Any other becomes the start of the new body.
+        let (added, is_kept) = match record.body {
+            Body::Inline(_) => (size.saturating_add(record.size), self.would_save(place)?),
+            _ => (size, true),
+        };
+        let freed = self.bytes_freed_by(place, Holding { annotations: None, ..Holding::record(record) }, is_kept)?;
+        self.check_quota_for_part(place.0, added, freed)
     }
 
     /// Returns the manifest of a body that consists of parts.

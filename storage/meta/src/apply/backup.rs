@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{
-    BackupCommand, CompletedBackup, Hold, MAX_BACKUP_NAME_LEN, MAX_HOLD_MS, MAX_HOLDS,
+    BackupCommand, CompletedBackup, Destination, Hold, MAX_BACKUP_NAME_LEN, MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS,
 };
 use cairn_storage_api::meta::command::{Command, Outcome, Rejection, RootCommand};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
@@ -15,7 +15,7 @@ use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::schema::backup::is_portable;
 use crate::schema::{Cf, PREFIX_LEN};
-use crate::stored::backup::{Content, End, Frame, Holds, Loading, Record, Verbatim, VersionBase};
+use crate::stored::backup::{Content, Destinations, End, Frame, Holds, Loading, Record, Verbatim, VersionBase};
 use crate::versions;
 
 /// How much each restore adds to the version base. No log reaches this index, so the new version ids also exceed those
@@ -32,6 +32,9 @@ impl Applier<'_> {
             BackupCommand::Hold { id, lease_ms, renew } => self.hold_for_backup(*id, *lease_ms, *renew)?,
             BackupCommand::Release { id } => self.release_backup_hold(*id)?,
             BackupCommand::Complete { id, name } => self.complete_backup(*id, name)?,
+            BackupCommand::RecordDestination { location, name, lost_chunks } => {
+                self.record_destination(*location, name, *lost_chunks)?;
+            }
             BackupCommand::BeginLoad => self.begin_load()?,
             BackupCommand::Load { frame } => self.load_frame(frame)?,
             BackupCommand::FinishLoad => self.finish_load()?,
@@ -101,6 +104,16 @@ impl Applier<'_> {
         let completed = CompletedBackup { id, name: name.to_owned(), time_ms: self.timestamp_ms };
         self.overlay.put(self.keys.last_backup(), &completed)?;
         Ok(self.release_backup_hold(id)?)
+    }
+
+    fn record_destination(&mut self, location: [u8; 32], name: &str, lost_chunks: u64) -> Applied<()> {
+        require(self.group == ROOT_GROUP && (1..=MAX_BACKUP_NAME_LEN).contains(&name.len()))?;
+        let key = self.keys.backup_destinations();
+        let Destinations(mut all) = self.overlay.load(&key)?.unwrap_or_default();
+        all.retain(|known| known.location != location);
+        all.push(Destination { location, name: name.to_owned(), time_ms: self.timestamp_ms, lost_chunks });
+        all.drain(..all.len().saturating_sub(MAX_DESTINATIONS));
+        Ok(self.overlay.put(key, &Destinations(all))?)
     }
 
     /// Rejects a command that could read or change a partly loaded state. Garbage collection, for one, would take a
@@ -209,6 +222,7 @@ impl Applier<'_> {
             self.origin.version_base = version_base;
         }
         self.origin.is_loading = false;
+        self.add_ledgers()?;
         Ok(self.overlay.put(self.keys.loading(), &Loading { chain: loading.chain, end: None, is_finished: true })?)
     }
 

@@ -12,6 +12,7 @@ impl Applier<'_> {
     pub(super) fn set_level(&mut self, level: Level) -> Applied<Outcome> {
         if level > self.level()? {
             self.overlay.put(self.keys.level(), &level)?;
+            self.add_ledgers()?;
         }
         Ok(Outcome::Done)
     }

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, WriteCondition};
 use cairn_storage_api::meta::lineage::Arrival;
 use cairn_storage_api::meta::record::{
-    Amount, AnnotationSet, Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
+    Attributes, Body, Checksum, ETag, Label, Lock, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UploadId, UserId, VersionId};
 
-use super::{Applied, Applier, check_key, decrease, increase, require};
+use super::ledger::{Change, Holding};
+use super::{Applied, Applier, check_key, increase, require};
 use crate::error::MetaError;
 use crate::order::Position;
 use crate::overlay::Read;
@@ -87,7 +88,7 @@ impl Applier<'_> {
             source.attributes.unwrap_or(Attributes { labels: source.labels.to_vec(), ..from.attributes });
         require(attributes.has_good_labels())?;
         attributes.clear_replication();
-        self.check_quota_for_version(place, versioning, old.as_ref(), (from.size, 0))?;
+        self.check_quota_for_copy(place, versioning, old.as_ref(), (&from.body, from.size))?;
         // Add the new reference before releasing the old one, so that a self-copy never leaves the body unreferenced.
         let body = self.share(&from.body, inline_id)?;
         let content = Content {
@@ -133,14 +134,16 @@ impl Applier<'_> {
 
         self.retire_current(place, versioning, old.as_ref())?;
         self.save_before_change(source, &slot)?;
+        self.save_last_tags(source)?;
         self.overlay.delete(slot);
         record.attributes.clear_replication();
         // A new version id lets readers of the key's previous object detect the change.
         record.version = self.place;
         self.overlay.put(self.key_of(place), &record)?;
-        let bytes = record.size.saturating_add(AnnotationSet::of(&record.attributes).map_or(0, |set| set.bytes));
-        self.adjust_usage(source, decrease, Amount::object(bytes))?;
-        self.adjust_usage(place, increase, Amount::object(bytes))?;
+        self.count_delete(source.0)?;
+        self.count_write(place.0)?;
+        self.count_holding(place, Change::Hold, Holding::record(&record))?;
+        self.count_holding(source, Change::Release, Holding::record(&record))?;
         if let Some((id, digest)) = remembered {
             self.remember_rename(place.0, id, digest, &record)?;
         }
@@ -219,33 +222,33 @@ impl Applier<'_> {
             if let Position::Beneath(version) = self.position_of(place, versioning, arrival)? {
                 record.version = version;
                 self.overlay.put(self.version_key(place, version), &record)?;
-                self.count_version(place, size, size)?;
+                self.count_version(place, &record)?;
                 return Ok(Box::new(record));
             }
         }
-        self.replace_current(place, versioning, old.as_ref(), &mut record, size)?;
+        self.replace_current(place, versioning, old.as_ref(), &mut record)?;
         Ok(Box::new(record))
     }
 
-    /// Stores `record` as the current version in place of `old`. With its annotations it has `bytes` bytes.
+    /// Stores `record` as the current version in place of `old`.
     pub(super) fn replace_current(
         &mut self,
         place: Place<'_>,
         versioning: Versioning,
         old: Option<&VersionHead>,
         record: &mut VersionRecord,
-        bytes: u64,
     ) -> Result<(), MetaError> {
         self.order_as_newest(place, versioning, record)?;
         self.retire_current(place, versioning, old)?;
         self.overlay.put(self.key_of(place), record)?;
-        self.count_version(place, record.size, bytes)
+        self.count_write(place.0)?;
+        self.count_version(place, record)
     }
 
-    fn count_version(&mut self, place: Place<'_>, size: u64, bytes: u64) -> Result<(), MetaError> {
+    fn count_version(&mut self, place: Place<'_>, record: &VersionRecord) -> Result<(), MetaError> {
         increase(&mut self.state.statistics.objects, 1);
-        increase(&mut self.state.statistics.object_bytes, size);
-        self.adjust_usage(place, increase, Amount::object(bytes))
+        increase(&mut self.state.statistics.object_bytes, record.size);
+        self.count_holding(place, Change::Hold, Holding::record(record))
     }
 
     /// Returns the database key of the current version.

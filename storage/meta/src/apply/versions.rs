@@ -9,8 +9,8 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{BucketId, UserId, VersionId};
 
+use super::ledger::{Change, Holding};
 use super::objects::Place;
-use super::quota::held;
 use super::{Applied, Applier, Failure, decrease, require};
 use crate::error::MetaError;
 use crate::overlay::Read;
@@ -102,6 +102,9 @@ impl Applier<'_> {
         }
         let was_current = slot.cf == Cf::Current;
         let is_saved = was_current && self.save_before_replacing(place, true)?;
+        if was_current {
+            self.count_delete(bucket)?;
+        }
         self.overlay.delete(slot);
         self.drop_version(place, &old, is_saved)?;
         if versioning != Versioning::Unversioned {
@@ -224,6 +227,9 @@ impl Applier<'_> {
         self.order_as_newest(place, versioning, marker)?;
         self.retire_current(place, versioning, old)?;
         self.overlay.delete(self.key_of(place));
+        if old.is_some() {
+            self.count_delete(place.0)?;
+        }
         self.overlay.put(self.version_key(place, marker.version), marker)?;
         self.record_null_version(place, marker.version, marker.null)
     }
@@ -243,6 +249,7 @@ impl Applier<'_> {
         let newest: VersionHead = stored::decode(&value, &key)?;
         if !newest.is_delete_marker() {
             self.save_before_replacing(place, false)?;
+            self.count_write(place.0)?;
             if newest.null {
                 self.overlay.delete(self.keys.null_version(place.0, place.1.as_bytes()));
             }
@@ -277,7 +284,7 @@ impl Applier<'_> {
             decrease(&mut self.state.statistics.objects, 1);
             decrease(&mut self.state.statistics.object_bytes, old.size);
         }
-        self.adjust_usage(place, decrease, held(old))?;
+        self.count_holding(place, Change::Release, Holding::version(old))?;
         if is_saved { Ok(()) } else { self.release_content(&old.body, old.annotations) }
     }
 

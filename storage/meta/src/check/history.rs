@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_storage_api::meta::history::MAX_SNAPSHOTS;
+use cairn_storage_api::meta::history::{MAX_SNAPSHOTS, SnapshotKind};
 use cairn_storage_base::types::BucketId;
 
 use super::Found;
@@ -37,8 +37,13 @@ pub(super) fn rows(store: &GroupStore, found: &mut Found) {
         records += bucket(&view, sealed_id(&key).unwrap(), &stored::decode(&value, &key).unwrap(), found);
     }
     let all = pairs(&view, &view.keys.all(Cf::General));
-    let of_buckets =
-        all.keys().filter(|key| key[PREFIX_LEN] == Table::HistoryRecords as u8 && key[PREFIX_LEN + 1] <= 5);
+    for key in all.keys().filter(|key| key[PREFIX_LEN..].starts_with(&[Table::HistoryRecords as u8, 16])) {
+        let row = [&key[..=PREFIX_LEN], &[1], &key[PREFIX_LEN + 2..]].concat();
+        assert!(all.contains_key(&row), "last tags without a row");
+    }
+    let of_buckets = all.keys().filter(|key| {
+        key[PREFIX_LEN] == Table::HistoryRecords as u8 && matches!(key[PREFIX_LEN + 1], 0..=5 | 0x20 | 0x21)
+    });
     assert_eq!(of_buckets.count(), records, "records of a bucket without history");
 }
 
@@ -49,7 +54,9 @@ fn bucket(view: &View<'_>, bucket: BucketId, history: &History, found: &mut Foun
     let (snapshots, _) = view.load_range::<StoredSnapshot>(&keys.snapshots_of(bucket), usize::MAX).unwrap();
     let marks: BTreeSet<Mark> = snapshots.iter().map(|stored| stored.mark).collect();
     assert_eq!((history.snapshots as usize, history.newest_snapshot), (snapshots.len(), marks.last().copied()));
-    assert!((history.snapshots + history.reserved) as usize <= MAX_SNAPSHOTS);
+    let in_reserve = |kind| snapshots.iter().filter(|stored| stored.snapshot.kind == kind).take(100).count();
+    let limit = MAX_SNAPSHOTS + in_reserve(SnapshotKind::Undo) + in_reserve(SnapshotKind::Job);
+    assert!((history.snapshots + history.reserved) as usize <= limit);
     let order = snapshots.iter().map(|stored| keys.snapshot_order(bucket, stored.mark, &stored.snapshot.name).bytes);
     let ordered = pairs(view, &keys.snapshots_until(bucket, Mark { tick: u64::MAX, serial: u64::MAX }));
     assert_eq!(ordered.into_keys().collect::<BTreeSet<_>>(), order.collect());
@@ -77,7 +84,14 @@ fn bucket(view: &View<'_>, bucket: BucketId, history: &History, found: &mut Foun
     let index = pairs(view, &keys.row_index_of(bucket));
     let index = index.keys().map(|raw| indexed(raw).map(|(mark, key)| (mark, key.to_owned())).unwrap());
     assert_eq!(index.collect::<BTreeSet<_>>(), rows, "the row index");
-    2 * (rows.len() + snapshots.len()) + usize::from(history.has_schedules)
+    let gaps = pairs(view, &keys.gaps_of(bucket, b""));
+    for raw in gaps.keys() {
+        let first_row = pairs(view, &keys.rows_to(bucket, &row_key(raw).unwrap())).pop_first();
+        assert_eq!(first_row.and_then(|(row, _)| row_mark(&row)), row_mark(raw), "a gap without its row");
+    }
+    let counts = pairs(view, &keys.changes_in(bucket, 0..u64::MAX));
+    assert!(counts.is_empty() || history.sweep.is_some(), "counts that would never be collected");
+    gaps.len() + counts.len() + 2 * (rows.len() + snapshots.len()) + usize::from(history.has_schedules)
 }
 
 /// Checks that exactly the inline bodies and annotation sets with several holders have a count, and that it is right.
@@ -88,7 +102,7 @@ pub(super) fn shared(store: &GroupStore, found: &Found) {
     let expected: BTreeMap<Key, u64> = bodies.chain(sets).filter(|(_, holders)| *holders > 1).collect();
     let counts = pairs(&view, &view.keys.all(Cf::General))
         .into_iter()
-        .filter(|(key, _)| key[PREFIX_LEN] == Table::HistoryRecords as u8 && key[PREFIX_LEN + 1] > 5)
+        .filter(|(key, _)| key[PREFIX_LEN] == Table::HistoryRecords as u8 && matches!(key[PREFIX_LEN + 1], 6 | 7))
         .map(|(bytes, value)| (Key { cf: Cf::General, bytes }, stored::decode::<Count>(&value, &[]).unwrap().0));
     assert_eq!(counts.collect::<BTreeMap<_, _>>(), expected, "holders of inline bodies and annotation sets");
     let total: Option<Count> = view.load(&view.keys.shared_count()).unwrap();

@@ -13,6 +13,8 @@ use crate::testing::{START_MS, chunks, create_bucket, dump, etag, fresh_store};
 
 #[path = "history_test.rs"]
 mod history_tests;
+#[path = "quota_test.rs"]
+mod quota_tests;
 #[path = "steps_test.rs"]
 mod steps;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use cairn_storage_api::meta::command::{Deletion, Outcome, Rejection};
 use cairn_storage_api::meta::history::{Copied, CopyKey, HistoryOutcome, MAX_KEYS, Point};
 use cairn_storage_api::meta::record::{AnnotationSet, Label, Setting, VersionRecord, Versioning};
-use cairn_storage_base::types::{BucketId, UserId};
+use cairn_storage_base::types::{BucketId, Level, UserId};
 
 use crate::apply::objects::Place;
 use crate::apply::{Applied, Applier, Failure, check_key, require};
@@ -84,7 +84,10 @@ impl Applier<'_> {
         let Some(mut record) = from else { return Ok(Copied::Deleted(self.delete_current(target, place, old)?)) };
         let annotations = AnnotationSet::of(&record.attributes);
         let bytes = record.size.saturating_add(annotations.map_or(0, |set| set.bytes));
-        self.check_quota_for_version(place, target.versioning, old.as_ref(), (bytes, 0))?;
+        // A restore stores no new data, so no quota may block it.
+        if target.is_fork || self.level()? < Level::V5 {
+            self.check_quota_for_version(place, target.versioning, old.as_ref(), (bytes, 0))?;
+        }
 
         record.attributes.labels.retain(|(label, _)| match label {
             Label::Lock | Label::Replication | Label::Lineage => false,
@@ -102,7 +105,7 @@ impl Applier<'_> {
         (record.version, record.null) = (self.place, target.versioning != Versioning::Enabled);
         // Add the new reference before the old version releases its own, which may be the only one.
         self.hold_content(&record.body, annotations)?;
-        self.replace_current(place, target.versioning, old.as_ref(), &mut record, bytes)?;
+        self.replace_current(place, target.versioning, old.as_ref(), &mut record)?;
         Ok(Copied::Written { version: record.version, null: record.null, size: record.size })
     }
 
@@ -119,6 +122,7 @@ impl Applier<'_> {
         }
         self.retire_current(place, target.versioning, Some(&old))?;
         self.overlay.delete(self.key_of(place));
+        self.count_delete(place.0)?;
         Ok(Deletion::Removed { version: old.version, null: old.null, marker: false })
     }
 }

@@ -19,6 +19,9 @@ use crate::stored::history::{Count, EncodedRow, Pass, Schedules, StoredSnapshot}
 use crate::stored::{Stored, decode, encode};
 use crate::testing::{BUCKET, Rig, START_MS, comparisons, create_bucket, dump, etag, hash, put};
 
+#[path = "last_tags_test.rs"]
+mod last_tags;
+
 const FORK: BucketId = BucketId(8);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
@@ -421,3 +424,8 @@ fn stored_records_and_keys_keep_their_bytes() {
         assert_eq!(hex::encode(&key.bytes[PREFIX_LEN..]), expected.replace(' ', ""));
     }
 }
+
+#[path = "limits_test.rs"]
+mod limits;
+#[path = "search_test.rs"]
+mod search;

@@ -3,6 +3,7 @@
 use cairn_storage_api::meta::command::Outcome;
 use cairn_storage_api::meta::record::Amount;
 
+use crate::apply::ledger::{Change, Holding};
 use crate::apply::objects::Place;
 use crate::apply::quota::held;
 use crate::apply::{Applied, Applier, check_key, decrease, increase};
@@ -36,22 +37,19 @@ impl Applier<'_> {
         place: Place<'_>,
         exists: bool,
     ) -> Result<bool, MetaError> {
-        match self.unsaved(place)? {
-            Some((timeline, mark)) => Ok(self.save_row(timeline, place, mark, exists)?.is_some()),
-            None => Ok(false),
+        let is_saved = match self.unsaved(place)? {
+            Some((timeline, mark)) => self.save_row(timeline, place, mark, exists)?.is_some(),
+            None => false,
+        };
+        if exists {
+            self.save_last_tags(place)?;
         }
+        Ok(is_saved)
     }
 
-    /// Returns the bytes that history would gain if the current version `old` were replaced now.
-    pub(in crate::apply) fn bytes_to_save(
-        &self,
-        place: Place<'_>,
-        old: Option<&VersionHead>,
-    ) -> Result<u64, MetaError> {
-        Ok(match old {
-            Some(old) if self.unsaved(place)?.is_some() => held(old).bytes,
-            _ => 0,
-        })
+    /// Whether history would save the key's current version if that changed now.
+    pub(in crate::apply) fn would_save(&self, place: Place<'_>) -> Result<bool, MetaError> {
+        Ok(self.unsaved(place)?.is_some())
     }
 
     /// Returns the newest live mark, if a key has not changed since then.
@@ -95,13 +93,16 @@ impl Applier<'_> {
         let encoded = if exists { self.overlay.get(&slot)? } else { None };
         let head = encoded.as_ref().map(|bytes| stored::decode::<VersionHead>(bytes, &slot.bytes)).transpose()?;
         self.put_row(place, mark, &EncodedRow(encoded.unwrap_or_default()))?;
+        if head.is_none() {
+            self.record_gap(place)?;
+        }
         let history = &mut timeline.history;
         history.top = history.top.max(mark);
         if history.newest_snapshot != Some(mark) {
             history.sweep_from(mark);
         }
         if let Some(head) = &head {
-            self.count_row(history, place, increase, head)?;
+            self.count_row(history, place, Change::Hold, head)?;
         }
         self.put_timeline(&timeline)?;
         Ok(head)
@@ -124,7 +125,7 @@ impl Applier<'_> {
         place: Place<'_>,
         head: &VersionHead,
     ) -> Result<(), MetaError> {
-        self.count_row(history, place, decrease, head)?;
+        self.count_row(history, place, Change::Release, head)?;
         self.release_content(&head.body, head.annotations)
     }
 
@@ -133,13 +134,14 @@ impl Applier<'_> {
         &mut self,
         history: &mut History,
         place: Place<'_>,
-        change: fn(&mut u64, u64),
+        change: Change,
         head: &VersionHead,
     ) -> Result<(), MetaError> {
         let Amount { objects, bytes } = held(head);
-        change(&mut history.objects, objects);
-        change(&mut history.bytes, bytes);
-        self.adjust_usage(place, change, Amount::bytes(bytes))
+        let adjust = if change == Change::Hold { increase } else { decrease };
+        adjust(&mut history.objects, objects);
+        adjust(&mut history.bytes, bytes);
+        self.count_holding(place, change, Holding::row(head))
     }
 
     /// Applies `HistoryCommand::Purge`. Rows go oldest first, and the last one that a command reaches stays as a row of
@@ -158,6 +160,8 @@ impl Applier<'_> {
             }
             let mark = row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
             self.delete_row(place, mark);
+            self.release_last_tags(place, mark, None)?;
+            self.move_gap(place, mark, None)?;
             if let Row(Some(head)) = stored::decode::<Row<VersionHead>>(&value, &raw)? {
                 self.release_row(&mut timeline.history, place, &head)?;
                 taken += 1;

@@ -1,10 +1,10 @@
-//! Creates and deletes snapshots. Neither touches a row, so both take constant time.
+//! Creates and deletes snapshots. Neither touches a row, so their cost does not depend on the bucket's size.
 
 use cairn_storage_api::meta::command::{Outcome, Rejection};
 use cairn_storage_api::meta::history::{
     HistoryError, HistoryOutcome, MAX_SNAPSHOTS, Point, Snapshot, SnapshotKind, is_valid_name,
 };
-use cairn_storage_base::types::BucketId;
+use cairn_storage_base::types::{BucketId, Level};
 
 use crate::apply::{Applied, Applier, require};
 use crate::error::MetaError;
@@ -13,6 +13,9 @@ use crate::overlay::Read;
 use crate::schema::history::{Mark, ordered_mark};
 use crate::stored::history::StoredSnapshot;
 use crate::stored::{self, Flag};
+
+/// How many undo snapshots, and how many job snapshots, a bucket may have beyond [`MAX_SNAPSHOTS`] from level 5.
+pub(super) const RESERVED_PER_KIND: usize = 100;
 
 impl Applier<'_> {
     /// Applies `HistoryCommand::CreateSnapshot`.
@@ -29,9 +32,8 @@ impl Applier<'_> {
             return Err(Rejection::Exists.into());
         }
         let mark = timeline.resolve(&self.overlay, &self.keys, at)?.map_err(Rejection::from)?;
-        if timeline.history.snapshots.saturating_add(timeline.history.reserved) as usize >= MAX_SNAPSHOTS {
-            return Err(Rejection::LimitExceeded.into());
-        }
+        let is_full = timeline.history.snapshots.saturating_add(timeline.history.reserved) as usize >= MAX_SNAPSHOTS;
+        let replaced = if is_full { self.place_in_reserve(bucket, kind)? } else { None };
         let at_ms = match at {
             Point::Now => self.timestamp_ms,
             Point::Time(time_ms) => time_ms - time_ms % 1000,
@@ -42,8 +44,27 @@ impl Applier<'_> {
         let snapshot = Snapshot { name: name.to_owned(), at_ms, id: self.place, kind: kind.clone(), expires_ms };
         let stored = StoredSnapshot { mark: mark.unwrap_or_else(|| timeline.new_mark()), snapshot };
         self.add_snapshot(&mut timeline, &stored)?;
+        if let Some(replaced) = replaced {
+            self.remove_snapshot(&mut timeline, &replaced)?;
+        }
         self.put_timeline(&timeline)?;
         Ok(Outcome::History(Box::new(HistoryOutcome::Snapshot(stored.snapshot))))
+    }
+
+    /// Admits a snapshot that a restore or a fork needs to a bucket that is at its limit. If the reserve is used up too,
+    /// returns the snapshot to delete: the oldest of that kind, preferably one that no job reads.
+    fn place_in_reserve(&self, bucket: BucketId, kind: &SnapshotKind) -> Applied<Option<StoredSnapshot>> {
+        if !matches!(kind, SnapshotKind::Undo | SnapshotKind::Job) || self.level()? < Level::V5 {
+            return Err(Rejection::LimitExceeded.into());
+        }
+        let mut snapshots = self.all_snapshots(bucket)?;
+        let jobs = snapshots.iter().filter(|stored| stored.snapshot.kind == SnapshotKind::Job);
+        let in_use: Vec<Mark> = jobs.map(|stored| stored.mark).collect();
+        snapshots.retain(|stored| stored.snapshot.kind == *kind);
+        if snapshots.len() < RESERVED_PER_KIND {
+            return Ok(None);
+        }
+        Ok(snapshots.into_iter().min_by_key(|stored| (in_use.contains(&stored.mark), stored.snapshot.id)))
     }
 
     /// Applies `HistoryCommand::DeleteSnapshot`.

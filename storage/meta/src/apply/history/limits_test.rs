@@ -1,0 +1,135 @@
+//! Tests that quotas and the limit on snapshots never block an undo.
+
+use cairn_storage_api::meta::command::Replaces;
+
+use super::*;
+use crate::apply::history::snapshots::RESERVED_PER_KIND;
+use crate::testing::chunks;
+
+fn raise(rig: &mut Rig) {
+    rig.run(Command::SetLevel { level: Level::V5 }).unwrap();
+}
+
+fn limit(rig: &mut Rig, bytes: u64) {
+    rig.run(Command::SetQuota { bucket: BUCKET, quota: Some(Quota { bytes: Some(bytes), objects: None }) }).unwrap();
+}
+
+/// Returns the bytes in use, once all are counted.
+fn used(rig: &Rig) -> Option<u64> {
+    check(&rig.store);
+    let Answer::Usage(Some(usage)) = rig.ask(Query::Usage { bucket: BUCKET }) else { panic!() };
+    usage.counts_from.is_none().then_some(usage.bytes)
+}
+
+fn append(rig: &mut Rig, key: &str, len: u32) {
+    let ((body, size), manifest) = (chunks(rig.id(), &[len]), rig.id());
+    let command = Command::AppendObject {
+        bucket: BUCKET,
+        key: key.to_owned(),
+        condition: WriteCondition::Always,
+        version: current(rig, key).version,
+        moved: None,
+        size,
+        part_checksum: None,
+        body,
+        manifest,
+        etag: etag(size),
+        checksum: None,
+    };
+    rig.run(command).unwrap();
+}
+
+#[test]
+fn a_level_4_bucket_is_counted_again_while_it_changes() {
+    let mut rig = rig();
+    limit(&mut rig, 1_000_000);
+    for number in 0..1_100 {
+        rig.put_bytes(&format!("m{number:04}"), b"1");
+    }
+    rig.put_chunks("a", &[10_000]);
+    let point = snapshot(&mut rig, "kept");
+    append(&mut rig, "a", 1);
+    assert_eq!(used(&rig), Some(21_101));
+
+    raise(&mut rig);
+    let (source_key, key, source_version) = ("a".to_owned(), "z".to_owned(), current(&rig, "a").version);
+    let (bucket, replaces) = (BUCKET, Replaces::Anything);
+    rig.run(Command::RenameObject { bucket, source_key, source_version, key, replaces, remembered: None }).unwrap();
+    append(&mut rig, "z", 2);
+    assert_eq!(used(&rig), None);
+    rig.collect_all(50, 0);
+    assert_eq!(used(&rig), Some(11_103));
+    limit(&mut rig, 1);
+    assert!(copy_all(&mut rig, &point, BUCKET).iter().all(Result::is_ok));
+    assert_eq!(used(&rig), Some(11_100));
+}
+
+#[test]
+fn appends_that_branch_from_a_restored_object_count_once_each() {
+    let mut rig = rig();
+    raise(&mut rig);
+    limit(&mut rig, 1_000_000);
+    rig.put_chunks("log", &[100]);
+    let parts = crate::manifest::PAGE_ENTRIES as u64 + 2;
+    (0..parts).for_each(|_| append(&mut rig, "log", 1));
+    let trunk = snapshot(&mut rig, "trunk");
+    append(&mut rig, "log", 1_000);
+    snapshot(&mut rig, "branch");
+    copy_all(&mut rig, &trunk, BUCKET);
+    append(&mut rig, "log", 20);
+    append(&mut rig, "log", 30);
+    assert_eq!(used(&rig), Some(1_150 + parts));
+    forget(&mut rig, "trunk");
+    forget(&mut rig, "branch");
+    rig.collect_all(100, 0);
+    assert_eq!(used(&rig), Some(150 + parts));
+    rig.delete("log").unwrap();
+    assert_eq!(used(&rig), Some(0));
+}
+
+#[test]
+fn replacing_an_annotation_that_history_keeps_needs_quota() {
+    let mut rig = rig();
+    raise(&mut rig);
+    limit(&mut rig, 10);
+    rig.put_bytes("k", b"body");
+    let annotate = |rig: &mut Rig| {
+        let body = NewBody::Inline { id: rig.id(), bytes: Bytes::from_static(b"123") };
+        let content =
+            Some(NewContent { size: 3, etag: etag(0), checksum: None, attributes: Attributes::default(), body });
+        let (version, key, name) = (current(rig, "k").version, "k".to_owned(), "a".to_owned());
+        let command = SetAnnotation { bucket: BUCKET, key, version, while_current: true, name, content, bypass: false };
+        rig.run(Command::SetAnnotation(Box::new(command))).map(|_| used(rig))
+    };
+    assert_eq!(annotate(&mut rig), Ok(Some(7)));
+    let first = snapshot(&mut rig, "first");
+    assert_eq!([annotate(&mut rig), annotate(&mut rig)], [Ok(Some(10)), Ok(Some(10))]);
+    snapshot(&mut rig, "second");
+    assert_eq!(annotate(&mut rig), Err(Rejection::QuotaExceeded));
+    copy_all(&mut rig, &first, BUCKET);
+    assert_eq!((used(&rig), annotate(&mut rig)), (Some(10), Err(Rejection::QuotaExceeded)));
+}
+
+#[test]
+fn undo_and_job_snapshots_have_a_reserve_and_then_replace_their_oldest() {
+    let mut rig = rig();
+    let take = |rig: &mut Rig, name: &str, kind, at| {
+        let (name, lifetime_ms) = (name.to_owned(), Some(HOUR_MS));
+        run(rig, HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at, kind, lifetime_ms }).map(drop)
+    };
+    snapshot(&mut rig, "manual");
+    run(&mut rig, schedule("daily", 24 * HOUR_MS, MAX_SNAPSHOTS as u32 - 1)).unwrap();
+    assert_eq!(take(&mut rig, "undo", SnapshotKind::Undo, Point::Now), Err(Rejection::LimitExceeded));
+    raise(&mut rig);
+    for number in 0..RESERVED_PER_KIND {
+        take(&mut rig, &format!("undo-{number}"), SnapshotKind::Undo, Point::Now).unwrap();
+    }
+    take(&mut rig, "job", SnapshotKind::Job, Point::Snapshot("undo-0".to_owned())).unwrap();
+    let mut gone = names(&rig);
+    take(&mut rig, "undo", SnapshotKind::Undo, Point::Now).unwrap();
+    let kept = names(&rig);
+    gone.retain(|name| !kept.contains(name));
+    assert_eq!(gone, ["undo-1"], "the source of a running restore stays");
+    assert_eq!(run(&mut rig, create("other", None)), Err(Rejection::LimitExceeded));
+    check(&rig.store);
+}
