@@ -64,7 +64,12 @@ impl Applier<'_> {
         while let Some(page) = self.next_page(&mut all, &mut 0)? {
             for (key, value) in page {
                 match stored::decode(&value, &key)? {
-                    StoredBucket::Kept { record, .. } if record.owner == user && !record.sealed => own.push(record.id),
+                    StoredBucket::Kept { record, .. }
+                        if record.owner == user
+                            && (!record.sealed || self.overlay.contains(&self.keys.retained(record.id))?) =>
+                    {
+                        own.push(record.id)
+                    }
                     _ => {}
                 }
             }
