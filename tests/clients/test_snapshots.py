@@ -334,8 +334,9 @@ def test_history_counts_towards_a_quota_until_its_snapshot_is_deleted(site, cair
     assert (quota["used_bytes"], quota["history_bytes"], quota["history_objects"]) == (30_000, 30_000, 1)
     with error("QuotaExceeded", 403):
         b["other"] = os.urandom(30_000)
-    failure, summary = cairn.lines("snapshot", "restore", b, "one", "--no-undo", status=1)
-    assert (failure["key"], failure["code"], summary["failed"]) == ("key", "QuotaExceeded", 1)
+    cairn("snapshot", "restore", b, "one", "--no-undo")
+    assert site.root.json("quota", b)["used_bytes"] == len(b["key"])
+    del b["key"]
     cairn("snapshot", "delete", b, "one")
     site.collect_until(lambda: cairn.usage(b) == (0, 0))
     assert site.root.json("quota", b)["used_bytes"] == 0
