@@ -2,10 +2,13 @@
 //! and error formatting.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
+pub mod alias;
+pub mod confirm;
 pub mod endpoint;
 pub mod error;
 pub mod json;
 pub mod minio_root;
+pub mod scope;
 pub mod secret_file;
 pub mod shutdown;
 pub mod terminal;

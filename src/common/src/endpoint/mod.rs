@@ -86,6 +86,22 @@ impl fmt::Debug for SharedStore {
 }
 
 impl Endpoint {
+    /// Returns an endpoint whose [calls](Self::call) use these credentials instead of those in the environment.
+    ///
+    /// # Errors
+    /// The URL is not valid, or the CA certificates cannot be read.
+    pub fn with_keys(
+        url: &str,
+        (access_key, secret_key): (String, String),
+        session_token: Option<String>,
+        connection: ConnectOptions,
+    ) -> Result<Self> {
+        let (keys, store) = (Some((access_key, Secret(secret_key))), SharedStore::default());
+        let endpoint = Self { endpoint: url.to_owned(), region: None, connection, json: false, store, keys };
+        let store = endpoint.connect()?.with_session_token(session_token);
+        Ok(Self { store: SharedStore(Arc::new(store.into())), ..endpoint })
+    }
+
     /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use `keys`.
     #[must_use]
     pub fn other(&self, url: &str, (access_key, secret_key): (String, String), ca: Option<PathBuf>) -> Self {

@@ -1,0 +1,91 @@
+//! Confirmation of destructive commands. `docs/reference/destructive-actions.md` states the rule.
+//!
+//! A command checks its preconditions, counts what it would destroy if [`must_ask`] is true, calls [`confirm`] with
+//! the totals, and only then makes its first change.
+
+use std::io::{self, BufRead, IsTerminal, Read, Write};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::terminal::printable;
+
+/// Maximum length of a reply, in bytes.
+const MAX_REPLY_LEN: u64 = 256;
+
+/// Returns whether a destructive command must ask first. `yes` is its `--yes` flag.
+///
+/// Scripts without a terminal are not asked.
+pub fn must_ask(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal()
+}
+
+/// Prints `warning`, unless it is empty, and a prompt on standard error. Blocks until the user replies.
+///
+/// # Errors
+/// The reply is not `yes`, or cannot be read.
+pub fn confirm(warning: &str) -> Result<()> {
+    let warning = if warning.is_empty() { String::new() } else { printable(warning) + "\n" };
+    let reply =
+        ask(&format!("{warning}Continue? Type yes: ")).context("failed to read the reply; nothing was changed")?;
+    ensure!(reply.trim() == "yes", "canceled; nothing was changed");
+    Ok(())
+}
+
+/// Like [`confirm`], but waits on another thread, so that the caller still handles signals and renews its leases.
+///
+/// # Errors
+/// See [`confirm`].
+pub async fn confirm_async(warning: String) -> Result<()> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    // Not `spawn_blocking`: after a signal, the runtime's shutdown would wait for the reply.
+    std::thread::Builder::new().spawn(move || drop(sender.send(confirm(&warning))))?;
+    receiver.await?
+}
+
+/// Prints `prompt` unescaped on standard error, and reads a line. The result is empty at the end of the input.
+///
+/// # Errors
+/// Standard error or standard input fails.
+pub fn ask(prompt: &str) -> io::Result<String> {
+    io::stderr().write_all(prompt.as_bytes())?;
+    let mut reply = String::new();
+    io::stdin().lock().take(MAX_REPLY_LEN).read_line(&mut reply)?;
+    Ok(reply)
+}
+
+/// Formats a number with thousands separators, and a noun that has a regular plural.
+pub fn count(number: u64, noun: &str) -> String {
+    let mut digits = number.to_string();
+    for position in (1..digits.len()).rev().skip(2).step_by(3) {
+        digits.insert(position, ',');
+    }
+    format!("{digits} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Quotes an argument of a suggested command for a POSIX shell, if it needs that.
+pub fn quoted(argument: &str) -> String {
+    let is_plain = argument.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte));
+    if is_plain && !argument.is_empty() {
+        argument.to_owned()
+    } else {
+        format!("'{}'", argument.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_has_separators_and_a_plural() {
+        let counts = [0, 1, 999, 1_000, 123_456, 1_234_567].map(|number| count(number, "key"));
+        assert_eq!(counts, ["0 keys", "1 key", "999 keys", "1,000 keys", "123,456 keys", "1,234,567 keys"]);
+    }
+
+    #[test]
+    fn a_suggested_argument_survives_the_shell() {
+        assert_eq!(quoted("s3://b/a-1.txt"), "s3://b/a-1.txt");
+        assert_eq!(quoted("s3://b/it's $HOME"), r"'s3://b/it'\''s $HOME'");
+        assert_eq!(quoted(""), "''");
+    }
+}
