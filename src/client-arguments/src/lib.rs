@@ -44,7 +44,7 @@ pub enum Command {
     Mb(WithCommon<Mb>),
     /// Remove a bucket.
     Rb(WithCommon<Rb>),
-    /// Restore removed or overwritten objects in a versioned bucket.
+    /// Restore removed or overwritten objects from versions, snapshots or the history window.
     Undo(WithCommon<Undo>),
     /// Show folders and objects as a tree.
     Tree(WithCommon<Tree>),
@@ -100,6 +100,9 @@ pub struct Common {
     /// Show what would change without changing anything.
     #[arg(long, alias = "dryrun")]
     pub dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
     /// Print each result and each error as a line of JSON.
     #[arg(long)]
     pub json: bool,
@@ -212,6 +215,7 @@ pub struct Cp {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("older_than", |argument| argument.value_parser(age_to_remove)))]
 pub struct Rm {
     /// s3://BUCKET/KEY or ALIAS/BUCKET/KEY.
     #[arg(required = true, value_name = "PATH")]
@@ -278,8 +282,8 @@ pub struct Mirror {
     /// Has no effect, because mirror always deletes. `cairn sync` never does.
     #[arg(long)]
     pub remove: bool,
-    /// Show what would be deleted, and ask first.
-    #[arg(long, conflicts_with = "watch")]
+    /// Copy first, then list what would be deleted and ask, even without a terminal.
+    #[arg(long, conflicts_with_all = ["watch", "yes"])]
     pub interactive: bool,
     /// Keep mirroring until interrupted, and retry after errors.
     #[arg(long, short, conflicts_with = "dry_run")]
@@ -364,7 +368,7 @@ pub struct Mb {
     /// Succeed if you already own the bucket.
     #[arg(long, short = 'p')]
     pub ignore_existing: bool,
-    /// Enable versioning, which `cairn undo` requires.
+    /// Enable versioning, so that `cairn undo` can restore objects.
     #[arg(long)]
     pub with_versioning: bool,
     /// Enable Object Lock, which also enables versioning.
@@ -376,7 +380,7 @@ pub struct Mb {
 pub struct Rb {
     /// s3://BUCKET or ALIAS/BUCKET.
     pub bucket: String,
-    /// Permanently remove all objects and versions in the bucket first.
+    /// Remove all objects and versions in the bucket first.
     #[arg(long, short)]
     pub force: bool,
 }
@@ -391,6 +395,9 @@ pub struct Undo {
     /// Undo only changes made within this time, such as 10m.
     #[arg(long, value_name = "TIME")]
     pub newer_than: Option<Duration>,
+    /// Undo only changes made at or after this time in UTC.
+    #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ", conflicts_with = "newer_than")]
+    pub since: Option<humantime::Timestamp>,
 }
 
 #[derive(Debug, Args)]
@@ -440,6 +447,18 @@ pub enum Alias {
     /// Remove an alias.
     #[command(visible_alias = "rm")]
     Remove { name: String },
+}
+
+/// Parses the age above which objects are removed. Refuses a lone `m`, because minutes in place of months would select
+/// nearly everything.
+fn age_to_remove(text: &str) -> Result<Duration, String> {
+    let units = text.split(|character: char| !character.is_alphabetic());
+    // After hours, as in `1h30m`, it can only be minutes.
+    if units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m") {
+        let [minutes, months] = ["min", "months"].map(|unit| text.replace('m', unit));
+        return Err(format!("`m` could mean minutes or months; write {minutes} or {months}"));
+    }
+    text.parse().map_err(|error: humantime::DurationError| error.to_string())
 }
 
 fn part_size(text: &str) -> Result<u64, String> {

@@ -30,7 +30,9 @@ impl ErrorResponse {
         let code = code.or(reason).unwrap_or("Unknown").replace(' ', "");
         let advice = match code.as_str() {
             "NoSuchBucket" => "; `cairn ls` lists the buckets, `cairn mb` creates one",
-            "BucketNotEmpty" => "; `cairn rb --force` removes it with all its objects and versions",
+            "BucketNotEmpty" if !message.is_some_and(names_snapshots) => {
+                "; `cairn rb --force` removes it with all its objects and versions"
+            }
             "InvalidAccessKeyId" => "; check the endpoint, and AWS_ACCESS_KEY_ID or the alias",
             "SignatureDoesNotMatch" => "; check AWS_SECRET_ACCESS_KEY, or the secret key of the alias",
             "Forbidden" => "; the keys are wrong, or a policy does not allow it",
@@ -48,6 +50,15 @@ impl ErrorResponse {
             message.map_or(format!("the store returned {status}"), |text| text.trim_end_matches('.').to_owned());
         Self { status, text: format!("{message} ({code}){advice}"), code }
     }
+}
+
+/// Returns whether the message of a `BucketNotEmpty` error is about snapshots, for which Cairn uses the same code.
+pub fn names_snapshots(message: &str) -> bool {
+    message.contains("`cairn snapshot")
+}
+
+pub fn has_code(error: &Error, code: &str) -> bool {
+    error.downcast_ref::<ErrorResponse>().is_some_and(|refusal| refusal.code == code)
 }
 
 pub fn has_status(error: &Error, status: u16) -> bool {

@@ -30,7 +30,7 @@ use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 
 use self::commands::copy::Verb;
-use self::commands::{buckets, copy, inspect, mirror, remove, share, sync};
+use self::commands::{buckets, copy, inspect, mirror, rm, share, sync, undo};
 pub use self::output::Output;
 use self::output::status;
 use self::session::Session;
@@ -51,8 +51,8 @@ pub fn run(runtime: &Runtime, command: Command) -> u8 {
         Command::Put(with) => in_session!(with, copy::run, Verb::Put),
         Command::Get(with) => in_session!(with, copy::run, Verb::Get),
         Command::Cat(with) => in_session!(with, copy::cat),
-        Command::Rm(with) => in_session!(with, remove::rm),
-        Command::Undo(with) => in_session!(with, remove::undo),
+        Command::Rm(with) => in_session!(with, rm::run),
+        Command::Undo(with) => in_session!(with, undo::run),
         Command::Sync(with) => in_session!(with, sync::run),
         Command::Mirror(with) => in_session!(with, mirror::run),
         Command::Diff(with) => match in_session!(with, sync::diff) {

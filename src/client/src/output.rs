@@ -42,6 +42,7 @@ pub struct Output {
     dry_run: bool,
     bar: OnceCell<ProgressBar>,
     status: Cell<u8>,
+    notes: RefCell<Vec<String>>,
     closed: CancellationToken,
     is_writing: Arc<AtomicBool>,
     /// The errors and warnings of the previous pass and of this one; `None` unless the command repeats its work.
@@ -107,6 +108,17 @@ impl Output {
         }
     }
 
+    pub fn shows_notes(&self) -> bool {
+        !(self.json || self.quiet || self.dry_run)
+    }
+
+    /// Adds a line of advice, which is printed on standard error when the command ends, even if it is interrupted.
+    pub fn note(&self, text: &str) {
+        if self.shows_notes() {
+            self.notes.borrow_mut().push(printable(text));
+        }
+    }
+
     pub fn warn(&self, text: &str) {
         self.above_bar(|| self.print_error(text, &json!({ "warning": text })));
     }
@@ -159,6 +171,9 @@ impl Output {
         }
         if let Err(error) = result {
             self.fail(&error);
+        }
+        for note in self.notes.take() {
+            cairn_cli_common::errln!("{note}");
         }
         self.status.get()
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::scope;
 
 use crate::alias::Aliases;
 use crate::entry::split_name;
@@ -75,12 +76,12 @@ impl Place {
     }
 
     pub fn is_written_as_folder(&self) -> bool {
-        split_name(self.path()).1.is_empty()
+        scope::is_folder(self.path())
     }
 
     /// Appends `/` unless the path has one or is empty, so that `photos` does not match `photos2/a`.
     pub fn as_folder(&self) -> Self {
-        self.join(if self.is_written_as_folder() { "" } else { "/" })
+        self.with_path(&scope::folder_prefix(self.path()))
     }
 
     /// Appends `name` without validation. A name from a store must pass through `local::prepare` before it is written.

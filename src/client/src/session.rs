@@ -48,6 +48,11 @@ impl Session {
         })
     }
 
+    /// Returns whether the command must ask before it destroys anything.
+    pub fn must_ask(&self) -> bool {
+        !self.options.dry_run && cairn_cli_common::confirm::must_ask(self.options.yes)
+    }
+
     pub fn parallel(&self) -> usize {
         self.options.parallel.into()
     }

@@ -2,13 +2,19 @@
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_client_arguments::{Mb, Rb};
+use cairn_cli_common::confirm::{confirm_async, count, quoted};
+use cairn_gateway_admin_types::routes;
+use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
+use super::preview::{Preview, Spool};
+use super::recovery::{NextSecond, Protection, undo_command, window};
 use super::remove::{Guard, remove_all};
-use crate::error::ErrorResponse;
-use crate::listing::{Query, list};
+use crate::entry::{Entry, Kind};
+use crate::error::{Unreachable, has_code, names_snapshots};
+use crate::listing::{Entries, Query, list};
 use crate::place::Place;
-use crate::s3::{Listed, Object};
+use crate::s3::{Cursor, Listed, Object};
 use crate::session::Session;
 
 async fn bucket(session: &Session, text: &str) -> Result<Object> {
@@ -20,9 +26,8 @@ async fn bucket(session: &Session, text: &str) -> Result<Object> {
 pub async fn mb(session: &Session, args: Mb) -> Result<()> {
     let bucket = bucket(session, &args.bucket).await?;
     if !session.options.dry_run {
-        let is_own = |refusal: &ErrorResponse| refusal.code == "BucketAlreadyOwnedByYou";
         match bucket.create_bucket(args.with_lock).await {
-            Err(error) if args.ignore_existing && error.downcast_ref().is_some_and(is_own) => {}
+            Err(error) if args.ignore_existing && has_code(&error, "BucketAlreadyOwnedByYou") => {}
             made => made.context(args.bucket.clone())?,
         }
         if args.with_versioning {
@@ -34,20 +39,107 @@ pub async fn mb(session: &Session, args: Mb) -> Result<()> {
 }
 
 pub async fn rb(session: &Session, args: Rb) -> Result<()> {
-    let bucket = bucket(session, &args.bucket).await?;
-    if args.force {
+    let (bucket, name) = (bucket(session, &args.bucket).await?, &args.bucket);
+    let listed = match bucket.versioning().await {
         // Stores without versioning may not support listing versions.
-        let unversioned = bucket.versioning().await.is_ok_and(|versioning| versioning == "Off");
-        for listed in [if unversioned { Listed::Objects } else { Listed::Versions }, Listed::Uploads] {
-            let entries =
-                list(session, &Place::Remote(bucket.clone()), &Query { deep: true, listed, ..Query::default() });
-            remove_all(session, &bucket, entries, Guard::None, "remove").await?;
+        Ok(versioning) if versioning == "Off" => Listed::Objects,
+        Err(error) if error.is::<Unreachable>() || has_code(&error, "NoSuchBucket") => {
+            return Err(error.context(name.clone()));
         }
-        ensure!(!session.out.has_failed(), "{} was not removed, because it could not be emptied", args.bucket);
+        _ => Listed::Versions,
+    };
+    // Other stores have no history, and the caller may lack the right to read it.
+    let history = bucket.history().await.ok();
+    let snapshots = history.as_ref().map_or(0, |history| history.snapshots.len() as u64);
+    ensure!(
+        snapshots == 0,
+        "{name} has {}, so nothing was removed; see `cairn snapshot list` and `cairn snapshot delete`",
+        count(snapshots, "snapshot")
+    );
+    if args.force {
+        Box::pin(check_contents(session, &bucket, listed)).await?;
     }
-    if !session.options.dry_run {
-        bucket.delete_bucket().await.context(args.bucket.clone())?;
+    let window = history.as_ref().map(window).filter(|window| !window.is_zero()).map(humantime::format_duration);
+    let is_kept =
+        window.is_some() && bucket.store.call(routes::deleted_buckets().with("bucket", &bucket.bucket)).await.is_ok();
+    let mut confirmed = None;
+    if session.must_ask() && (args.force || (window.is_some() && !is_kept)) {
+        let mut preview = Preview::new()?;
+        if args.force {
+            preview.add(contents(session, &bucket, listed)).await?;
+        }
+        let (spool, totals) = preview.finish()?;
+        let outlook = match &window {
+            Some(window) if is_kept => format!("The bucket and its current objects can be undeleted for {window}."),
+            Some(window) => format!("Its history of {window} may be discarded too."),
+            None if history.is_some() => Protection::None.describe().to_owned(),
+            None => Protection::Unknown.describe().to_owned(),
+        };
+        confirm_async(format!("This removes the bucket {name} with {totals}. {outlook}")).await?;
+        confirmed = Some(spool);
     }
-    session.out.change("remove_bucket", &args.bucket, json!({ "target": args.bucket }));
+    let dry_run = session.options.dry_run;
+    let is_removed = !dry_run && try_delete(&bucket, args.force).await.context(name.clone())?;
+    if !is_removed && args.force {
+        if is_kept
+            && !dry_run
+            && let Some(next) = NextSecond::of(&bucket.history().await?)
+        {
+            next.wait().await;
+        }
+        let entries = confirmed.as_ref().map_or_else(|| Ok(contents(session, &bucket, listed)), Spool::entries)?;
+        Box::pin(remove_all(session, &bucket, entries, Guard::None, "remove")).await?;
+        if is_kept && session.out.has_failed() {
+            session.out.note(&format!("To see what can be restored: {} -r --dry-run", undo_command(session, &bucket)));
+        }
+        ensure!(!session.out.has_failed(), "{name} was not removed, because it could not be emptied");
+        if !dry_run {
+            bucket.delete_bucket().await.context(name.clone())?;
+        }
+    }
+    session.out.change("remove_bucket", name, json!({ "target": name }));
+    if let Some(window) = window.filter(|_| is_kept) {
+        // That command knows no aliases or profiles.
+        let (bucket, endpoint) = (&bucket.bucket, quoted(&bucket.store.endpoint));
+        session.out.note(&format!("To undo within {window}: cairn bucket undelete {bucket} --endpoint {endpoint}"));
+    }
+    Ok(())
+}
+
+/// Deletes the bucket if it is empty. With `force`, returns false if only its contents prevent that, which shows
+/// before any object is removed that the caller may delete the bucket.
+async fn try_delete(bucket: &Object, force: bool) -> Result<bool> {
+    match bucket.delete_bucket().await {
+        Err(error) if force && has_code(&error, "BucketNotEmpty") && !names_snapshots(&error.to_string()) => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Lists a bucket's objects or versions, and then its incomplete uploads.
+fn contents<'a>(session: &'a Session, bucket: &Object, listed: Listed) -> Entries<'a> {
+    let all = |listed| list(session, &Place::Remote(bucket.clone()), &Query { deep: true, listed, ..Query::default() });
+    all(listed).chain(all(Listed::Uploads)).boxed_local()
+}
+
+/// Fails if the bucket is known to have something that `--force` cannot list or remove.
+async fn check_contents(session: &Session, bucket: &Object, listed: Listed) -> Result<()> {
+    let uploads = bucket.page(Listed::Uploads, true, Cursor::default()).await;
+    uploads.with_context(|| format!("cannot list the uploads of {bucket}, so nothing was removed"))?;
+    let has_lock = listed == Listed::Versions && bucket.has_object_lock().await;
+    if !has_lock && session.options.names_key.is_none() {
+        return Ok(());
+    }
+    let check = |entry: Entry| async move {
+        let version = entry.object(bucket);
+        // A version that the caller cannot read, such as one with SSE-C, may still be removable.
+        let is_locked = has_lock && entry.kind == Kind::Object && version.is_locked().await.unwrap_or(false);
+        ensure!(!is_locked, "Object Lock protects a version of {version}, so nothing was removed");
+        Ok(())
+    };
+    contents(session, bucket, listed).try_for_each_concurrent(session.parallel(), check).await?;
+    ensure!(
+        !session.names.saw_foreign_name(),
+        "{bucket} has objects that this --names-key does not cover, so nothing was removed; omit it to remove them all"
+    );
     Ok(())
 }

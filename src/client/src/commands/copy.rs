@@ -5,9 +5,11 @@ use std::collections::HashSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_client_arguments::{Cat, Cp, WriteOptions};
+use cairn_cli_common::confirm::confirm_async;
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 
+use super::preview::Totals;
 use super::{check_no_overlap, each, overlap};
 use crate::filter::Filter;
 use crate::listing::{Query, Selection, Shape, select};
@@ -34,7 +36,13 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
     let moves = verb == Verb::Move;
     ensure!(!moves || paths.iter().all(|path| path != "-"), "mv cannot verify data in a pipe; use `cairn cp`");
     ensure!(!moves || version_id.is_none(), "a version cannot be moved; use `cairn cp` and `cairn rm`");
-    let query = Query { deep: recursive, filter: Filter::new(&patterns)?, version: version_id, ..Query::default() };
+    let query = Query {
+        deep: recursive,
+        filter: Filter::new(&patterns)?,
+        version: version_id,
+        removes: moves,
+        ..Query::default()
+    };
     if target == "-" {
         return print(session, sources, &query, &writing).await;
     }
@@ -54,6 +62,7 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
 
     // All sources are looked up before anything is changed.
     let (mut jobs, mut folders, mut deep) = (Vec::new(), Vec::new(), recursive);
+    let mut is_bulk = false;
     for source in sources {
         let place = session.place(source).await?;
         transfer.check_route(&place, &target)?;
@@ -63,6 +72,7 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
         }
         let selection = select(session, &place, &query).await?;
         deep |= selection.shape == Shape::Glob { deep: true };
+        is_bulk |= selection.shape != Shape::One;
         folders.push(selection.folder.clone());
         jobs.push(plan(session, &place, selection, &target, into_folder).await?);
     }
@@ -72,6 +82,9 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
             !(sources.len() > 1 && in_reach && overlap(session, folder, &target).await?),
             "{source} is already in {target}, where another source could overwrite it; copy it separately"
         );
+    }
+    if moves && is_bulk && session.must_ask() {
+        Box::pin(confirm_move(session, sources, &query, &target)).await?;
     }
     let mut taken = HashSet::new();
     let jobs = stream::iter(jobs).flatten().map(|job| {
@@ -87,6 +100,20 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
         Ok(job)
     });
     each(session, jobs.boxed_local(), &|job| async move { transfer.run(&job, moves).await }.boxed_local()).await
+}
+
+async fn confirm_move(session: &Session, sources: &[String], query: &Query, target: &Place) -> Result<()> {
+    let mut totals = Totals::default();
+    for source in sources {
+        let mut entries = select(session, &session.place(source).await?, query).await?.entries;
+        while let Some(entry) = entries.try_next().await? {
+            totals.add(&entry);
+        }
+    }
+    if totals.is_empty() {
+        return Ok(());
+    }
+    confirm_async(format!("This moves {totals} to {target}.")).await
 }
 
 /// Returns the copy jobs for one source.

@@ -1,24 +1,25 @@
 //! `cairn mirror`: a `sync` followed by removals, once or repeatedly.
 
 use std::cell::RefCell;
-use std::io::{self, BufRead, BufWriter, Read, Write};
+use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use cairn_cli_client_arguments::Mirror;
+use cairn_cli_common::confirm::{ask, confirm_async, count};
 use futures::{StreamExt, TryStreamExt, future};
 
-use super::sync::{Comparison, Extra, Spool};
+use super::preview::{Preview, Spool};
+use super::sync::{Comparison, Extra};
 use crate::error::{ErrorResponse, Unreachable};
+use crate::listing::Pair;
 use crate::output::printable;
 use crate::session::Session;
 use crate::watch::{Absences, Mirrored, Mounts};
 
 /// Maximum number of names that `--interactive` shows.
 const MAX_SHOWN: usize = 50;
-/// Maximum length of a reply to `--interactive`, in bytes.
-const MAX_REPLY_LEN: u64 = 256;
 
 pub async fn run(session: &Session, args: Mirror) -> Result<()> {
     ensure!(
@@ -26,15 +27,46 @@ pub async fn run(session: &Session, args: Mirror) -> Result<()> {
         "mirror removes files, so it does not accept --no-clobber; use `cairn sync`, or --dry-run to change nothing"
     );
     let both = Comparison::for_copying(session, &args.sync).await?;
+    let asks_first = session.must_ask() && !args.interactive;
+    let confirmed = if asks_first { Some(Box::pin(confirm_first(&both, &args)).await?) } else { None };
     if args.watch {
         return watch(session, &both, &args).await;
     }
     let Some(extra) = both.copy(&args.sync.folders, Extra::Remove, None).await? else { return Ok(()) };
+    if let Some(confirmed) = confirmed {
+        return both.remove(both.still_removable(&confirmed)?).await;
+    }
     if !args.interactive || session.options.dry_run {
         return both.remove(both.removable(&extra)?).await;
     }
     let Some(confirmed) = confirm(session, &both, &extra).await? else { return Ok(()) };
     both.remove(both.still_removable(&confirmed)?).await
+}
+
+/// Asks before the first copy if anything would be removed. Returns the entries that may be removed.
+async fn confirm_first(both: &Comparison<'_>, args: &Mirror) -> Result<Spool> {
+    let (mut preview, mut new, mut shared) = (Preview::new()?, 0_u64, 0_u64);
+    let extra = both.pairs(&args.sync.folders).await?.try_filter_map(|pair| {
+        match pair {
+            Pair::Target(entry) => return future::ok(both.is_gone(&entry.name).then_some(entry)),
+            Pair::Source(_) => new += 1,
+            Pair::Both(..) => shared += 1,
+        }
+        future::ok(None)
+    });
+    preview.add(extra.boxed_local()).await?;
+    let (spool, totals) = preview.finish()?;
+    if !totals.is_empty() {
+        ensure!(
+            new + shared > 0 || args.watch,
+            "{} is empty, so nothing was removed; to empty the target, use rm",
+            both.source
+        );
+        let (target, new, shared) = (&both.target, count(new, "object"), count(shared, "object"));
+        confirm_async(format!("This removes {totals} from {target}, adds {new}, and overwrites up to {shared}."))
+            .await?;
+    }
+    Ok(spool)
 }
 
 /// Shows what would be removed, and returns exactly those entries if the user agrees.
@@ -60,11 +92,7 @@ async fn confirm(session: &Session, both: &Comparison<'_>, extra: &Spool) -> Res
         &format!("Remove {count} {kind}{} that the source does not have? [y/N] ", if count == 1 { "" } else { "s" });
     session.out.hide_progress();
     // Read on another thread, so that signals are handled.
-    let reply = tokio::task::spawn_blocking(move || {
-        io::stderr().write_all(prompt.as_bytes())?;
-        let mut reply = String::new();
-        io::stdin().lock().take(MAX_REPLY_LEN).read_line(&mut reply).map(|_| reply)
-    });
+    let reply = tokio::task::spawn_blocking(move || ask(&prompt));
     let reply = reply.await?.context("nothing was removed, because the reply to --interactive cannot be read")?;
     ensure!(!reply.is_empty(), "nothing was removed, because --interactive got no reply on standard input");
     let agrees = matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes");

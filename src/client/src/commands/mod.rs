@@ -5,9 +5,13 @@ pub mod buckets;
 pub mod copy;
 pub mod inspect;
 pub mod mirror;
-pub mod remove;
+mod preview;
+mod recovery;
+mod remove;
+pub mod rm;
 pub mod share;
 pub mod sync;
+pub mod undo;
 
 use anyhow::{Result, ensure};
 use futures::future::LocalBoxFuture;

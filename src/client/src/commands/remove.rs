@@ -1,20 +1,13 @@
-//! `cairn rm` and `cairn undo`: remove objects, and restore them in a versioned bucket.
+//! Removes the entries of a listing in batches.
 
-use std::time::SystemTime;
-
-use anyhow::{Context, Error, Result, ensure};
-use cairn_cli_client_arguments::{Bounds, Rm, Undo};
-use futures::{StreamExt, TryStreamExt, future};
+use anyhow::{Context, Error, Result};
+use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
 use crate::entry::Kind;
-use crate::error::Missing;
-use crate::filter::{Filter, Glob, is_within};
-use crate::listing::{Entries, Query, Selection, Shape, select};
-use crate::place::Place;
-use crate::s3::{Condition, Listed, Object, Removal};
+use crate::listing::Entries;
+use crate::s3::{Object, Removal};
 use crate::session::Session;
-use crate::upload::Upload;
 
 /// Maximum number of keys in a DeleteObjects request.
 const BATCH: usize = 1_000;
@@ -74,96 +67,4 @@ pub async fn remove_all(
 /// Returns whether every XML parser would accept the object key and leave it unchanged.
 fn fits_xml(key: &str) -> bool {
     key.trim() == key && !key.contains(char::is_control) && !key.contains(['\u{fffe}', '\u{ffff}'])
-}
-
-/// Returns whether `key` is a recursive glob that matches every object. Such a glob can be written in many ways, so it
-/// is tested against a path that nobody would match on purpose.
-fn takes_any_name(key: &str, recursive: bool) -> bool {
-    let deep = recursive || key.contains('/') || key.contains("**");
-    let unmeant = ("\u{1}".repeat(32) + "/").repeat(16);
-    deep && key.contains('*') && Glob::new(key).is_ok_and(|glob| glob.covers(&unmeant))
-}
-
-pub async fn rm(session: &Session, args: Rm) -> Result<()> {
-    let allowed = args.force || session.options.dry_run;
-    ensure!(
-        allowed || !args.which.versions,
-        "--versions removes versions permanently; preview with --dry-run, then pass --force"
-    );
-    let listed = if args.version_id.is_some() { Listed::Versions } else { Listed::from(&args.which) };
-    let (filter, version) = (Filter::new(&args.patterns)?, args.version_id);
-    let query = Query { deep: args.recursive, listed, filter, version, ..Query::default() };
-    let mut objects = Vec::new();
-    for path in &args.paths {
-        let object = session.remote(path).await?;
-        let all = (args.recursive && object.key.is_empty())
-            || (!session.options.no_glob && takes_any_name(&object.key, args.recursive));
-        ensure!(
-            allowed || !all || args.which.incomplete,
-            "not removing {path}, which is a whole bucket; preview with --dry-run, then pass --force"
-        );
-        objects.push(object);
-    }
-    let (bounds, now) = (&args.bounds, SystemTime::now());
-    let is_filtered = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
-    let guard = if is_filtered { Guard::Unchanged } else { Guard::None };
-    for object in objects {
-        match select(session, &Place::Remote(object.clone()), &query).await {
-            Ok(Selection { folder, entries, .. }) => {
-                let entries = entries.try_filter(|entry| future::ready(is_within(bounds, entry, now))).boxed_local();
-                remove_all(session, &object.with_key(folder.path()), entries, guard, "remove").await?;
-            }
-            Err(error) if args.force && error.is::<Missing>() => {}
-            Err(error) => session.out.fail(&error),
-        }
-    }
-    Ok(())
-}
-
-/// Runs `cairn undo`. Destroys no data: it removes delete markers, or copies the previous version on top of the current
-/// one.
-pub async fn undo(session: &Session, args: Undo) -> Result<()> {
-    let object = session.remote(&args.path).await?;
-    let versioning = object.versioning().await.context(args.path.clone())?;
-    ensure!(
-        versioning == "Enabled",
-        "undo needs versioning, but the versioning state of bucket {} is {versioning}",
-        object.bucket
-    );
-    let query = Query { deep: args.recursive, listed: Listed::Versions, ..Query::default() };
-    let Selection { folder, shape, mut entries } = select(session, &Place::Remote(object.clone()), &query).await?;
-    let (folder, now) = (object.with_key(folder.path()), SystemTime::now());
-    let bounds = Bounds { newer_than: args.newer_than, older_than: None, larger: None, smaller: None };
-    if shape == Shape::One && !args.recursive {
-        let current = entries.try_next().await?.filter(|current| is_within(&bounds, current, now));
-        let current = current
-            .with_context(|| format!("{object} was not changed within that time (--newer-than); nothing to undo"))?;
-        if let Some(etag) = current.etag {
-            return Box::pin(restore(session, &folder, &object, etag, entries)).await.context(args.path);
-        }
-        entries = futures::stream::iter([Ok(current)]).boxed_local();
-    }
-    let markers = entries.try_filter(|entry| {
-        future::ready(entry.latest && entry.kind == Kind::DeleteMarker && is_within(&bounds, entry, now))
-    });
-    remove_all(session, &folder, markers.boxed_local(), Guard::None, "undelete").await
-}
-
-async fn restore(
-    session: &Session,
-    folder: &Object,
-    target: &Object,
-    etag: String,
-    earlier: Entries<'_>,
-) -> Result<()> {
-    let previous = earlier.try_filter(|entry| future::ready(entry.kind == Kind::Object)).try_next().await?;
-    let previous = previous.context("the object has no earlier version; `cairn rm` removes it")?.object(folder);
-    if !session.options.dry_run {
-        let head = previous.head().await?;
-        let attributes = previous.attributes(&head).await?;
-        Upload { session, target, attributes, condition: Condition::ETag(etag) }.copy(&previous, &head).await?;
-    }
-    let id = previous.version.unwrap_or_default();
-    session.out.change("restore", &format!("{target} ({id})"), json!({ "target": target.to_string(), "id": id }));
-    Ok(())
 }

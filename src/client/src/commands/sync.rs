@@ -1,8 +1,7 @@
 //! `sync`, `mirror` and `diff`: compare two folders by joining their listings on name.
 
 use std::cell::{OnceCell, RefCell};
-use std::fs::File;
-use std::io::{BufReader, BufWriter, Seek};
+use std::io::BufWriter;
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_client_arguments::{Diff, Folders, Synchronize, WriteOptions};
@@ -10,6 +9,7 @@ use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use serde_json::json;
 
+use super::preview::Spool;
 use super::remove::{Guard, remove_all};
 use super::{check_no_overlap, each};
 use crate::checksum::Checksum;
@@ -36,15 +36,6 @@ enum CompareBy {
     Size,
     Time,
     Content,
-}
-
-/// A temporary file with the entries that only the target has.
-pub struct Spool(pub File);
-
-impl Spool {
-    pub fn create_file() -> Result<File> {
-        tempfile::tempfile().context("cannot create a temporary file; set TMPDIR")
-    }
 }
 
 pub struct Comparison<'a> {
@@ -264,12 +255,12 @@ impl<'a> Comparison<'a> {
 
     /// Streams the spooled entries, except those that a local source may have after all.
     pub fn removable<'b>(&'b self, extra: &'b Spool) -> Result<Entries<'b>> {
-        let mut file = &extra.0;
-        file.rewind()?;
-        let entries = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<Entry>();
-        let is_gone =
-            move |name: &str| self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name);
-        Ok(stream::iter(entries).err_into().try_filter(move |entry| future::ready(is_gone(&entry.name))).boxed_local())
+        Ok(extra.entries()?.try_filter(move |entry| future::ready(self.is_gone(&entry.name))).boxed_local())
+    }
+
+    /// Returns whether a name that the source's listing lacks is really absent.
+    pub fn is_gone(&self, name: &str) -> bool {
+        self.source.remote().is_some() || local::is_absent(&self.source.local_path(), name)
     }
 
     /// Like [`Self::removable`], but also asks a remote source for each name, because its listing may be old by now.

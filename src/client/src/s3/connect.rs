@@ -20,12 +20,14 @@ use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use aws_types::service_config::ServiceConfigKey;
 use cairn_cli_client_arguments::Common;
+use cairn_cli_common::endpoint::ConnectOptions;
 use cairn_storage_base::text_file;
 use reqwest::Url;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
+use super::history::HistoryApi;
 use super::{Store, profiles};
 use crate::alias::Alias;
 use crate::environment::variable;
@@ -104,8 +106,11 @@ impl Store {
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired);
         let endpoint = url.map(|url| url.as_str().trim_end_matches('/').to_owned());
         config.set_endpoint_url(endpoint.clone());
+        let credentials = shared.credentials_provider().filter(|_| endpoint.is_some());
+        let history =
+            credentials.map(|keys| HistoryApi::new(keys, ConnectOptions { ca, timeout: Some(options.timeout) }));
         let (client, endpoint) = (aws_sdk_s3::Client::from_conf(config.build()), endpoint.unwrap_or("AWS".to_owned()));
-        Ok(Self { label, endpoint, client, names, content_md5: options.content_md5 })
+        Ok(Self { label, endpoint, client, names, content_md5: options.content_md5, history })
     }
 }
 

@@ -5,6 +5,8 @@ mod buckets;
 mod connect;
 mod derivation;
 mod error;
+mod history;
+mod locks;
 mod objects;
 mod profiles;
 
@@ -31,6 +33,8 @@ pub struct Store {
     client: aws_sdk_s3::Client,
     names: Arc<Names>,
     content_md5: bool,
+    /// `None` for AWS and for anonymous requests.
+    history: Option<history::HistoryApi>,
 }
 
 /// The location of an object or folder in a store: a bucket and an object key or key prefix.
@@ -45,6 +49,11 @@ pub struct Object {
 impl Object {
     pub fn with_key(&self, key: &str) -> Self {
         Self { store: self.store.clone(), bucket: self.bucket.clone(), key: key.to_owned(), version: None }
+    }
+
+    /// Decrypts a key of this store. Returns `None` if it was stored with another `--names-key`.
+    pub fn plain_key(&self, stored: &str) -> Option<String> {
+        self.store.names.plain(stored)
     }
 
     pub fn stored_key(&self) -> Result<String> {
