@@ -113,3 +113,38 @@ fn no_command_has_a_flag_twice() {
     }
     check(&Arguments::command());
 }
+
+#[test]
+fn every_command_is_classified_as_destructive_or_not() {
+    /// Returns the commands below `parent` that can be run, each with whether it has `--yes`.
+    fn runnable(parent: &clap::Command, prefix: &str) -> Vec<(String, bool)> {
+        let below = |command: &clap::Command| {
+            let name = format!("{prefix}{}", command.get_name());
+            let mut all = runnable(command, &format!("{name} "));
+            let has_yes = command.get_arguments().any(|argument| argument.get_long() == Some("yes"));
+            all.extend((!command.is_subcommand_required_set()).then_some((name, has_yes)));
+            all
+        };
+        parent.get_subcommands().flat_map(below).collect()
+    }
+    /// Returns the names in backticks, with `a b|c` expanded to `a b` and `a c`.
+    fn names(text: &str) -> Vec<String> {
+        let spans = text.split('`').skip(1).step_by(2).map(|span| span.rsplit_once(' ').unwrap_or(("", span)));
+        spans.flat_map(|(parent, last)| last.split('|').map(move |it| format!("{parent} {it}").trim().into())).collect()
+    }
+
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/destructive-actions.md");
+    let (page, commands) = (std::fs::read_to_string(PAGE).unwrap(), runnable(&Arguments::command(), ""));
+    let mut listed = names(page.split("\n## ").find(|section| section.starts_with("Other commands")).unwrap());
+    for row in page.lines().filter(|line| line.starts_with("| `")) {
+        let cells: Vec<_> = row.split(" | ").collect();
+        for name in names(cells[0]) {
+            assert!(cells[2] == "no" || commands.contains(&(name.clone(), true)), "{name} asks, but has no --yes");
+            listed.push(name);
+        }
+    }
+    for (name, _) in &commands {
+        assert_eq!(listed.iter().filter(|it| *it == name).count(), 1, "list `{name}` once in {PAGE}");
+    }
+    assert_eq!(listed.len(), commands.len(), "{PAGE} lists a command that does not exist");
+}

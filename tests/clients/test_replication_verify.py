@@ -13,6 +13,7 @@ import pytest
 import requests
 from conftest import BINARY, Keys, free_port
 from garage_server import running_garage
+from history import Cairn
 from minio_server import running_minio
 from mock_store import refusal, running_mock
 from restore_site import Repository
@@ -217,6 +218,8 @@ def find_and_mend(near, there, target, bucket, versioned=True):
     ]
     plan = command(near, "resync", bucket, "--dry-run", "--overwrite-target").stdout
     assert ("destroys data" in plan) != versioned
+    root = Cairn(near.url, near.keys)
+    assert "overwrites 2 changes" in root.fails("replication", "resync", bucket, "--overwrite-target", typed="no")
     assert near.backlog(bucket)["entries"] == 0 and contents(there, bucket) == before
 
     assert differences(near, "resync", bucket) == [("extra", "in/extra"), ("newer", "in/newer")]

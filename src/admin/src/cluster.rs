@@ -1,11 +1,12 @@
 //! Admin commands for the cluster: `status`, `node`, `disk`, `config`, `quota` and `clock`.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::confirm::{confirm, count, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{errln, json::show, terminal::print};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::{self, Config};
-use cairn_gateway_admin_types::status::Status;
+use cairn_gateway_admin_types::status::{Disk, Status};
 use cairn_storage_base::types::StorageRule;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
@@ -51,6 +52,9 @@ pub enum Member {
         /// Remove it even if the other disks cannot rebuild its data. Implies --force.
         #[arg(long)]
         accept_data_loss: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -122,7 +126,7 @@ async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
         }
         Member::Drain { id, force, endpoint } => (id, routes::drain(kind, id).flag("force", *force), endpoint),
         Member::Undrain { id, endpoint } => (id, routes::undrain(kind, id), endpoint),
-        Member::Remove { id, force, accept_data_loss, endpoint } => {
+        Member::Remove { id, force, accept_data_loss, endpoint, .. } => {
             let call = routes::remove(kind, id).flag("force", *force || *accept_data_loss);
             (id, call.flag("accept-data-loss", *accept_data_loss), endpoint)
         }
@@ -131,10 +135,32 @@ async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
         id.bytes().all(|byte| byte.is_ascii_alphanumeric()),
         "{id} is not a valid ID; `cairn status` lists the IDs"
     );
+    if let Member::Remove { force, accept_data_loss, yes, .. } = command
+        && (force || accept_data_loss)
+        && must_ask(yes)
+    {
+        confirm(&removal_warning(&endpoint.call(routes::status()).await?, kind, id, accept_data_loss)?)?;
+    }
     let done =
         |status: &Status| format!("Done. The cluster is {}; run `cairn status` to follow progress.\n", status.health);
     endpoint.show(call, done).await?.warnings.iter().for_each(|warning| errln!("Warning: {warning}."));
     Ok(())
+}
+
+/// Describes the removal of a node or disk that has not been drained.
+fn removal_warning(status: &Status, kind: &str, id: &str, accepts_loss: bool) -> Result<String> {
+    let node = status.nodes.iter().find(|node| kind == "nodes" && id.parse() == Ok(node.id));
+    let is_removed = |disk: &&Disk| node.map_or(disk.id.eq_ignore_ascii_case(id), |node| disk.node == node.id);
+    let disks: Vec<_> = status.disks.iter().filter(is_removed).collect();
+    let subject = match (node, disks.first()) {
+        (Some(node), _) => format!("node {id} ({}) and its {}", node.address, count(disks.len() as u64, "disk")),
+        (None, Some(disk)) => format!("disk {id} ({}) of node {}", disk.path.as_deref().unwrap_or("down"), disk.node),
+        (None, None) => bail!("none of the {kind} has the ID {id}; `cairn status` lists the IDs"),
+    };
+    let chunks: Option<u64> = disks.iter().map(|disk| disk.chunks).sum();
+    let chunks = chunks.map_or("an unknown number of chunks".to_owned(), |chunks| count(chunks, "chunk"));
+    let loss = if accepts_loss { " Data that the other disks cannot rebuild is lost." } else { "" };
+    Ok(format!("This removes {subject}, with {chunks}, without draining.{loss}"))
 }
 
 /// Runs `cairn config show` for the cluster-wide settings.

@@ -1,9 +1,8 @@
 //! `cairn config set failures|placement|redundancy`.
 
-use std::io::{IsTerminal, Write};
-
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::{confirm, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{errln, outln};
 use cairn_gateway_admin_types::routes;
@@ -43,12 +42,8 @@ pub(crate) async fn set(endpoint: &Endpoint, name: &str, value: &str, confirmati
         report("This was a dry run; nothing was changed.");
         return Ok(preview);
     }
-    if change.moves_data && !confirmation.yes && std::io::stdin().is_terminal() {
-        write!(std::io::stderr(), "Continue? Type yes: ")?;
-        std::io::stderr().flush()?;
-        let mut response = String::new();
-        std::io::stdin().read_line(&mut response)?;
-        ensure!(response.trim() == "yes", "canceled; nothing was changed");
+    if change.moves_data && must_ask(confirmation.yes) {
+        confirm("")?;
     }
     let config = endpoint.call(call()).await?;
     if config.change.as_ref().is_some_and(|change| change.applied) {

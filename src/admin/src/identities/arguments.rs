@@ -71,6 +71,9 @@ pub enum User {
     Remove {
         #[arg(value_name = "NAME")]
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -225,6 +228,9 @@ pub enum Policy {
     Remove {
         #[arg(value_name = "POLICY")]
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -268,6 +274,9 @@ pub enum Key {
         access_key: String,
         #[command(flatten)]
         change: KeyChange,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -289,6 +298,9 @@ pub enum Key {
     Remove {
         #[arg(value_name = "ACCESS-KEY")]
         access_key: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },

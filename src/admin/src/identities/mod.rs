@@ -1,6 +1,7 @@
 //! The commands that manage IAM users, groups, policies and access keys: `cairn user`, `group`, `policy` and `key`.
 
 mod arguments;
+mod consent;
 mod output;
 
 use std::path::Path;
@@ -17,6 +18,10 @@ use serde_json::json;
 
 pub use self::arguments::{Group, Key, Policy, User};
 use self::arguments::{Holder, KeyChange, Renaming};
+
+const BACKUP_WARNING: &str = "Existing backups are not re-encrypted. Keep a copy of any old master key until they are \
+    pruned, and of the new key for later backups: a restore needs them for users' secrets and SSE-S3 objects. Check \
+    with `cairn backup verify DEST --master-key-file FILE`.";
 
 /// Master key rotation gives up after this many consecutive batches that re-encrypt nothing, which indicates that the
 /// remaining secrets are being changed concurrently.
@@ -49,7 +54,8 @@ async fn user_unboxed(command: User) -> Result<()> {
         User::Detach { name, what, endpoint } => {
             attach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy, false).await
         }
-        User::Remove { name, endpoint } => {
+        User::Remove { name, yes, endpoint } => {
+            consent::remove_user(&endpoint, &name, yes).await?;
             endpoint.call(routes::remove_user(&name)).await?;
             show(&endpoint, &json!({ "removed": name }), || outln!("Removed {name}."));
             Ok(())
@@ -100,7 +106,10 @@ async fn policy_unboxed(command: Policy) -> Result<()> {
         Policy::Set { name, file, endpoint } => {
             done(&endpoint, routes::put_policy(&name, &Raw(policy_text(&file)?.into())), "Saved").await
         }
-        Policy::Remove { name, endpoint } => done(&endpoint, routes::remove_policy(&name), "Removed").await,
+        Policy::Remove { name, yes, endpoint } => {
+            consent::remove_policy(&endpoint, &name, yes).await?;
+            done(&endpoint, routes::remove_policy(&name), "Removed").await
+        }
         Policy::List { endpoint } => endpoint.show(routes::policies(), output::policies).await.map(drop),
         Policy::Info { name, endpoint } => {
             endpoint.show(routes::policy(&name), |found| format!("{}\n", found.policy.trim_end())).await.map(drop)
@@ -126,11 +135,14 @@ async fn key_unboxed(command: Key) -> Result<()> {
             let call = routes::add_key(&user, &KeyFields { description, expires, policy });
             endpoint.show(call, |new| output::secret(&new.key.access_key, &new.secret_key)).await.map(drop)
         }
-        Key::Set { access_key, change: KeyChange { new_secret: true, .. }, endpoint } => endpoint
-            .show(routes::new_secret(&access_key), |new| output::secret(&new.access_key, &new.secret_key))
-            .await
-            .map(drop),
-        Key::Set { access_key, change, endpoint } => {
+        Key::Set { access_key, change: KeyChange { new_secret: true, .. }, yes, endpoint } => {
+            consent::revoke_secret(&endpoint, "replaces the secret of", &access_key, yes).await?;
+            endpoint
+                .show(routes::new_secret(&access_key), |new| output::secret(&new.access_key, &new.secret_key))
+                .await
+                .map(drop)
+        }
+        Key::Set { access_key, change, endpoint, .. } => {
             let fields = KeyFields {
                 description: change.description,
                 expires: change.expires.map(rfc_3339).or(change.no_expiry.then(String::new)),
@@ -150,7 +162,10 @@ async fn key_unboxed(command: Key) -> Result<()> {
         Key::Enable { access_key, endpoint } => {
             done(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await
         }
-        Key::Remove { access_key, endpoint } => done(&endpoint, routes::remove_key(&access_key), "Removed").await,
+        Key::Remove { access_key, yes, endpoint } => {
+            consent::revoke_secret(&endpoint, "removes", &access_key, yes).await?;
+            done(&endpoint, routes::remove_key(&access_key), "Removed").await
+        }
         Key::Rotate { replace_lost, endpoint } => rotate(&endpoint, replace_lost).await,
     }
 }
@@ -190,6 +205,12 @@ async fn rotate(endpoint: &Endpoint, replace_lost: bool) -> Result<()> {
     if let Some(warning) = last.warning {
         errln!("Warning: {warning}");
         summary["warning"] = warning.into();
+    }
+    // A caller who may not read the records of backups is warned in any case.
+    let backups = endpoint.call(routes::backups()).await.ok();
+    if backups.is_none_or(|all| all.running || all.last_completed.is_some() || all.last_partial.is_some()) {
+        errln!("Warning: {BACKUP_WARNING}");
+        summary["backup_warning"] = BACKUP_WARNING.into();
     }
     show(endpoint, &summary, || outln!("{sealed} secrets were re-encrypted."));
     ensure!(

@@ -10,6 +10,7 @@ pub mod verify;
 pub mod wait;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::confirm::must_ask;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::terminal::printable;
 use cairn_cli_common::{json::show, outln};
@@ -73,6 +74,10 @@ pub struct Resync {
     #[arg(long)]
     overwrite_target: bool,
 
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+
     /// Stop waiting after this long without progress. Large objects get longer, unless they fail.
     #[arg(long, value_name = "TIME", default_value_t = wait::STALL_TIMEOUT.into())]
     stall_timeout: humantime::Duration,
@@ -114,13 +119,13 @@ async fn run_verify(arguments: Verify) -> Result<()> {
     conclude(&endpoint, report).and(compared)
 }
 
-async fn run_resync(Resync { dry_run, overwrite_target, stall_timeout, other, selection }: Resync) -> Result<()> {
+async fn run_resync(Resync { dry_run, overwrite_target, yes, stall_timeout, other, selection }: Resync) -> Result<()> {
     let (endpoint, scope) = selection.split();
     if overwrite_target && !dry_run {
         sites::guard::check_overwrite(&endpoint, &scope, &other).await?;
     }
     let options = resync::Options { dry_run, overwrite_target, stall_timeout: stall_timeout.into() };
-    let report = resync::resync_each(&endpoint, &scope, options).await?;
+    let report = resync::resync_each(&endpoint, &scope, options, must_ask(yes)).await?;
     if !dry_run {
         return conclude(&endpoint, report);
     }

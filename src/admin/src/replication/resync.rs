@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use cairn_cli_common::confirm::{confirm, count};
 use cairn_cli_common::endpoint::Endpoint;
 
 use super::verify::{Pass, Report, Scope, run};
@@ -27,17 +28,22 @@ impl Default for Options {
 /// # Errors
 /// A bucket has no rule or cannot be compared, or its queue is stuck.
 pub async fn resync(endpoint: &Endpoint, scope: &Scope, options: Options) -> Result<Report> {
-    resync_each(endpoint, scope, options).await?.complete()
+    resync_each(endpoint, scope, options, false).await?.complete()
 }
 
-/// Like [`resync`], but keeps the error of each bucket's comparison in the report.
-pub(super) async fn resync_each(endpoint: &Endpoint, scope: &Scope, options: Options) -> Result<Report> {
+/// Like [`resync`], but keeps the error of each bucket's comparison in the report. If `asks` is set, the user
+/// must confirm before anything is overwritten.
+pub(super) async fn resync_each(endpoint: &Endpoint, scope: &Scope, options: Options, asks: bool) -> Result<Report> {
     let overwrite = options.overwrite_target;
     if options.dry_run || overwrite {
         // Nothing is overwritten until every bucket has been compared, and the effect has been shown.
         let plan = run(endpoint, scope, Pass::Plan { overwrite }).await?;
         if options.dry_run || plan.buckets.iter().any(|bucket| bucket.error.is_some()) {
             return Ok(plan);
+        }
+        let overwritten: u64 = plan.buckets.iter().map(|bucket| bucket.to_overwrite).sum();
+        if asks && overwritten > 0 {
+            confirm(&format!("This overwrites {} that only the target has.", count(overwritten, "change")))?;
         }
     }
     let mended = run(endpoint, scope, Pass::Mend { overwrite }).await?;

@@ -23,7 +23,7 @@ pub enum Kind {
     Minio(Options),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(mut_arg("endpoint", target_endpoint))]
 pub struct Options {
     /// URL of the source store. Set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
@@ -49,6 +49,9 @@ pub struct Options {
     /// Replace objects that are newer in the target, and any metadata, tags, settings and identities that differ.
     #[arg(long)]
     pub overwrite: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
     /// Do not import bucket settings. The target buckets must already exist.
     #[arg(long)]
     pub without_settings: bool,

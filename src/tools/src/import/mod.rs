@@ -3,6 +3,7 @@
 
 mod arguments;
 mod attributes;
+mod consent;
 mod copy;
 mod dry_run;
 mod export;
@@ -29,6 +30,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::confirm::must_ask;
 use cairn_cli_common::endpoint::session_token;
 use cairn_cli_common::json::show;
 use cairn_gateway_protocol::lineage::LINEAGE;
@@ -176,22 +178,13 @@ async fn run_unboxed(args: Import) -> Result<()> {
     if options.without_settings {
         counts.omissions.add("the settings of buckets");
     }
-    let bar = if endpoint.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
-    bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
-    bar.enable_steady_tick(Duration::from_millis(200));
-    // Import identities first, because bucket policies may name users.
-    if is_minio && let Err(error) = identities::import(&source, &target, &options, &counts).await {
-        counts.failed(format!("identities: {error:#}"));
+    if (options.delete || options.overwrite) && !options.dry_run && must_ask(options.yes) {
+        let preview = Arc::new(Counts { planned: Some(Planned::default()), ..Counts::default() });
+        let dry_run = Options { dry_run: true, ..options.clone() };
+        import_all(&source, &target, buckets, &dry_run, is_minio, &preview).await?.1.finish_and_clear();
+        consent::ask(&preview, &target.name(), options.overwrite)?;
     }
-    let mut ways = Vec::new();
-    for bucket in buckets {
-        counts.buckets.fetch_add(1, Relaxed);
-        // A failed bucket does not stop the others.
-        match import(&source, &target, bucket, &options, is_minio, &counts, &bar).await {
-            Ok(way) => ways.push(way),
-            Err(error) => counts.failed(format!("{bucket}: {error:#}")),
-        }
-    }
+    let (ways, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
     let mut compared = None;
     if let Some(mut report) = report {
         for way in &ways {
@@ -215,6 +208,34 @@ async fn run_unboxed(args: Import) -> Result<()> {
     ensure!(failed == 0, "{failed} keys, settings, buckets or identities {verb} not be imported");
     ensure!(compared.is_none_or(|compared| compared.differences == 0), "the stores differ; see the report");
     Ok(())
+}
+
+/// Imports the identities and buckets. Returns the buckets that did not fail, and the progress line.
+async fn import_all(
+    source: &Arc<Store>,
+    target: &Arc<Store>,
+    buckets: &[String],
+    options: &Options,
+    is_minio: bool,
+    counts: &Arc<Counts>,
+) -> Result<(Vec<BucketPair>, ProgressBar)> {
+    let bar = if options.endpoint.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+    bar.set_style(ProgressStyle::with_template("{spinner} {elapsed_precise} {msg}")?);
+    bar.enable_steady_tick(Duration::from_millis(200));
+    // Import identities first, because bucket policies may name users.
+    if is_minio && let Err(error) = identities::import(source, target, options, counts).await {
+        counts.failed(format!("identities: {error:#}"));
+    }
+    let mut ways = Vec::new();
+    for bucket in buckets {
+        counts.buckets.fetch_add(1, Relaxed);
+        // A failed bucket does not stop the others.
+        match import(source, target, bucket, options, is_minio, counts, &bar).await {
+            Ok(way) => ways.push(way),
+            Err(error) => counts.failed(format!("{bucket}: {error:#}")),
+        }
+    }
+    Ok((ways, bar))
 }
 
 /// Returns the buckets to import: those in `named`, which must exist, or else all that the source lists.
