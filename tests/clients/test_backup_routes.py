@@ -84,6 +84,9 @@ def test_malformed_requests_are_refused(site):
     for route in [
         "POST backup/sessions",
         "POST backup/sessions/x/renew",
+        f"DELETE backup/sessions/{'0' * 16}?completed=a&destination=00",
+        f"DELETE backup/sessions/{'0' * 16}?completed=a&destination={'0' * 64}&lost-chunks=1",
+        f"DELETE backup/sessions/{'0' * 16}?destination={'0' * 64}&lost-chunks=0&partial=a",
         f"GET backup/sessions/{'0' * 16}/groups/1/frames/0?source=x",
         f"GET backup/chunks/999/{'0' * 64}?len=1",
         "GET backup/chunks/1/00?len=1",

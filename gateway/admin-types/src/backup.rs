@@ -8,6 +8,19 @@ bodies! {
     pub struct Backups {
         pub running: bool,
         pub last_completed: Option<Completed>,
+        /// The newest backup, if it is partial. From cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub last_partial: Option<Partial>,
+        /// The `destination` of each repository that holds backups of this cluster. From cluster level 5.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub destinations: Vec<String>,
+    }
+
+    /// A backup without some chunks, which the cluster had lost.
+    pub struct Partial {
+        pub name: String,
+        pub time: String,
+        pub lost_chunks: u64,
     }
 
     pub struct Completed {

@@ -16,6 +16,8 @@ use crate::lock::mode_name;
 pub const READ_LINEAGE: &str = "x-cairn-read-lineage";
 /// The bucket's [`SiteId`]. Only a bucket that orders versions by their stamps returns it.
 pub const SITE: &str = "x-cairn-site";
+/// Requests the cluster's id from ListObjectsV2, and holds it in the response.
+pub const CLUSTER: &str = "x-cairn-cluster";
 /// A version's [`Lineage`]. On a write it places the version, and on a change of tags or legal hold it dates the change.
 pub const LINEAGE: &str = "x-cairn-lineage";
 /// Turns a HeadObject into a search for the copy of the version with this [`Lineage`]. The response is a 200 with

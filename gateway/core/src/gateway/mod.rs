@@ -135,6 +135,10 @@ impl Gateway {
         })
     }
 
+    pub fn cluster_id(&self) -> cairn_storage_base::types::ClusterId {
+        self.0.client.map().cluster
+    }
+
     /// The cluster's level, which decides the formats that may be used.
     #[inline]
     pub fn level(&self) -> cairn_storage_base::types::Level {

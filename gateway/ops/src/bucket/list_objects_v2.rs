@@ -4,6 +4,7 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::lineage::{CLUSTER, insert};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
@@ -24,7 +25,12 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let owners = if fetch_owner { Some(page.owners(gateway).await?) } else { None };
     let entries = if with_metadata { objects(&page) } else { Vec::new() };
     let metadata = Metadata::fetch(&access, entries).await?;
-    Ok(document(&request.bucket, &request.query, &params, &page, owners.as_ref(), &metadata).reply())
+    let mut response = document(&request.bucket, &request.query, &params, &page, owners.as_ref(), &metadata).reply();
+    if request.headers.contains_key(CLUSTER) {
+        // `cairn backup` identifies its destination with keys that may only be able to list one prefix.
+        insert(response.headers_mut(), CLUSTER, gateway.cluster_id());
+    }
+    Ok(response)
 }
 
 fn objects(page: &Page) -> Vec<Entry<'_>> {

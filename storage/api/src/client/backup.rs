@@ -15,7 +15,9 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, ServiceError};
-use crate::meta::backup::{BackupCommand, BackupStatus, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt};
+use crate::meta::backup::{
+    BackupCommand, BackupStatus, Destination, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt,
+};
 use crate::meta::{Command, Rejection, queries};
 
 /// How long a backup holds the cluster without a renewal, in milliseconds.
@@ -164,6 +166,51 @@ pub async fn status(client: &Client) -> Result<BackupStatus, BackupError> {
     let mut status = client.read(ROOT_GROUP, queries::Backup {}).await?;
     status.holds.retain(|hold| hold.until_ms > now_ms());
     Ok(status)
+}
+
+/// Records the newest backup in the repository at `location`. Does nothing below cluster level 5.
+///
+/// # Errors
+/// The root group does not respond.
+pub async fn record_destination(
+    client: &Client,
+    location: [u8; 32],
+    name: &str,
+    lost_chunks: u64,
+) -> Result<(), BackupError> {
+    if client.level() < Level::V5 {
+        return Ok(());
+    }
+    send(client, ROOT_GROUP, BackupCommand::RecordDestination { location, name: name.to_owned(), lost_chunks }).await
+}
+
+/// The root group's records of backups.
+#[derive(Debug, Clone)]
+pub struct Overview {
+    pub status: BackupStatus,
+    /// Least recently used first. Empty below cluster level 5.
+    pub destinations: Vec<Destination>,
+}
+
+impl Overview {
+    /// Returns the cluster's newest backup if that is partial.
+    pub fn partial(&self) -> Option<&Destination> {
+        // An older `cairn backup` records its completion, but no destination.
+        let completed_ms = self.status.last_completed.as_ref().map_or(0, |last| last.time_ms);
+        self.destinations.last().filter(|newest| newest.lost_chunks > 0 && newest.time_ms >= completed_ms)
+    }
+}
+
+/// Like [`status`], with the destinations.
+///
+/// # Errors
+/// The root group does not respond.
+pub async fn overview(client: &Client) -> Result<Overview, BackupError> {
+    let mut overview = Overview { status: status(client).await?, destinations: Vec::new() };
+    if client.level() >= Level::V5 {
+        overview.destinations = client.read(ROOT_GROUP, queries::BackupDestinations {}).await?;
+    }
+    Ok(overview)
 }
 
 fn require_level(client: &Client) -> Result<(), LevelTooLow> {

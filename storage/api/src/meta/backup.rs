@@ -2,7 +2,7 @@
 //! variants at the end.
 
 use bytes::Bytes;
-use cairn_storage_base::types::{BucketId, DiskId, ReplicaId, UnixMillis, VersionId};
+use cairn_storage_base::types::{BucketId, DiskId, Level, ReplicaId, UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::scope::Scope;
@@ -13,6 +13,8 @@ pub const MAX_HOLDS: usize = 16;
 pub const MAX_HOLD_MS: u64 = 60 * 60 * 1000;
 /// The longest name of a backup, in bytes.
 pub const MAX_BACKUP_NAME_LEN: usize = 128;
+/// The most destinations that a cluster remembers. It forgets the least recently used.
+pub const MAX_DESTINATIONS: usize = 256;
 
 /// A step of a backup or a restore. Each returns `Outcome::Done`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,9 +41,25 @@ pub enum BackupCommand {
     /// Records that the backup `id` was completed under `name`, and ends its hold. `Rejection::PreconditionFailed` if
     /// the hold has lapsed. Root group only.
     Complete { id: u64, name: String },
+    /// Records the newest backup in a repository; see [`Destination`]. Root group only; needs cluster level 5.
+    RecordDestination { location: [u8; 32], name: String, lost_chunks: u64 },
 }
 
 impl BackupCommand {
+    /// See `Command::level`.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::RecordDestination { .. } => Level::V5,
+            Self::Hold { .. }
+            | Self::Release { .. }
+            | Self::BeginLoad
+            | Self::Load { .. }
+            | Self::FinishLoad
+            | Self::SetModified { .. }
+            | Self::Complete { .. } => Level::V4,
+        }
+    }
+
     /// See `Command::grows`.
     pub fn grows(&self) -> bool {
         matches!(self, Self::Load { .. })
@@ -70,6 +88,18 @@ pub struct CompletedBackup {
     pub name: String,
     /// When it was completed.
     pub time_ms: UnixMillis,
+}
+
+/// A repository that holds backups of this cluster, and the newest of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// A hash of the repository's path or URL.
+    pub location: [u8; 32],
+    pub name: String,
+    /// When the backup ended.
+    pub time_ms: UnixMillis,
+    /// Above zero for a partial backup.
+    pub lost_chunks: u64,
 }
 
 /// The result of `Query::Backup`.

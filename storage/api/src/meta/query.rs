@@ -9,7 +9,7 @@ use cairn_storage_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::backup::{BackupStatus, ExportAnswer, ExportRequest};
+use super::backup::{BackupStatus, Destination, ExportAnswer, ExportRequest};
 use super::history::{HistoryAnswer, HistoryQuery};
 use super::lifecycle::Bookmark;
 use super::record::{
@@ -257,6 +257,8 @@ pub enum Query {
     Backup,
     /// A step of a backup's export, served by the Raft layer. Any group; needs cluster level 4.
     Export(Box<ExportRequest>),
+    /// The repositories of the cluster's backups, least recently used first. Root group; needs cluster level 5.
+    BackupDestinations,
 }
 
 /// The fields of `Query::Object`.
@@ -433,6 +435,7 @@ pub enum Answer {
     Replication(Box<ReplicationAnswer>),
     Backup(Box<BackupStatus>),
     Export(ExportAnswer),
+    BackupDestinations(Vec<Destination>),
 }
 
 /// A version that marks its key as deleted.

@@ -22,11 +22,13 @@ use zeroize::Zeroizing;
 
 use crate::cluster::Secret;
 
+mod id;
 mod key_file;
 mod portable;
 mod secret_key;
 pub mod transport;
 
+pub use id::{key_id_of, key_id_of_secret_key};
 pub use key_file::KeyFileError;
 pub use portable::PortableKey;
 pub use secret_key::is_sealed;

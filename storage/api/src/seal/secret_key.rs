@@ -9,7 +9,7 @@ use super::{ID_LEN, Keyring, SealError};
 
 /// The prefix of an encrypted secret key. No plaintext key starts with it: environment variables cannot contain NUL,
 /// and generated keys never do.
-const MARK: char = '\0';
+pub(super) const MARK: char = '\0';
 
 /// The number of base64 characters at the start of an encrypted secret key that cover the format version and the master
 /// key's id.

@@ -6,6 +6,8 @@
 
 mod dead;
 mod export;
+mod reader;
+mod secrets;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use cairn_storage_base::types::{GroupId, Level, OperationId};
 use rocksdb::{Cache, DB, Options};
 
 pub use self::export::ExportReader;
+pub use self::reader::GroupReader;
+pub use self::secrets::{StoredSecret, secrets_in};
 use crate::error::MetaError;
 use crate::schema::{Cf, column_families};
 use crate::store::GroupStore;
@@ -35,6 +39,12 @@ const CACHE_LEN: usize = 32 << 20;
 /// The frame is malformed, or was written by a newer release.
 pub fn chunks_in(frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
     chunks_of(&Frame::decode(frame)?)
+}
+
+/// Splits a frame into its head, which depends on all earlier frames, and its content, which is the same in every
+/// export until its records change. Returns `None` if the head is malformed.
+pub fn split_frame(frame: &[u8]) -> Option<(&[u8], &[u8])> {
+    frame.split_at_checked(frame.len() - Frame::content_of(frame)?.len())
 }
 
 /// A frame repeats a manifest's header before that manifest's first page in the frame.

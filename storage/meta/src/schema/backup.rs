@@ -48,6 +48,10 @@ impl Keys {
         self.general(Table::VersionBase, &[])
     }
 
+    pub(crate) fn backup_destinations(&self) -> Key {
+        self.general(Table::Backup, &[&[1]])
+    }
+
     pub(crate) fn last_backup(&self) -> Key {
         self.general(Table::Backup, &[&[0]])
     }

@@ -18,7 +18,7 @@ use crate::error::MetaError;
 use crate::overlay::{Overlay, Read, handle};
 use crate::queries;
 use crate::schema::{self, Cf, FIRST_GENERATION, KeyRange, Keys, SCHEMA};
-use crate::stored::backup::{Holds, Loading, Origin, VersionBase};
+use crate::stored::backup::{Destinations, Holds, Loading, Origin, VersionBase};
 use crate::stored::{self, GroupState, Marker, Pointer, Stored};
 use crate::view::{Epochs, View};
 
@@ -146,6 +146,7 @@ impl GroupStore {
     pub fn query(&self, query: &Query) -> Result<Answer, MetaError> {
         match query {
             Query::Backup => backup_status(&self.view()),
+            Query::BackupDestinations => backup_destinations(&self.view()),
             query => queries::evaluate(&self.view(), self.group, query),
         }
     }
@@ -244,6 +245,11 @@ impl Live {
 fn backup_status(view: &View<'_>) -> Result<Answer, MetaError> {
     let Holds(holds) = view.load(&view.keys.backup_holds())?.unwrap_or_default();
     Ok(Answer::Backup(Box::new(BackupStatus { holds, last_completed: view.load(&view.keys.last_backup())? })))
+}
+
+fn backup_destinations(view: &View<'_>) -> Result<Answer, MetaError> {
+    let Destinations(all) = view.load(&view.keys.backup_destinations())?.unwrap_or_default();
+    Ok(Answer::BackupDestinations(all))
 }
 
 /// Options for a write that must be durable before anything depends on it.

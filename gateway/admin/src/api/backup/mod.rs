@@ -2,17 +2,19 @@
 
 mod chunks;
 
+use std::num::NonZeroU64;
 use std::str::FromStr;
 
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cairn_gateway_admin_types::backup::{Backups, Completed, Export, NewSession, SealedKey, Session};
+use cairn_gateway_admin_types::backup::{Backups, Completed, Export, NewSession, Partial, SealedKey, Session};
 use cairn_gateway_admin_types::call::Empty;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::backup::{self, BackupError, LEASE_MS, Source};
@@ -45,9 +47,7 @@ pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &
             Ok(json_response(Empty {}))
         }
         ("DELETE", ["sessions", id]) => {
-            let completed = request.query.get("completed").map(backup_name).transpose()?;
-            backup::end(client, session_id(id)?, completed).await.map_err(refusal)?;
-            tracing::info!(session = id, completed, "backup session ended");
+            end(client, id, &request.query).await?;
             Ok(json_response(Empty {}))
         }
         ("GET", ["chunks", group, hash]) => {
@@ -60,14 +60,46 @@ pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &
     }
 }
 
-/// Returns whether a backup is running, and the last completed one.
+/// Returns whether a backup is running, and the records of earlier ones.
 ///
 /// # Errors
 /// The root group does not respond.
 async fn status(client: &Client) -> Result<Backups, S3Error> {
-    let status = backup::status(client).await.map_err(refusal)?;
-    let last = status.last_completed.map(|last| Completed { name: last.name, time: iso_8601(last.time_ms) });
-    Ok(Backups { running: !status.holds.is_empty(), last_completed: last })
+    let overview = backup::overview(client).await.map_err(refusal)?;
+    let last_partial = overview.partial().map(|last| Partial {
+        name: last.name.clone(),
+        time: iso_8601(last.time_ms),
+        lost_chunks: last.lost_chunks,
+    });
+    let backup::Overview { status, destinations } = overview;
+    Ok(Backups {
+        running: !status.holds.is_empty(),
+        last_completed: status.last_completed.map(|last| Completed { name: last.name, time: iso_8601(last.time_ms) }),
+        last_partial,
+        destinations: destinations.iter().map(|destination| hex::encode(destination.location)).collect(),
+    })
+}
+
+async fn end(client: &Client, id: &str, query: &Params) -> Result<(), S3Error> {
+    let session = session_id(id)?;
+    let completed = query.get("completed").map(backup_name).transpose()?;
+    let partial = query.get("partial").map(backup_name).transpose()?;
+    let record = match (query.get("destination"), completed, partial, query.get("lost-chunks")) {
+        (None, _, None, None) => None,
+        (Some(destination), Some(name), None, None) => Some((destination, name, 0)),
+        (Some(destination), None, Some(name), Some(lost)) => {
+            Some((destination, name, parse::<NonZeroU64>(lost, "number of lost chunks")?.get()))
+        }
+        _ => return Err(invalid("combination of destination, completed, partial and lost-chunks")),
+    };
+    if let Some((destination, name, lost_chunks)) = record {
+        let mut location = [0; 32];
+        hex::decode_to_slice(destination, &mut location).map_err(|_| invalid("destination"))?;
+        backup::record_destination(client, location, name, lost_chunks).await.map_err(refusal)?;
+    }
+    backup::end(client, session, completed).await.map_err(refusal)?;
+    tracing::info!(session = id, completed, partial, "backup session ended");
+    Ok(())
 }
 
 async fn begin(client: &Client, keys: SealedKey) -> Result<Session, S3Error> {
