@@ -3,6 +3,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
+mod backup_command;
 mod banner;
 mod config;
 mod credentials;
@@ -137,7 +138,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Grants(grants) => erase(grants::list(grants)),
         Command::Import(args) => erase(import::run(*args)),
         Command::History(command) => erase(history::run(*command)),
-        Command::Backup(arguments) => erase(cairn_cli_backup::run(*arguments)),
+        Command::Backup(arguments) => erase(backup_command::run(*arguments)),
         Command::Restore(arguments) => erase(disks::restore(*arguments)),
         Command::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
         Command::Recover(recover) => erase(disks::recover(directories::expand(&recover.directories)?, recover.yes)),

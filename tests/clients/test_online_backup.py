@@ -251,7 +251,7 @@ def test_a_backup_continues_after_a_restart_of_the_server(site):
 @pytest.mark.parametrize(
     "site", [{"disks": 3}, {"disks": 3, "flags": ["--redundancy", "2+1"]}], indirect=True, ids=["copies", "shards"]
 )
-def test_a_damaged_chunk_is_read_from_other_disks_and_a_lost_one_fails_the_backup(site):
+def test_a_damaged_chunk_is_read_from_other_disks_and_a_lost_one_makes_the_backup_partial(site):
     size = 1 << 20
     damaged, lost = site.put("damaged", "lost", size=size)
 
@@ -267,11 +267,12 @@ def test_a_damaged_chunk_is_read_from_other_disks_and_a_lost_one_fails_the_backu
     # Two of three copies, or one shard. The lost chunk has the same block damaged in all copies, or in two shards.
     for path, at in places(damaged[1000:1064])[:2] + places(lost[1000:1064]) + places(lost[size // 2 + 1000 :][:64]):
         flip(path, at)
-    assert "lost 1 chunks" in site.refusal("backup", site.dest)
-    assert site.names() == []
+    assert "lost 1 chunk" in site.refusal("backup", site.dest)
+    (partial,) = site.names()
     site.s3.delete_object(Bucket=BUCKET, Key="lost")
     summary = site.json("backup", site.dest)
     assert (summary["chunks"], summary["copied_chunks"]) == (1, 0)
+    assert site.json("backup", "prune", site.dest, "--keep-last", 1)["deleted"] == [partial]
     assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
 
 
@@ -286,7 +287,7 @@ def test_a_backup_that_lost_its_lock_or_its_hold_writes_no_index(site):
 
 
 @pytest.mark.full
-def test_transient_errors_are_retried_and_a_lost_chunk_fails_the_backup(site):
+def test_transient_errors_are_retried_and_a_chunk_that_returns_completes_a_partial_backup(site):
     site.put(*"abc")
     seen, lost = set(), []
 
@@ -302,10 +303,10 @@ def test_transient_errors_are_retried_and_a_lost_chunk_fails_the_backup(site):
 
     with proxy(site, lose_one) as url:
         refusal = site.refusal("backup", site.dest, "--endpoint", url)
-    assert "lost 1 chunks" in refusal and lost[0].split("?")[0][-64:] in refusal
-    assert site.names() == []
+    assert f"backup {site.names()[0]} is partial: the cluster has lost 1 chunk " in refusal
     with proxy(site, fail_once) as url:
         assert site.json("backup", site.dest, "--endpoint", url)["copied_chunks"] == 1
+    assert site.json("backup", "verify", site.dest, "--read-data")["complete"]
 
 
 @pytest.mark.full
@@ -380,7 +381,7 @@ def test_the_key_file_is_required_private_and_read_however_it_was_saved(shared):
         assert "wrong key" in site.refusal("backup", *action, site.dest)
     save(site.key, "hunter2\n")
     assert "fewer than 32 characters" in site.refusal("backup", site.dest)
-    save(site.key, key).chmod(0o640)
+    save(site.key, key).chmod(0o660)
     assert "chmod 600" in site.refusal("backup", site.dest)
     assert tree(site.dest) == before
 
@@ -405,6 +406,8 @@ def test_only_root_can_back_up(shared):
     user = site.store.cairn(site.service, "user", "add", "anna")
     keys = {"CAIRN_ROOT_ACCESS_KEY": user["access_key"], "CAIRN_ROOT_SECRET_KEY": user["secret_key"]}
     assert "AccessDenied" in site.refusal("backup", site.dest, **keys)
+    assert not site.dest.exists()
+    assert "AccessDenied" in site.refusal("backup", site.dest, "--init", **keys)
     assert [path.name for path in site.files()] == ["cairn-backup.copy.json", "cairn-backup.json"]
 
 

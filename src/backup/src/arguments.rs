@@ -1,9 +1,15 @@
 //! Arguments of `cairn backup`.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_storage_api::seal::Keyring;
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, value_parser};
 
 use crate::repository::RepositoryOptions;
+use crate::retention::parse_period;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -14,10 +20,35 @@ pub struct Backup {
     pub(crate) create: Create,
 }
 
+impl Backup {
+    /// Returns the master keys that the caller must load before [`run`](crate::run), if the subcommand takes any.
+    pub fn master_keys(&mut self) -> Option<&mut MasterKeys> {
+        match &mut self.action {
+            Some(Action::Verify(verify)) => Some(&mut verify.master_keys),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct MasterKeys {
+    /// Check that this file has the master keys that a restore needs. CAIRN_MASTER_KEY works too.
+    #[arg(long, env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
+    pub master_key_file: Option<PathBuf>,
+    /// Shell command that prints the master keys to check.
+    #[arg(long, env = "CAIRN_MASTER_KEY_COMMAND", value_name = "COMMAND", hide_env_values = true)]
+    pub master_key_command: Option<String>,
+    /// Empty if no source is set.
+    #[arg(skip)]
+    pub loaded: Keyring,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
     /// List the backups in a destination, oldest first.
     List(Destination),
+    /// List the buckets or objects in one backup. Needs no cluster.
+    Ls(Ls),
     /// Check that backups are complete. Exits with status 1 if anything is missing or damaged.
     Verify(Verify),
     /// Delete backups, and the data that no remaining backup needs.
@@ -37,6 +68,9 @@ pub(crate) struct Create {
     /// Read the chunks that the destination already has, and copy the damaged ones again.
     #[arg(long)]
     pub repair: bool,
+    /// Create a repository even if this cluster had one at DEST that is gone, as after a change of drives.
+    #[arg(long, env = "CAIRN_BACKUP_INIT", value_parser = BoolishValueParser::new())]
+    pub init: bool,
     #[command(flatten)]
     pub endpoint: Endpoint,
 }
@@ -54,6 +88,30 @@ pub(crate) struct Destination {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    pub destination: Destination,
+    /// The bucket, folder or key to list [default: the buckets]
+    #[arg(value_name = "BUCKET[/PATH]")]
+    pub path: Option<String>,
+    /// The backup, as `cairn backup list` names it [default: the newest]
+    #[arg(long, value_name = "NAME")]
+    pub backup: Option<String>,
+    /// List the keys in all subfolders.
+    #[arg(short, long, requires = "path")]
+    pub recursive: bool,
+    /// List noncurrent versions and delete markers too.
+    #[arg(long, requires = "path")]
+    pub versions: bool,
+    /// List the objects of all buckets whose data is missing or damaged.
+    #[arg(long, conflicts_with = "path")]
+    pub damaged: bool,
+    /// With --damaged: read every chunk, instead of checking that each exists and has the right size.
+    #[arg(long, requires = "damaged", conflicts_with = "path")]
+    pub read_data: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
     pub destination: Destination,
@@ -63,22 +121,28 @@ pub(crate) struct Verify {
     /// Read every byte of every chunk, instead of checking that each exists and has the right size.
     #[arg(long)]
     pub read_data: bool,
+    #[command(flatten)]
+    pub master_keys: MasterKeys,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Prune {
     #[command(flatten)]
     pub destination: Destination,
-    /// Keep the newest COUNT backups of each cluster, and delete those that no option keeps.
+    /// Keep the newest COUNT complete backups of each cluster, and delete those that no option keeps.
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     pub keep_last: Option<u32>,
-    /// Keep the backups of this period, such as 30d, and the newest of each cluster. Delete those that no option keeps.
-    #[arg(long, value_name = "TIME")]
-    pub keep_within: Option<humantime::Duration>,
+    /// Keep the backups of this period, such as 30d or 6months, and the newest complete one of each cluster. Delete
+    /// those that no option keeps.
+    #[arg(long, value_name = "TIME", value_parser = parse_period)]
+    pub keep_within: Option<Duration>,
     /// Delete this backup. May be repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["keep_last", "keep_within"])]
     pub backup: Vec<String>,
     /// Show what would be deleted, without deleting it.
     #[arg(long)]
     pub dry_run: bool,
+    /// Do not ask for confirmation on a terminal.
+    #[arg(long)]
+    pub yes: bool,
 }

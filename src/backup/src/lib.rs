@@ -3,6 +3,7 @@
 
 mod arguments;
 mod command;
+pub mod contents;
 mod create;
 pub mod progress;
 pub mod repository;
@@ -10,5 +11,5 @@ mod retention;
 mod sort;
 pub mod task;
 
-pub use self::arguments::Backup;
+pub use self::arguments::{Backup, MasterKeys};
 pub use self::command::run;

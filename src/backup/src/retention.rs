@@ -32,6 +32,63 @@ impl Retention {
     }
 }
 
+/// The state of a backup that is not damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Complete,
+    /// It lacks only the chunks that the cluster had lost.
+    Partial,
+}
+
+/// Counts one cluster's undamaged backups, newest first, until enough good ones are kept.
+///
+/// Only complete backups reach the goal. Partial ones are counted separately, so that they do not accumulate while a
+/// lost chunk cannot be deleted.
+pub(crate) struct Tally {
+    goal: u32,
+    complete: u32,
+    /// Complete or partial.
+    undamaged: u32,
+}
+
+impl Tally {
+    pub fn new(retention: &Retention) -> Self {
+        Self { goal: retention.last.unwrap_or(1), complete: 0, undamaged: 0 }
+    }
+
+    /// Returns how many of the counted backups are at least as good as one in `condition`.
+    pub fn rank(&self, condition: Condition) -> u32 {
+        if condition == Condition::Complete { self.complete } else { self.undamaged }
+    }
+
+    /// Returns whether the next backup must be kept if it is in `condition`.
+    pub fn needs(&self, condition: Condition) -> bool {
+        self.rank(condition) < self.goal
+    }
+
+    pub fn add(&mut self, condition: Condition) {
+        self.complete += u32::from(condition == Condition::Complete);
+        self.undamaged += 1;
+    }
+
+    pub fn are_all_damaged(&self) -> bool {
+        self.undamaged == 0
+    }
+}
+
+/// Parses the value of `--keep-within`. Refuses the unit `m`, which means months in restic's flag of that name.
+pub(crate) fn parse_period(text: &str) -> Result<Duration, String> {
+    let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_letter = |character: char| character.is_alphabetic();
+    for (at, _) in text.match_indices('m') {
+        let (before, after) = (&text[..at], &text[at + 1..]);
+        if !before.ends_with(is_letter) && !after.starts_with(is_letter) {
+            return Err(format!("`m` could mean minutes or months: write {before}min{after} or {before}months{after}"));
+        }
+    }
+    Ok(period)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -40,6 +97,25 @@ mod tests {
         let backups = [("old", 10), ("old", 20), ("new", 30), ("new", 40), ("new", 50)];
         let keeps = Retention { last, within: within_ms.map(Duration::from_millis) }.keeps(&backups, now_ms);
         backups.iter().zip(keeps).filter(|(_, keep)| *keep).map(|(backup, _)| backup.1).collect()
+    }
+
+    #[test]
+    fn only_a_bare_m_is_ambiguous() {
+        assert!(parse_period("1y6m2d").unwrap_err().ends_with("1y6min2d or 1y6months2d"));
+        assert!(["6m", "6 m", "1ms 6m", "", "6"].iter().all(|text| parse_period(text).is_err()));
+        assert!(["6min", "6months", "6M", "1ms", "30d"].iter().all(|text| parse_period(text).is_ok()));
+    }
+
+    #[test]
+    fn partial_backups_replace_each_other_but_no_complete_one() {
+        use Condition::{Complete, Partial};
+        let mut tally = Tally::new(&Retention { last: Some(2), within: None });
+        let needed = [Partial, Partial, Partial, Complete, Complete, Complete].map(|condition| {
+            let is_needed = tally.needs(condition);
+            tally.add(condition);
+            is_needed
+        });
+        assert_eq!(needed, [true, true, false, true, true, false]);
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(crate) async fn retry_if<T, F: Future<Output = Result<T>>>(
     request().await
 }
 
-fn is_transient(status: StatusCode) -> bool {
+pub(crate) fn is_transient(status: StatusCode) -> bool {
     let is_permanent = matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE);
     status == StatusCode::TOO_MANY_REQUESTS || (status.is_server_error() && !is_permanent)
 }

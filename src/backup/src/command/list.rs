@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::describe;
 use crate::arguments::Destination;
-use crate::repository::{Fault, Repository};
+use crate::repository::{Fault, Index, Repository};
 use cairn_cli_common::outln;
 
 pub(super) async fn run(destination: &Destination) -> Result<()> {
@@ -27,15 +27,20 @@ pub(super) async fn run(destination: &Destination) -> Result<()> {
     } else if backups.is_empty() {
         outln!("{repository} holds no complete backup.");
     } else {
-        let row = |[name, time, data, metadata, cluster]: [&str; 5]| {
-            outln!("{name:<25}{time:<22}{data:<12}{metadata:<12}{cluster}");
+        let row = |[name, time, data, metadata, cluster, notes]: [&str; 6]| {
+            outln!("{}", format!("{name:<25}{time:<22}{data:<12}{metadata:<12}{cluster:<33} {notes}").trim_end());
         };
-        row(["NAME", "MOMENT", "DATA", "METADATA", "CLUSTER"]);
+        row(["NAME", "MOMENT", "DATA", "METADATA", "CLUSTER", "NOTES"]);
         for index in &backups {
             let [data, metadata] = [index.chunk_bytes, index.metadata_bytes()].map(|bytes| ByteSize(bytes).to_string());
-            row([&index.name, &index.time(), &data, &metadata, &index.cluster]);
+            row([&index.name, &index.time(), &data, &metadata, &index.cluster, &notes(index)]);
         }
     }
     ensure!(damaged.is_empty(), "these backups have a damaged index and cannot be restored: {}", damaged.join(", "));
     Ok(())
+}
+
+fn notes(index: &Index) -> String {
+    let keys = index.keys.iter().flat_map(|keys| &keys.master).map(|id| format!("needs master key {id}"));
+    index.is_partial().then(|| "partial".to_owned()).into_iter().chain(keys).collect::<Vec<_>>().join(", ")
 }

@@ -1,22 +1,19 @@
 //! The subcommands of `cairn backup` and their output.
 
+mod create;
 mod list;
+mod ls;
 mod prune;
 mod verify;
 
-use std::time::Instant;
-
-use anyhow::{Context, Result, ensure};
-use bytesize::ByteSize;
-use cairn_cli_common::endpoint::parse;
-use cairn_cli_common::outln;
+use anyhow::{Context, Result};
 use cairn_cli_common::shutdown::Shutdown;
+use cairn_cli_common::terminal::printable;
 use futures::future::LocalBoxFuture;
 use serde_json::{Value, json};
 
-use crate::arguments::{Action, Backup, Create};
-use crate::create::{Copied, back_up};
-use crate::repository::{Index, Lock, Purpose, Repository};
+use crate::arguments::{Action, Backup};
+use crate::repository::{Index, Lock, NeededKeys, Purpose, Repository};
 
 /// Runs `cairn backup ...`.
 ///
@@ -29,48 +26,20 @@ pub fn run(arguments: Backup) -> LocalBoxFuture<'static, Result<()>> {
 
 async fn run_unboxed(arguments: Backup) -> Result<()> {
     match arguments.action {
-        None => Box::pin(create(&arguments.create)).await,
+        None => Box::pin(create::run(&arguments.create)).await,
         Some(Action::List(destination)) => list::run(&destination).await,
+        Some(Action::Ls(arguments)) => Box::pin(ls::run(&arguments)).await,
         Some(Action::Verify(arguments)) => Box::pin(verify::run(&arguments)).await,
         Some(Action::Prune(arguments)) => Box::pin(prune::run(&arguments)).await,
     }
 }
 
-async fn create(arguments: &Create) -> Result<()> {
-    let began = Instant::now();
-    let location = arguments.location.as_deref().context("DEST is required")?;
-    if let Some(store) = arguments.options.s3_endpoint.as_deref().filter(|_| location.starts_with("s3://")) {
-        ensure!(
-            parse(store)? != parse(&arguments.endpoint.endpoint)?,
-            "`--s3-endpoint` and `--endpoint` are the same: a cluster cannot hold its own backup"
-        );
-    }
-    let repository = Repository::open_or_create(location, &arguments.options).await?;
-    let shutdown = Shutdown::listen()?;
-    let lock = repository.lock(Purpose::Backup).await?;
-    let result = Box::pin(back_up(arguments, &repository, &lock, &shutdown)).await;
-    lock.release().await;
-    let (index, Copied { chunks, bytes, repaired }) = result?;
-
-    let seconds = began.elapsed().as_secs_f64();
-    if arguments.endpoint.json {
-        let mut summary = describe(&index);
-        summary["copied_chunks"] = chunks.into();
-        summary["copied_bytes"] = bytes.into();
-        summary["repaired_chunks"] = repaired.into();
-        summary["seconds"] = seconds.into();
-        outln!("{summary}");
-        return Ok(());
-    }
-    outln!("Backup    {} in {repository}", index.name);
-    outln!("Moment    {}", index.time());
-    outln!("Metadata  {}", ByteSize(index.metadata_bytes()));
-    outln!("Data      {} in {} chunks", ByteSize(index.chunk_bytes), index.chunks);
-    outln!("Copied    {} in {chunks} chunks, in {seconds:.1} s", ByteSize(bytes));
-    if repaired > 0 {
-        outln!("Repaired  {repaired} chunks that were damaged in the destination");
-    }
-    Ok(())
+/// Lists the keys for a message; `None` if there are none.
+fn name_keys(keys: &NeededKeys) -> Option<String> {
+    let master = keys.master.iter().map(|id| format!("master key {id}"));
+    let kms = keys.kms.iter().map(|name| format!("SSE-KMS key {}", printable(name)));
+    let names: Vec<_> = master.chain(kms).chain(keys.more_kms.then(|| "more SSE-KMS keys".to_owned())).collect();
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// The JSON form of a backup.
@@ -84,6 +53,9 @@ fn describe(index: &Index) -> Value {
         "metadata_bytes": index.metadata_bytes(),
         "chunks": index.chunks,
         "chunk_bytes": index.chunk_bytes,
+        "partial": index.is_partial(),
+        "lost_chunks": index.lost_chunks,
+        "keys": index.keys,
     })
 }
 

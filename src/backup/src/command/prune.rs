@@ -1,21 +1,27 @@
 //! `cairn backup prune`.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use bytesize::ByteSize;
-use cairn_cli_common::outln;
+use cairn_cli_common::confirm::{confirm_async, count, must_ask};
+use cairn_cli_common::{errln, outln};
 use cairn_storage_base::types::now_ms;
 use serde_json::json;
 
 use super::locked;
 use crate::arguments::Prune;
-use crate::repository::{Index, Lock, Purpose, Repository, Swept, explain_unreadable};
-use crate::retention::Retention;
+use crate::repository::{Depth, Index, Lock, Purpose, Report, Repository, Swept, explain_unreadable};
+use crate::retention::{Condition, Retention, Tally};
 
 pub(super) async fn run(arguments: &Prune) -> Result<()> {
     let Prune { destination, dry_run, .. } = arguments;
     let repository = Repository::open(&destination.location, &destination.options).await?;
     let prune = async |lock: &Lock| {
         let (kept, removed) = plan(&repository, arguments).await?;
+        if !dry_run && must_ask(arguments.yes) {
+            ask(&repository, &kept, &removed).await?;
+        }
         let swept = repository.sweep(&kept, &removed, (!dry_run).then_some(lock)).await?;
         Ok((kept, removed, swept))
     };
@@ -42,6 +48,24 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
     Ok(())
 }
 
+async fn ask(repository: &Repository, kept: &[Index], removed: &[String]) -> Result<()> {
+    let Swept { chunks, bytes } = repository.sweep(kept, removed, None).await?;
+    if removed.is_empty() && bytes == 0 {
+        return Ok(());
+    }
+    for name in removed {
+        errln!("Will delete backup {name}");
+    }
+    confirm_async(format!(
+        "This deletes {} of {} in {repository}, and frees {}, including {}. It cannot be undone.",
+        removed.len(),
+        count((kept.len() + removed.len()) as u64, "backup"),
+        ByteSize(bytes),
+        count(chunks, "chunk"),
+    ))
+    .await
+}
+
 /// Returns the backups to keep, and the names of those to delete.
 async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>, Vec<String>)> {
     let names = repository.names().await?;
@@ -51,12 +75,56 @@ async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>,
     for name in &others {
         indexes.push(repository.index(name).await.map_err(|error| explain_unreadable(error, name))?);
     }
-    let retention = Retention { last: arguments.keep_last, within: arguments.keep_within.map(Into::into) };
+    let retention = Retention { last: arguments.keep_last, within: arguments.keep_within };
     let backups: Vec<_> = indexes.iter().map(|index| (index.cluster.as_str(), index.time_ms)).collect();
-    let keeps = retention.keeps(&backups, now_ms());
+    let mut keeps = retention.keeps(&backups, now_ms());
+    for cluster in indexes.iter().map(|index| &index.cluster).collect::<BTreeSet<_>>() {
+        let of_cluster = indexes.iter().zip(&mut keeps).filter(|(index, _)| index.cluster == *cluster);
+        keep_good_backups(repository, &retention, of_cluster.collect()).await?;
+    }
     let mut kept = Vec::new();
     for (index, keep) in indexes.into_iter().zip(keeps) {
         if keep { kept.push(index) } else { removed.push(index.name) }
     }
     Ok((kept, removed))
+}
+
+/// Takes one cluster's backups, oldest first, with whether to keep each. Checks the newest, and keeps older ones in
+/// addition to those that are damaged or partial.
+async fn keep_good_backups(
+    repository: &Repository,
+    retention: &Retention,
+    mut backups: Vec<(&Index, &mut bool)>,
+) -> Result<()> {
+    let expired: Vec<&Index> = backups.iter().filter(|(_, keep)| !**keep).map(|(index, _)| *index).collect();
+    let Some(Index { cluster, .. }) = expired.first() else { return Ok(()) };
+    let mut tally = Tally::new(retention);
+    for (index, keep) in backups.iter_mut().rev() {
+        let expected = if index.is_partial() { Condition::Partial } else { Condition::Complete };
+        if !tally.needs(expected) {
+            continue;
+        }
+        let report = match tally.rank(expected) {
+            0 => repository.check_replacement(index, &expired, Depth::Data).await?,
+            _ => repository.check(index, Depth::Presence).await?,
+        };
+        let Report { name, missing, damaged, lacks_metadata, .. } = report;
+        if lacks_metadata || missing + damaged > index.lost_chunks {
+            errln!("warning: backup {name} is damaged and does not count; see `cairn backup verify --read-data`");
+            continue;
+        }
+        tally.add(expected);
+        if !std::mem::replace(*keep, true) {
+            errln!("warning: keeping backup {name}, because newer ones are damaged or partial");
+        }
+    }
+    if tally.are_all_damaged() {
+        errln!(
+            "warning: keeping all backups of cluster {cluster}, because none is intact; `--backup NAME` deletes one"
+        );
+        for (_, keep) in backups {
+            *keep = true;
+        }
+    }
+    Ok(())
 }

@@ -1,15 +1,12 @@
 //! Copies the chunks that the repository lacks.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use cairn_storage_base::types::GroupId;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::session::Session;
 use crate::progress::Progress;
 use crate::repository::{Depth, Fault, Needed, NeededChunk, Repository};
-
-/// The most lost chunks that an error names.
-const MAX_NAMED: usize = 5;
 
 /// The chunks that one run copied.
 #[derive(Debug, Default)]
@@ -25,12 +22,11 @@ pub(crate) struct Copied {
 pub(super) struct Totals {
     pub chunks: u64,
     pub bytes: u64,
+    /// Of `chunks`, those that neither the cluster nor the repository has.
+    pub lost: u64,
 }
 
 /// Stores every needed chunk that fails a check of the given depth.
-///
-/// # Errors
-/// If the cluster has lost chunks, that is reported after all others were copied, so that the next run is short.
 pub(super) async fn copy(
     session: &Session,
     repository: &Repository,
@@ -57,25 +53,16 @@ pub(super) async fn copy(
             anyhow::Ok((chunk, is_stored))
         })
         .buffer_unordered(workers);
-    let (mut copied, mut lost, mut named) = (Copied::default(), 0u64, Vec::new());
-    while let Some((NeededChunk { entry, owners, fault }, is_stored)) = results.try_next().await? {
+    let mut copied = Copied::default();
+    while let Some((NeededChunk { entry, fault, .. }, is_stored)) = results.try_next().await? {
         progress.add(entry.len.into());
         if !is_stored {
-            lost += 1;
-            let id = owners.first().map(|group| format!("{group}-{}", hex::encode(entry.hash)));
-            named.extend(id.filter(|_| named.len() < MAX_NAMED));
+            totals.lost += 1;
         } else if let Some(fault) = fault {
             copied.chunks += 1;
             copied.bytes += u64::from(entry.len);
             copied.repaired += u64::from(matches!(fault, Fault::Damaged(_)));
         }
-    }
-    if lost > 0 {
-        bail!(
-            "no backup was created, because the cluster has lost {lost} chunks that {repository} does not have, such \
-             as {}. `cairn fsck --verify` names the affected objects: restore or delete them, then repeat the backup",
-            named.join(", ")
-        );
     }
     Ok((totals, copied))
 }

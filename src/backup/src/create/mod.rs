@@ -4,37 +4,63 @@
 //! deletes.
 
 mod chunks;
+mod destination;
 mod metadata;
 mod session;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
+use cairn_cli_common::errln;
 use cairn_cli_common::shutdown::Shutdown;
 use cairn_storage_base::types::Level;
 
 pub(crate) use self::chunks::Copied;
-use self::session::Session;
+pub(crate) use self::destination::Destination;
+use self::metadata::Metadata;
+use self::session::{Session, needs_new_session};
 use crate::arguments::Create;
 use crate::repository::{Depth, Index, KeyBytes, Lock, Repository, new_backup_name};
 
 const INTERRUPTED: &str = "interrupted; repeat the command to resume";
 
+/// How often the copy of the metadata is started before its interruption is an error.
+const ATTEMPTS: u32 = 5;
+/// The delay before the second attempt. It doubles with each further one.
+const FIRST_DELAY: Duration = Duration::from_millis(500);
+
 pub(crate) async fn back_up(
     arguments: &Create,
-    repository: &Repository,
+    destination: &Destination,
     lock: &Lock,
     shutdown: &Shutdown,
 ) -> Result<(Index, Copied)> {
-    let session = shutdown.unless(Session::start(&arguments.endpoint)).await.context(INTERRUPTED)??;
-    let work = Box::pin(write(arguments, &session, repository, lock));
-    let result = shutdown.unless(lock.guard(session.guard(work))).await.context(INTERRUPTED).and_then(|result| result);
-    session.end(result.as_ref().ok().map(|(index, _)| index.name.as_str())).await;
-    result
+    let (mut attempt, mut delay) = (1, FIRST_DELAY);
+    loop {
+        let session =
+            shutdown.unless(Session::start(&arguments.endpoint, attempt == 1)).await.context(INTERRUPTED)??;
+        let work = Box::pin(write(arguments, &session, &destination.repository, lock));
+        let result =
+            shutdown.unless(lock.guard(session.guard(work))).await.context(INTERRUPTED).and_then(|result| result);
+        session.end(result.as_ref().ok().map(|(index, _)| index), &destination.id).await;
+        let error = match result {
+            Err(error) if needs_new_session(&error) => error,
+            result => return result,
+        };
+        if attempt == ATTEMPTS {
+            return Err(error.context(format!("copying the metadata failed {ATTEMPTS} times; see `cairn status`")));
+        }
+        attempt += 1;
+        errln!("warning: starting again from a new moment (attempt {attempt} of {ATTEMPTS}): {error:#}");
+        shutdown.unless(tokio::time::sleep(delay)).await.context(INTERRUPTED)?;
+        delay *= 2;
+    }
 }
 
 async fn write(arguments: &Create, session: &Session, repository: &Repository, lock: &Lock) -> Result<(Index, Copied)> {
     let moment = &session.description;
     let (name, workers) = (new_backup_name(moment.time_ms), usize::from(arguments.workers));
-    let (groups, needed) = metadata::copy(session, repository, &name, workers).await?;
+    let Metadata { groups, needed, keys } = metadata::copy(session, repository, &name, workers).await?;
     let depth = if arguments.repair { Depth::Data } else { Depth::Presence };
     let (totals, copied) = chunks::copy(session, repository, needed, depth, workers).await?;
     repository.sync_contents(&name).await?;
@@ -49,6 +75,8 @@ async fn write(arguments: &Create, session: &Session, repository: &Repository, l
         groups,
         chunks: totals.chunks,
         chunk_bytes: totals.bytes,
+        lost_chunks: totals.lost,
+        keys: Some(keys),
         portable_key: KeyBytes(session.portable_key.to_vec()),
     };
     repository.write_index(&index).await?;

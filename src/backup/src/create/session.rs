@@ -20,10 +20,29 @@ use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use crate::task::retry;
+use crate::repository::Index;
+use crate::task::{is_transient, retry};
 
 /// Renewals in each lease period.
 const RENEWALS_PER_LEASE: u64 = 15;
+
+/// The context of an error in reading a frame.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read the metadata of group {0}")]
+struct ExportFailed(u32);
+
+/// Returns whether a new session may succeed after `error`. An export lives in the memory of one replica, so it ends
+/// when that replica moves or its node restarts.
+pub(super) fn needs_new_session(error: &Error) -> bool {
+    error.is::<ExportFailed>()
+        && status_of(error).is_none_or(|status| status == StatusCode::CONFLICT || is_transient(status))
+}
+
+/// Classifies the errors of a backup's first request for [`retry`]. An endpoint that does not respond at the very start
+/// is more likely mistyped than restarting.
+pub(super) fn status_at_start(error: &Error) -> Option<StatusCode> {
+    status_of(error).or(Some(StatusCode::BAD_REQUEST))
+}
 
 pub(super) struct Session {
     endpoint: Endpoint,
@@ -32,12 +51,11 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub async fn start(endpoint: &Endpoint) -> Result<Self> {
+    pub async fn start(endpoint: &Endpoint, is_first: bool) -> Result<Self> {
         let receiver = Receiver::new()?;
         let body = NewSession { public_key: BASE64.encode(receiver.public_key()) };
-        // An endpoint that does not respond at the very start is more likely mistyped than restarting.
-        let status_or_final = |error: &Error| status_of(error).or(Some(StatusCode::BAD_REQUEST));
-        let response = retry(status_or_final, || endpoint.call(routes::begin_backup(&body))).await;
+        let classify: fn(&Error) -> Option<StatusCode> = if is_first { status_at_start } else { status_of };
+        let response = retry(classify, || endpoint.call(routes::begin_backup(&body))).await;
         let description = response.context("cannot start a backup")?;
         ensure!(
             description.level <= Level::NEWEST.0,
@@ -84,9 +102,8 @@ impl Session {
     /// Fetches a frame; `None` after the last. Frames must be fetched in order.
     pub async fn frame(&self, export: &Export, number: u64) -> Result<Option<Bytes>> {
         let call = routes::backup_frame(&self.description.id, &export.group.to_string(), &number.to_string());
-        let (status, frame) = request(&self.endpoint, call.with("source", &export.source))
-            .await
-            .with_context(|| format!("cannot read the metadata of group {}", export.group))?;
+        let (status, frame) =
+            request(&self.endpoint, call.with("source", &export.source)).await.context(ExportFailed(export.group))?;
         Ok((status != StatusCode::NO_CONTENT).then_some(frame))
     }
 
@@ -100,16 +117,20 @@ impl Session {
         }
     }
 
-    /// Ends the session, and records the name of the backup if it was completed. Otherwise the session would lapse.
-    pub async fn end(self, completed: Option<&str>) {
+    /// Ends the session, and records the backup and its destination if it was stored. Otherwise the session would lapse.
+    pub async fn end(self, stored: Option<&Index>, destination: &str) {
         let call = routes::end_backup(&self.description.id);
-        let Some(name) = completed else {
+        let Some(index) = stored else {
             // The failure that ended the backup is the one to report.
             let _ = self.endpoint.fetch(call).await;
             return;
         };
-        if let Err(error) = request(&self.endpoint, call.with("completed", name)).await {
-            errln!("warning: the backup is complete, but the cluster did not record that: {error:#}");
+        let call = match index.lost_chunks {
+            0 => call.with("completed", &index.name),
+            lost => call.with("partial", &index.name).with("lost-chunks", lost),
+        };
+        if let Err(error) = request(&self.endpoint, call.with("destination", destination)).await {
+            errln!("warning: the backup is stored, but the cluster did not record that: {error:#}");
         }
     }
 }

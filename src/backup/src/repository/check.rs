@@ -26,6 +26,8 @@ pub struct Report {
     pub name: String,
     pub missing: u64,
     pub damaged: u64,
+    /// Whether a fault is in the metadata, and not only in chunks.
+    pub lacks_metadata: bool,
     /// The first faults that were found.
     pub faults: Vec<Fault>,
 }
@@ -73,6 +75,7 @@ impl Report {
                 Ok(item) => each(item)?,
                 Err(error) => {
                     self.add(error.downcast()?);
+                    self.lacks_metadata = true;
                     break;
                 }
             }
@@ -87,7 +90,13 @@ impl Repository {
     /// # Errors
     /// The repository cannot be read. Missing and damaged objects are in the report instead.
     pub async fn check(&self, index: &Index, depth: Depth) -> Result<Report> {
-        match self.check_all(std::slice::from_ref(index), depth).await?.pop() {
+        self.check_replacement(index, &[], depth).await
+    }
+
+    /// Checks a backup that is to outlive the backups in `replaced`. Does not read the chunks that all of those share
+    /// with it, because damage there would affect them equally.
+    pub(crate) async fn check_replacement(&self, index: &Index, replaced: &[&Index], depth: Depth) -> Result<Report> {
+        match self.check_against(std::slice::from_ref(index), replaced, depth).await?.pop() {
             Some(report) => Ok(report),
             None => bail!("backup {} was not checked", index.name),
         }
@@ -95,6 +104,10 @@ impl Repository {
 
     /// Returns a report for each backup. A chunk that several backups share is checked once.
     pub(crate) async fn check_all(&self, indexes: &[Index], depth: Depth) -> Result<Vec<Report>> {
+        self.check_against(indexes, &[], depth).await
+    }
+
+    async fn check_against(&self, indexes: &[Index], replaced: &[&Index], depth: Depth) -> Result<Vec<Report>> {
         let (mut reports, mut needed) = (Vec::new(), Needed::default());
         let total = indexes.iter().map(Index::metadata_bytes).fold(0, u64::saturating_add);
         let progress = Progress::new("Checking metadata", Some(total));
@@ -110,12 +123,26 @@ impl Repository {
             }
             reports.push(report);
         }
+        let first_replaced = u32::try_from(indexes.len())?;
+        for (owner, index) in (first_replaced..).zip(replaced) {
+            // An unreadable list only causes more chunks to be read.
+            let mut ignored = Report::default();
+            for group in &index.groups {
+                ignored.read(self.chunks(index, group.group), |entry| needed.add(self, &entry, owner)).await?;
+            }
+        }
         drop(progress);
 
+        let is_relevant = |chunk: &Result<NeededChunk>| {
+            let Ok(NeededChunk { owners, fault, .. }) = chunk else { return true };
+            let sharing = owners.iter().filter(|owner| **owner >= first_replaced).count();
+            sharing < owners.len() && (fault.is_some() || replaced.is_empty() || sharing < replaced.len())
+        };
         let mut inventory = self.inventory().await?;
-        let total = needed.compare(&mut inventory)?.map(|chunk| Ok(u64::from(chunk?.entry.len))).sum::<Result<_>>()?;
+        let relevant = needed.compare(&mut inventory)?.filter(is_relevant);
+        let total = relevant.map(|chunk| Ok(u64::from(chunk?.entry.len))).sum::<Result<_>>()?;
         let progress = Progress::new("Checking chunks", Some(total));
-        let mut chunks = stream::iter(needed.compare(&mut inventory)?)
+        let mut chunks = stream::iter(needed.compare(&mut inventory)?.filter(is_relevant))
             .map(|chunk| self.check_chunk(chunk, depth))
             .buffer_unordered(PARALLEL_REQUESTS)
             .boxed();

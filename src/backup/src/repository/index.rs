@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use zeroize::{ZeroizeOnDrop, Zeroizing};
 
 use super::series::Series;
-use super::{Repository, layout};
+use super::{NeededKeys, Repository, layout};
 
-const VERSION: u32 = 1;
+/// The newest format version; see [`Index::version`].
+const VERSION: u32 = 2;
 
 /// The last time that RFC 3339 can express.
 const MAX_TIME_MS: UnixMillis = 253_402_300_799_999;
 
-/// A complete backup. It has no `Debug`, because it holds a key.
+/// A finished backup. It has no `Debug`, because it holds a key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Index {
     pub name: String,
@@ -33,6 +34,12 @@ pub struct Index {
     pub chunks: u64,
     /// The sum of their lengths, after compression and before encryption.
     pub chunk_bytes: u64,
+    /// Of `chunks`, those that the cluster had lost. The backup is partial if there are any. Its chunk lists include them.
+    #[serde(default)]
+    pub lost_chunks: u64,
+    /// `None` if the release that wrote the backup did not record them; see [`Repository::needed_keys`].
+    #[serde(default)]
+    pub(crate) keys: Option<NeededKeys>,
     pub(crate) portable_key: KeyBytes,
 }
 
@@ -68,6 +75,16 @@ impl Index {
     /// The length of all frames, before compression.
     pub fn metadata_bytes(&self) -> u64 {
         self.groups.iter().fold(0, |sum, group| sum.saturating_add(group.frames.bytes))
+    }
+
+    pub fn is_partial(&self) -> bool {
+        self.lost_chunks > 0
+    }
+
+    /// The oldest format version that describes the backup. A reader of version 1 cannot read shared metadata, and its
+    /// prune would count a partial backup as complete.
+    fn version(&self) -> u32 {
+        if self.is_partial() || self.groups.iter().any(|group| group.frames.shared) { 2 } else { 1 }
     }
 
     pub(super) fn group(&self, group: GroupId) -> Result<&GroupIndex> {
@@ -112,13 +129,18 @@ impl Repository {
         let invalid = || format!("the index of backup {name} is not valid");
         let Versioned { version, backup: serde::de::IgnoredAny } =
             serde_json::from_slice(&bytes).ok().with_context(invalid)?;
-        ensure!(version == VERSION, "backup {name} has format version {version}, which needs a newer cairn");
+        ensure!(
+            (1..=VERSION).contains(&version),
+            "backup {name} has format version {version}, which needs a newer cairn"
+        );
         Ok(serde_json::from_slice::<Versioned<Index>>(&bytes).ok().with_context(invalid)?.backup)
     }
 
     /// Makes the chunks and the metadata of a backup durable. That includes chunks that an interrupted run wrote.
     pub(crate) async fn sync_contents(&self, name: &str) -> Result<()> {
-        let mut directories = self.chunk_directories().await?;
+        let mut directories = self.directories_in(layout::CHUNKS).await?;
+        directories.extend(self.directories_in(layout::BLOCKS).await?);
+        directories.push(layout::BLOCKS.to_owned());
         directories.extend([layout::CHUNKS.to_owned(), layout::metadata(name), layout::METADATA.to_owned()]);
         futures::future::try_join_all(directories.iter().map(|directory| self.medium.sync(directory))).await?;
         self.header.mend(&self.medium).await
@@ -126,7 +148,7 @@ impl Repository {
 
     /// Completes a backup. Call [`Self::sync_contents`] first.
     pub(crate) async fn write_index(&self, index: &Index) -> Result<()> {
-        let bytes = serde_json::to_vec(&Versioned { version: VERSION, backup: index })?;
+        let bytes = serde_json::to_vec(&Versioned { version: index.version(), backup: index })?;
         self.write(layout::index(&index.name), bytes).await?;
         self.medium.sync(layout::BACKUPS).await?;
         self.medium.sync("").await

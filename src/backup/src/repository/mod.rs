@@ -11,10 +11,13 @@ mod header;
 mod index;
 mod keys;
 mod layout;
+mod location;
 mod lock;
 mod medium;
+mod needed_keys;
 mod options;
 mod series;
+mod shared;
 mod sweep;
 
 #[cfg(test)]
@@ -27,7 +30,7 @@ mod testing;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde::Serialize;
 
 pub use self::check::{Depth, Report};
@@ -35,13 +38,16 @@ pub(crate) use self::chunks::{Needed, NeededChunk};
 use self::header::Header;
 pub(crate) use self::index::KeyBytes;
 pub use self::index::{GroupIndex, Index};
-use self::keys::{Keys, Secret};
+use self::keys::Keys;
 pub(crate) use self::layout::{Content, new_backup_name};
+pub(crate) use self::location::Location;
 pub use self::lock::{Lock, Purpose};
 use self::medium::Medium;
+pub use self::needed_keys::NeededKeys;
 pub use self::options::RepositoryOptions;
 pub use self::series::Series;
 pub(crate) use self::series::{Part, SeriesWriter, chunk_entry};
+pub(crate) use self::shared::FrameWriter;
 pub(crate) use self::sweep::{Swept, explain_unreadable};
 use crate::task::blocking;
 
@@ -67,6 +73,7 @@ pub struct Repository {
     medium: Medium,
     header: Header,
     keys: Arc<Keys>,
+    faulty_blocks: Arc<parking_lot::Mutex<Vec<Fault>>>,
 }
 
 impl Repository {
@@ -75,27 +82,7 @@ impl Repository {
     /// # Errors
     /// The key file is unusable or belongs to another repository, or `location` holds no repository.
     pub async fn open(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        Self::connect(location, options, false).await
-    }
-
-    /// Like [`Self::open`], but starts a repository if `location` is empty.
-    pub(crate) async fn open_or_create(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        let repository = Self::connect(location, options, true).await?;
-        repository.header.mend(&repository.medium).await?;
-        Ok(repository)
-    }
-
-    async fn connect(location: &str, options: &RepositoryOptions, may_create: bool) -> Result<Self> {
-        let key_file = options.key_file.as_deref().context("`--key-file` is required")?;
-        let secret = Secret::read(key_file)?;
-        let medium = Medium::new(location, options)?;
-        let header = match Header::read(&medium).await? {
-            None if may_create => Header::create(&medium, &secret).await?,
-            found => found.with_context(|| format!("{medium} holds no backups: it has no {}", layout::HEADERS[0]))?,
-        };
-        let wrong_key = || format!("wrong key: the backups in {medium} were not made with {}", key_file.display());
-        let keys = Arc::new(header.keys(&secret)?.with_context(wrong_key)?);
-        Ok(Self { medium, header, keys })
+        Location::examine(location, options).await?.open()
     }
 
     /// Returns the copies of the header that are missing or damaged. The next backup replaces them.

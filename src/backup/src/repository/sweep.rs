@@ -3,7 +3,7 @@
 use anyhow::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::layout::{self, BACKUPS, METADATA, TEMPORARY};
+use super::layout::{self, BACKUPS, BLOCKS, METADATA, TEMPORARY};
 use super::{Fault, Index, Lock, PARALLEL_REQUESTS, Repository};
 use crate::progress::Progress;
 use crate::sort::Sorter;
@@ -41,6 +41,7 @@ impl Repository {
                 }
             }
         }
+        let used_blocks = self.used_blocks(kept).await?;
         let mut inventory = self.inventory().await?;
         let progress = Progress::new("Pruning", None);
         if let Some(lock) = lock {
@@ -51,6 +52,12 @@ impl Repository {
 
         let unused = inventory.unused(&mut used)?.map(|chunk| chunk.map(|(name, size)| (layout::chunk(&name), size)));
         let (chunks, mut bytes) = self.delete_all(unused, lock, &progress).await?;
+        if let Some(mut used) = used_blocks {
+            let mut blocks = self.inventory_of(BLOCKS).await?;
+            let unused =
+                blocks.unused(&mut used)?.map(|block| block.map(|(name, size)| (layout::hashed(BLOCKS, &name), size)));
+            bytes = bytes.saturating_add(self.delete_all(unused, lock, &progress).await?.1);
+        }
 
         let mut backups: Vec<_> = self.medium.list(METADATA).map_ok(|entry| entry.name).try_collect().await?;
         backups.retain(|name| layout::is_backup_name(name) && kept.iter().all(|index| index.name != *name));

@@ -7,7 +7,7 @@ use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_base::types::{GroupId, Level, StorageRule};
 use tempfile::TempDir;
 
-use super::{Content, GroupIndex, Index, KeyBytes, Repository, RepositoryOptions, Series, SeriesWriter};
+use super::{Content, GroupIndex, Index, KeyBytes, Location, Repository, RepositoryOptions, Series, SeriesWriter};
 
 pub const KEY: &str = "correct horse battery staple and more";
 
@@ -36,7 +36,7 @@ impl Fixture {
         }
         let options =
             RepositoryOptions { key_file: Some(key_file), s3_endpoint: None, s3_region: String::new(), s3_ca: None };
-        let repository = Repository::open_or_create(root.to_str().unwrap(), &options).await?;
+        let repository = Location::examine(root.to_str().unwrap(), &options).await?.open_or_create().await?;
         Ok(Self { directory, repository })
     }
 
@@ -77,6 +77,8 @@ impl Fixture {
             groups,
             chunks: chunks.len() as u64,
             chunk_bytes: chunks.concat().len() as u64,
+            lost_chunks: 0,
+            keys: None,
             portable_key: KeyBytes(vec![1, 2, 3]),
         };
         self.repository.sync_contents(&index.name).await.unwrap();

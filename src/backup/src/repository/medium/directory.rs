@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, ReadDir};
 use std::io::{self, ErrorKind, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
@@ -37,6 +37,19 @@ pub(in crate::repository) struct Directory {
 impl Directory {
     pub fn new(root: &Path) -> Self {
         Self { root: root.components().collect() }
+    }
+
+    /// Symbolic links are not followed, because one that leads into a share breaks when that is unmounted.
+    pub fn address(&self) -> io::Result<String> {
+        let mut path = PathBuf::new();
+        for component in std::path::absolute(&self.root)?.components() {
+            if component == Component::ParentDir {
+                path.pop();
+            } else {
+                path.push(component);
+            }
+        }
+        Ok(path.display().to_string())
     }
 
     pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Vec<u8>>> {

@@ -6,8 +6,9 @@ mod s3;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use anyhow::{Context, Error, Result, ensure};
+use anyhow::{Context, Error, Result, bail, ensure};
 use bytes::Bytes;
+use cairn_cli_common::alias;
 use cairn_cli_tools::store::status_of;
 use cairn_storage_base::types::UnixMillis;
 use futures::stream::BoxStream;
@@ -50,7 +51,22 @@ impl Medium {
             options.s3_endpoint.as_deref().is_none_or(str::is_empty) || location.starts_with(['/', '.']),
             "`--s3-endpoint` is set, so {location} is ambiguous: write s3://{location}, or ./{location} for a directory"
         );
+        refuse_alias(location)?;
         Ok(Self::Directory(Directory::new(location.as_ref())))
+    }
+
+    /// Returns the absolute path or the URL, which does not depend on whether the location exists.
+    pub fn address(&self) -> Result<String> {
+        match self {
+            Self::Directory(directory) => directory.address().with_context(|| format!("cannot resolve {self}")),
+            Self::S3(bucket) => Ok(bucket.address()),
+        }
+    }
+
+    /// Returns the id of the Cairn cluster that stores the objects, if one does.
+    pub async fn cluster(&self) -> Result<Option<String>> {
+        let Self::S3(bucket) = self else { return Ok(None) };
+        bucket.cluster().await.with_context(|| format!("cannot list {self}"))
     }
 
     /// Reads at most `limit` bytes of an object; `None` if it does not exist.
@@ -131,6 +147,24 @@ impl fmt::Display for Medium {
             Self::S3(bucket) => bucket.fmt(formatter),
         }
     }
+}
+
+/// Refuses a path that `cairn cp` would take for a remote one.
+fn refuse_alias(location: &str) -> Result<()> {
+    let (first, rest) = location.split_once('/').unwrap_or((location, ""));
+    if matches!(first, "" | "." | "..") {
+        return Ok(());
+    }
+    let unknown = || format!("cannot check whether {first} is an alias; write ./{location} for a directory");
+    if let Some(alias) = alias::load().with_context(unknown)?.get(first) {
+        bail!(
+            "{first} is an alias, so {location} is ambiguous: write `s3://{} --s3-endpoint {}` and set \
+             CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY, or write ./{location} for a directory",
+            if rest.is_empty() { "BUCKET" } else { rest },
+            alias.url
+        );
+    }
+    Ok(())
 }
 
 /// Returns whether a write failed because the medium is read-only or full.

@@ -6,15 +6,17 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_cli_common::endpoint::{ConnectOptions, parse};
 use cairn_cli_tools::store::{S3Request, Store, code_of, elements, is_transient, status_of, with_md5};
+use cairn_gateway_protocol::lineage::CLUSTER;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use http::{HeaderValue, Method, StatusCode, header};
-use reqwest::Response;
+use reqwest::{Response, Url};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Entry;
 use crate::repository::RepositoryOptions;
+use crate::repository::layout::LOCKS;
 use crate::task::{blocking, retry_if};
 
 const MAX_PAGE_LEN: usize = 8 << 20;
@@ -24,6 +26,7 @@ const READ_ATTEMPTS: u32 = 5;
 
 pub(in crate::repository) struct Bucket {
     store: Store,
+    url: Url,
     bucket: String,
     /// Empty, or ends with `/`.
     prefix: String,
@@ -47,7 +50,26 @@ impl Bucket {
         };
         let connection = ConnectOptions { ca: options.s3_ca.clone(), timeout: None };
         let store = cairn_cli_tools::store::connect(url, &connection, credentials, options.s3_region.clone())?;
-        Ok(Self { store: store.with_session_token(variable("CAIRN_BACKUP_SESSION_TOKEN")), bucket, prefix })
+        Ok(Self {
+            store: store.with_session_token(variable("CAIRN_BACKUP_SESSION_TOKEN")),
+            url: parsed,
+            bucket,
+            prefix,
+        })
+    }
+
+    pub fn address(&self) -> String {
+        format!("{}/{}/{}", self.url.as_str().trim_end_matches('/'), self.bucket, self.prefix)
+    }
+
+    pub async fn cluster(&self) -> Result<Option<String>> {
+        // Every backup lists the locks, so its keys may.
+        let prefix = self.key(LOCKS) + "/";
+        let query = vec![("delimiter", "/".to_owned()), ("list-type", "2".to_owned()), ("prefix", prefix)];
+        let mut request = S3Request { query, ..self.request(Method::GET, "") };
+        request.headers.insert(CLUSTER, HeaderValue::from_static("true"));
+        let response = self.store.send(&request, b"").await?;
+        Ok(response.headers().get(CLUSTER).and_then(|id| id.to_str().ok()).map(str::to_owned))
     }
 
     fn key(&self, name: &str) -> String {

@@ -1,0 +1,68 @@
+//! A location that may hold a repository. A backup examines it before it writes anything there.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+
+use super::header::Header;
+use super::keys::Secret;
+use super::layout::HEADERS;
+use super::medium::Medium;
+use super::{Repository, RepositoryOptions};
+
+pub(crate) struct Location<'a> {
+    medium: Medium,
+    header: Option<Header>,
+    secret: Secret,
+    key_file: &'a Path,
+}
+
+impl<'a> Location<'a> {
+    /// Reads the key file, and the repository's header if there is one.
+    pub async fn examine(location: &str, options: &'a RepositoryOptions) -> Result<Self> {
+        let key_file = options.key_file.as_deref().context("`--key-file` is required")?;
+        let secret = Secret::read(key_file)?;
+        let medium = Medium::new(location, options)?;
+        Ok(Self { header: Header::read(&medium).await?, medium, secret, key_file })
+    }
+
+    pub fn has_repository(&self) -> bool {
+        self.header.is_some()
+    }
+
+    /// Returns the absolute path or the URL. Clusters store its hash, so its form must not change.
+    pub fn address(&self) -> Result<String> {
+        self.medium.address()
+    }
+
+    /// Returns the id of the Cairn cluster that the location is in, if it is in one.
+    pub async fn cluster(&self) -> Result<Option<String>> {
+        self.medium.cluster().await
+    }
+
+    pub fn open(self) -> Result<Repository> {
+        let Self { medium, header, secret, key_file } = self;
+        let header = header.with_context(|| format!("{medium} holds no backups: it has no {}", HEADERS[0]))?;
+        let wrong_key = || format!("wrong key: the backups in {medium} were not made with {}", key_file.display());
+        let keys = Arc::new(header.keys(&secret)?.with_context(wrong_key)?);
+        Ok(Repository { medium, header, keys, faulty_blocks: Arc::default() })
+    }
+
+    /// Like [`Self::open`], but starts a repository if the location is empty.
+    pub async fn open_or_create(mut self) -> Result<Repository> {
+        if self.header.is_none() {
+            self.header = Some(Header::create(&self.medium, &self.secret).await?);
+        }
+        let repository = self.open()?;
+        repository.header.mend(&repository.medium).await?;
+        Ok(repository)
+    }
+}
+
+impl fmt::Display for Location<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.medium.fmt(formatter)
+    }
+}
