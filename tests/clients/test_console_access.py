@@ -87,6 +87,9 @@ def test_a_user_from_its_making_to_its_deletion(page, store):
     press(page, "Create user", name="anna")
     unfold(page, "New inline policy")
     press(page, "Save", policy="own", document=document("Allow", "s3:GetObject"))
+    unfold(page, "New inline policy")
+    press(page, "Save", policy="own", document=document("Deny", "s3:GetObject"))
+    expect(page.get_by_role("alert")).to_contain_text("already exists")
     anna = new_key(page)
     look(page, "user")
     assert read(store, anna)
@@ -139,8 +142,10 @@ def test_a_policy_reaches_a_user_by_way_of_a_group(page, store):
     look(page, "managed-policy")
     delete(page, "Delete…")
     follow(page, "editors")
+    unfold(page, "Remove…")
     press(page, "Remove")
     cannot_read(store, anna)
+    unfold(page, "Detach…")
     press(page, "Detach")
     delete(page, "Delete this group…")
     expect(page.get_by_text("There are no groups yet.")).to_be_visible()
@@ -167,6 +172,7 @@ def test_a_grant_is_given_and_revoked_by_the_owner_alone(chromium, page, store):
         press(hers, "Grant access", user="anna", bucket="photos", key="*")
     with error("AccessDenied", 403):
         store.client(anna).put_object(Bucket="photos", Key="2026/b", Body=b"")
+    unfold(page, "Revoke…")
     press(page, "Revoke")
     cannot_read(store, anna)
 

@@ -165,7 +165,10 @@ def test_a_lifecycle_is_told_in_words_and_counted_before_it_is_saved(page, s3, n
 
     put_many(s3, name, [f"logs/{number}" for number in range(200)], Tagging="keep=no")
     fill(page, {"Or from this date": "", "Days after upload": "10"})
-    save(page)
+    press(page, "Save")
+    with pytest.raises(ClientError, match="NoSuchLifecycleConfiguration"):
+        s3.get_bucket_lifecycle_configuration(Bucket=name)
+    press(page, "Save rules that delete data")
     expect(page.get_by_text("The count is partial")).to_be_visible()
     expect(cells(page, "Objects deleted")).to_have_text(["≥ 0", "≥ 200"])
     assert s3.get_bucket_lifecycle_configuration(Bucket=name)["Rules"][0]["Expiration"] == {"Days": 10}

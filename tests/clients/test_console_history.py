@@ -62,7 +62,7 @@ def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, 
     assert contents(s3, f"{name}-fork") == before
 
     go(page, "history", bucket=name, **{"from": "monday"})
-    page.get_by_text("Undo these changes…").click()
+    press(page, "Undo these changes…")
     press(page, "Restore")
     expect(page.get_by_text("taken before a restore")).to_be_visible()
     assert contents(s3, name) == before
@@ -107,7 +107,7 @@ def test_a_window_allows_a_rewind_to_a_time(page, s3, name):
     # Browsers normalize a time with zero seconds.
     fill(page, {"Time (UTC)": typed.removesuffix(":00")})
     press(page, "Compare or rewind…")
-    page.get_by_text("Undo these changes…").click()
+    press(page, "Undo these changes…")
     press(page, "Restore")
     expect(page.get_by_text("taken before a restore")).to_be_visible()
     assert contents(s3, name) == {"key": b"good"}

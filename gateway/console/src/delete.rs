@@ -11,12 +11,16 @@ use maud::html;
 
 use super::language::{t, tf};
 use super::selection::{BATCH_DURATION, MAX_SELECTED, Selection};
-use super::{ConsoleRequest, Done, Page, form, link};
+use super::{ConsoleRequest, Done, Page, form, link, recovery};
 
 pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     let mut choice = Selection::posted(visit)?;
     if visit.field("do") != "delete" {
         return confirmation_page(visit, &choice).await.map(Done::Show);
+    }
+    // Only a progress page posts a count.
+    if !visit.form.has("count") {
+        Box::pin(choice.check_deletable(visit, false)).await?;
     }
     let began = Instant::now();
     let mut done = delete_keys(visit, &choice.bucket, &std::mem::take(&mut choice.keys)).await?;
@@ -36,16 +40,13 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
 
 async fn confirmation_page(visit: &ConsoleRequest<'_>, choice: &Selection) -> Result<Page, S3Error> {
     let (number, list) = choice.count(visit).await?;
-    let versioning = visit.read(Call::get(&choice.bucket, "").with("versioning", "")).await;
+    let outlook = recovery::outlook(visit, &choice.bucket).await;
     let title = tf("Delete {what}", &[("what", &number)]);
     let content = html! {
         section.card.narrow {
             h1 { (title) "?" }
             (list)
-            p.hint {
-                @if versioning.is_ok_and(|found| found.get("Status") == "Enabled") { (t("The bucket keeps earlier versions, so deleted objects can be restored.")) }
-                @else { (t("This cannot be undone.")) }
-            }
+            (outlook)
             (form::post(&link("delete", &[]), "row", html! {
                 (choice.fields())
                 button.bad name="do" value="delete" { (title) }

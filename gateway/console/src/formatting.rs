@@ -36,6 +36,16 @@ pub(crate) fn time(iso: &str) -> Markup {
     html! { time datetime=(iso) { (short) " UTC" } }
 }
 
+/// Renders an ISO 8601 time to the second and always in UTC, the zone in which points in history are named and typed.
+pub(crate) fn utc(iso: &str) -> Markup {
+    html! { time.utc datetime=(iso) { (utc_text(iso)) } }
+}
+
+/// Formats an ISO 8601 time as `2006-02-03 16:45:09 UTC`.
+pub(crate) fn utc_text(iso: &str) -> String {
+    format!("{} UTC", iso.get(..19).unwrap_or(iso).replace('T', " "))
+}
+
 #[cfg(test)]
 mod tests {
 

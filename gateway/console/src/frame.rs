@@ -26,6 +26,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("lists.css", "text/css; charset=utf-8", include_str!("assets/lists.css")),
     ("lists.js", "text/javascript; charset=utf-8", include_str!("assets/lists.js")),
     ("multipart.js", "text/javascript; charset=utf-8", include_str!("assets/multipart.js")),
+    ("overwrite.js", "text/javascript; charset=utf-8", include_str!("assets/overwrite.js")),
     ("progress.js", "text/javascript; charset=utf-8", include_str!("assets/progress.js")),
     ("send.js", "text/javascript; charset=utf-8", include_str!("assets/send.js")),
     ("upload.js", "text/javascript; charset=utf-8", include_str!("assets/upload.js")),

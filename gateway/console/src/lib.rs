@@ -7,6 +7,7 @@
 
 mod administration;
 mod buckets;
+mod confirm;
 mod delete;
 mod editor;
 mod exposure;
@@ -18,8 +19,10 @@ pub mod language;
 mod menu;
 mod object;
 mod objects;
+mod overwrite;
 mod page;
 mod quick_start;
+mod recovery;
 mod selection;
 mod settings;
 mod timeline;
@@ -75,6 +78,7 @@ async fn respond_unboxed(
 async fn content(visit: &ConsoleRequest<'_>, path: &str) -> Result<Page, S3Error> {
     match path {
         "" | "login" | "buckets" => buckets::show(visit).await,
+        "deleted-buckets" => Box::pin(buckets::deleted::show(visit)).await,
         "settings" => settings::show(visit).await,
         "objects" => objects::show(visit).await,
         "object" => Box::pin(object::show(visit, None)).await,
@@ -116,13 +120,15 @@ async fn zip_selection(visit: &mut ConsoleRequest<'_>, head: &request::Parts, bo
 async fn post(visit: &mut ConsoleRequest<'_>, head: &request::Parts, path: &str, body: Body) -> Reply {
     load_form(visit, head, body).await?;
     let done = match path {
-        "" | "buckets" => buckets::act(visit).await,
+        "existing" => return Box::pin(overwrite::existing(visit)).await,
+        "" | "buckets" => Box::pin(buckets::act(visit)).await,
+        "deleted-buckets" => Box::pin(buckets::deleted::act(visit)).await,
         "settings" => settings::act(visit).await,
         "object" => Box::pin(object::act(visit)).await,
         "usage" => Box::pin(usage::show(visit)).await.map(Done::Show),
         "copy" | "move" => copy::act(visit, path).await,
         "history" => Box::pin(timeline::act(visit)).await,
-        "delete" => delete::act(visit).await,
+        "delete" => Box::pin(delete::act(visit)).await,
         _ => Box::pin(administration::act(visit, path)).await,
     };
     match done {

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use cairn_gateway_console_calls::listing::{decoded, list};
+use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_console_calls::listing::{Entry, decoded, list};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::Version;
+use http::Method;
 use maud::{Markup, html};
 
 use super::form::{self, hidden};
@@ -46,6 +49,11 @@ impl Selection {
         if choice.bucket.is_empty() || !(1..=MAX_SELECTED).contains(&names.len()) || names.contains(&"") {
             return Err(S3Error::with(Code::InvalidArgument, t("Nothing is selected.")));
         }
+        // Without its slash, the folder `user1` would include `user10/`.
+        if let Some(prefix) = choice.prefixes.iter().find(|prefix| !prefix.ends_with('/')) {
+            return Err(S3Error::with(Code::InvalidArgument, t("A folder's name must end with a slash."))
+                .detail("Prefix", prefix));
+        }
         Ok(choice)
     }
 
@@ -67,25 +75,79 @@ impl Selection {
         link("objects", &[("bucket", &self.bucket), ("folder", &self.folder), ("view", &self.view), ("done", done)])
     }
 
-    /// Returns the number of objects as text, and a rendered list of the selection.
-    pub async fn count(&self, visit: &ConsoleRequest<'_>) -> Result<(String, Markup), S3Error> {
-        let (mut objects, mut bytes, mut is_all) = (self.keys.len(), 0, true);
-        'counting: for prefix in &self.prefixes {
+    /// Calls `each` with the selected objects that exist. Returns whether those were all: the scan ends after about
+    /// [`MAX_COUNTED`] objects, and skips single keys that the user may not list.
+    pub async fn scan(
+        &self,
+        visit: &ConsoleRequest<'_>,
+        each: &mut (dyn FnMut(Entry) + Send),
+    ) -> Result<bool, S3Error> {
+        let (mut objects, mut is_all) = (self.keys.len(), true);
+        for key in &self.keys {
+            // A key sorts before all longer keys with that prefix.
+            match list(visit, &self.bucket, key, ("", 1, false)).await {
+                Ok(listed) => listed.objects.into_iter().filter(|object| object.key == *key).for_each(&mut *each),
+                Err(error) if error.code == Code::AccessDenied => is_all = false,
+                Err(error) => return Err(error),
+            }
+        }
+        for prefix in &self.prefixes {
             let mut next = String::new();
             loop {
                 if objects >= MAX_COUNTED {
-                    is_all = false;
-                    break 'counting;
+                    return Ok(false);
                 }
                 let listed = list(visit, &self.bucket, prefix, (&next, MAX_SELECTED, true)).await?;
                 objects += listed.objects.len();
-                bytes += listed.objects.iter().map(|object| object.size).sum::<u64>();
+                for object in listed.objects {
+                    // `each` may evaluate a large policy.
+                    tokio::task::coop::consume_budget().await;
+                    each(object);
+                }
                 next = listed.next;
                 if next.is_empty() {
                     break;
                 }
             }
         }
+        Ok(is_all)
+    }
+
+    /// Checks that the user may delete all objects that [`Self::scan`] finds, with `If-Match` if `is_conditional`.
+    ///
+    /// # Errors
+    /// `AccessDenied`, with the number of denied objects and the first of them.
+    pub async fn check_deletable(&self, visit: &ConsoleRequest<'_>, is_conditional: bool) -> Result<(), S3Error> {
+        let access = visit.access(Call::new(Method::POST, &self.bucket, "").with("delete", "")).await?;
+        access.settings().await?;
+        let (mut denied, mut first) = (0, None);
+        let mut check = |object: Entry| {
+            let etag = is_conditional.then_some(object.etag.as_str());
+            if access.allow_if("s3:DeleteObject", (&object.key, &Version::Current), etag).is_err() {
+                denied += 1;
+                first.get_or_insert(object.key);
+            }
+        };
+        self.scan(visit, &mut check).await?;
+        let Some(key) = first else { return Ok(()) };
+        let problem = tf(
+            "Nothing was changed. Selected objects that you may not delete: {count}.",
+            &[("count", &grouped(denied))],
+        );
+        // The audit log must show a denied deletion, not the listing that found it.
+        let call = Call::new(Method::DELETE, &self.bucket, &key);
+        let error = S3Error::with(Code::AccessDenied, problem).detail("Key", key);
+        visit.recorded("DeleteObject", call, |_| std::future::ready(Err(error))).await.map(drop)
+    }
+
+    /// Returns the number of objects as text, and a rendered list of the selection with its total size.
+    pub async fn count(&self, visit: &ConsoleRequest<'_>) -> Result<(String, Markup), S3Error> {
+        let (mut objects, mut bytes) = (self.keys.len(), 0_u64);
+        let mut add = |object: Entry| {
+            objects += usize::from(!self.keys.contains(&object.key));
+            bytes = bytes.saturating_add(object.size);
+        };
+        let is_all = self.scan(visit, &mut add).await?;
         let about = |amount: String| if is_all { amount } else { tf("at least {amount}", &[("amount", &amount)]) };
         let names = self.names();
         let list = html! {
@@ -93,9 +155,10 @@ impl Selection {
                 @for name in names.iter().take(MAX_SHOWN) { li { code { (name) } } }
                 @if names.len() > MAX_SHOWN { li { (tf("and {count} more", &[("count", &(names.len() - MAX_SHOWN))])) } }
             }
-            @if !self.prefixes.is_empty() { p { (tf("The folders contain {size}.", &[("size", &about(size(bytes)))])) } }
+            p { (tf("Total size: {size}.", &[("size", &about(size(bytes)))])) }
         };
-        Ok((about(tn("{count} object", "{count} objects", objects as u64)), list))
+        let number = tn("{count} object", "{count} objects", objects as u64);
+        Ok((if self.prefixes.is_empty() { number } else { about(number) }, list))
     }
 
     /// Renders the progress page, which posts the selection to `action` again. `done` is the number of objects that

@@ -6,7 +6,7 @@ use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
-use super::{heading, input, next_page};
+use super::{heading, input, next_page, withdrawal};
 use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, form, frame, link};
@@ -60,12 +60,12 @@ fn row(grant: &Grant) -> Markup {
                 " " code { (bucket) "/" (key) }
             }
             @if let Some(until) = &grant.until { span.hint { (t("until")) " " (time(until)) } }
-            (form::post(&link("grants", &[]), "inline", html! {
+            (withdrawal(t("Revoke"), &form::post(&link("grants", &[]), "inline", html! {
                 (form::hidden("bucket", bucket)) (form::hidden("user_id", &grant.user_id))
                 // Percent-encoded, because a browser would normalize line breaks in the key.
                 (form::hidden("what", &uri_encode(key)))
                 button name="do" value="revoke" { (t("Revoke")) }
-            }))
+            })))
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
             h2 { (t("Members")) }
             ul.entries { @for user in members(&found, "Users") { li {
                 a href=(link("user", &[("name", user.get("UserName"))])) { (user.get("UserName")) }
-                @if offers(visit, "RemoveUserFromGroup") { (button(&here, ("leave", user.get("UserName")), t("Remove"))) }
+                @if offers(visit, "RemoveUserFromGroup") { (super::withdrawal(t("Remove"), &button(&here, ("leave", user.get("UserName")), t("Remove")))) }
             } } }
             (next_page("group", &[("name", name)], found.get("Marker")))
             @if offers(visit, "AddUserToGroup") {

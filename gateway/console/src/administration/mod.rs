@@ -170,6 +170,11 @@ fn button(page: &str, (action, what): (&str, &str), label: &str) -> Markup {
     form::post(page, "inline", html! { (form::hidden("what", what)) button name="do" value=(action) { (label) } })
 }
 
+/// Hides the form that withdraws a permission behind a confirmation.
+fn withdrawal(label: &str, form: &Markup) -> Markup {
+    html! { details.confirm { summary.button.quiet { (label) "…" } p { (t("This changes access immediately.")) } (form) } }
+}
+
 /// Like [`button`], for irreversible actions: asks for confirmation first.
 fn delete_button(page: &str, (action, what): (&str, &str), label: &str, warning: &str) -> Markup {
     let fields = html! { (form::hidden("what", what)) button.bad name="do" value=(action) { (t("Yes, delete it")) } };

@@ -4,7 +4,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
 use super::policies::{EXAMPLE, decoded, editor, posted};
-use super::{button, card, delete_button, input, members, offers};
+use super::{button, card, delete_button, input, members, offers, withdrawal};
 use crate::language::t;
 use crate::{ConsoleRequest, form, link};
 
@@ -37,7 +37,7 @@ impl<'a> Holder<'a> {
             html! {
                 ul.entries { @for policy in members(found, "AttachedPolicies") { li {
                     a href=(link("managed-policy", &[("arn", policy.get("PolicyArn"))])) { (policy.get("PolicyName")) }
-                    @if offers(visit, &format!("Detach{kind}Policy")) { (button(here, ("detach", policy.get("PolicyArn")), t("Detach"))) }
+                    @if offers(visit, &format!("Detach{kind}Policy")) { (withdrawal(t("Detach"), &button(here, ("detach", policy.get("PolicyArn")), t("Detach")))) }
                 } } }
                 @if offers(visit, &format!("Attach{kind}Policy")) {
                     (form::post(here, "controls", html! {
@@ -89,7 +89,21 @@ impl<'a> Holder<'a> {
         }
     }
 
+    /// Refuses a new inline policy whose name is taken, because IAM would replace the existing one.
+    async fn check_name_is_free(&self, visit: &ConsoleRequest<'_>) -> Result<(), S3Error> {
+        let names = visit.iam(&format!("List{}Policies", self.kind), &[self.param, ("MaxItems", "1000")]).await?;
+        if members(&names, "PolicyNames").iter().any(|name| name.text.eq_ignore_ascii_case(visit.field("policy"))) {
+            let problem =
+                t("An inline policy with this name already exists. Open it to change it, or choose another name.");
+            return Err(S3Error::with(Code::InvalidArgument, problem));
+        }
+        Ok(())
+    }
+
     pub async fn act(&self, visit: &ConsoleRequest<'_>) -> Result<(), S3Error> {
+        if visit.field("do") == "put-inline" && visit.param("inline").is_empty() {
+            Box::pin(self.check_name_is_free(visit)).await?;
+        }
         let document = posted(visit);
         let (verb, mut params) = match visit.field("do") {
             "attach" => ("Attach", vec![("PolicyArn", visit.field("arn"))]),

@@ -29,6 +29,13 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 fn backup_state(backup: &Backups) -> Markup {
     html! {
         @if backup.running { p.notice.good { (t("A backup is running.")) } }
+        @if let Some(partial) = &backup.last_partial {
+            p.notice.bad {
+                (t("The newest backup is partial:")) " " strong { (partial.name) } ", " (time(&partial.time)) ". "
+                (tf("Missing chunks: {count}. To list the affected objects, run:", &[("count", &grouped(partial.lost_chunks))]))
+                " " code { "cairn backup ls DEST --damaged --key-file FILE" }
+            }
+        }
         @if let Some(last) = &backup.last_completed {
             p { (t("Last completed backup:")) " " strong { (last.name) } ", " (time(&last.time)) }
         } @else {
@@ -82,6 +89,15 @@ fn backlog_row(backlog: &ReplicationQueue) -> Markup {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn a_partial_backup_is_not_shown_as_completed() {
+        let json = r#"{"running": false, "last_partial": {"name": "monday", "time": "", "lost_chunks": 3}}"#;
+        let shown = backup_state(&serde_json::from_str(json).unwrap()).into_string();
+        for part in ["is partial", "monday", "Missing chunks: 3.", "No backup of this cluster has completed."] {
+            assert!(shown.contains(part), "{shown}");
+        }
+    }
 
     #[test]
     fn a_bucket_is_up_to_date_only_without_backlog_and_scan() {

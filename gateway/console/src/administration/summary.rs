@@ -2,7 +2,7 @@
 
 use cairn_gateway_admin_types::status::{Condition, Health, Status};
 
-use crate::formatting::duration;
+use crate::formatting::{duration, size};
 use crate::language::{grouped, t, tf, tn};
 
 /// Returns the severity (a CSS class), the headline, and the detail lines.
@@ -61,6 +61,12 @@ fn details(status: &Status) -> Vec<String> {
         lines.push(t("The remaining time is unknown; the reason is given below.").to_owned());
     } else if status.checking && status.health != Health::Healthy {
         lines.push(t("The disks are checking chunk placement.").to_owned());
+    }
+    if let Some(deleted) = status.deleted_buckets.filter(|deleted| deleted.buckets > 0) {
+        lines.push(tf(
+            "Deleted buckets: {count}, holding {size}.",
+            &[("count", &grouped(deleted.buckets)), ("size", &size(deleted.bytes))],
+        ));
     }
     if status.copies == 1 {
         lines.push(

@@ -3,12 +3,12 @@ import { offerUploads } from "./upload.js";
 
 document.documentElement.classList.add("script");
 
-/** Times of the reader's own place. */
+/** Converts times to the reader's time zone, and names the zone. */
 function tellTimes(within) {
   const { lang } = document.documentElement;
   const locale = navigator.languages.find((tag) => tag.startsWith(lang) && /^\w+-[A-Z]{2}$/.test(tag)) ?? lang;
-  const format = new Intl.DateTimeFormat(locale, { dateStyle: "medium", timeStyle: "short" });
-  for (const time of within.querySelectorAll("time[datetime]")) {
+  const format = new Intl.DateTimeFormat(locale, { year: "numeric", month: "short", day: "numeric", hour: "numeric", minute: "2-digit", timeZoneName: "short" });
+  for (const time of within.querySelectorAll("time[datetime]:not(.utc)")) {
     const at = new Date(time.dateTime);
     if (!Number.isNaN(at.getTime())) {
       time.title = time.textContent;

@@ -1,12 +1,13 @@
 // Uploads on a page: files and folders, chosen or dropped, each with a line on which it is paused, resumed or cancelled.
 import { Upload, interrupted } from "./multipart.js";
+import { confirmed } from "./overwrite.js";
 import { TotalProgress } from "./progress.js";
 
 const make = (kind, properties) => Object.assign(document.createElement(kind), properties);
 
 /** The lines that are not finished, by key. One that is left from before a reload has no file. */
 const lines = new Map();
-/** How many dropped entries are being read, or could not be: their message has to stay. */
+/** The number of selections that are being read or confirmed, plus unreadable entries, whose messages must stay. */
 let unread = 0;
 const isBusy = () => unread > 0 || [...lines.values()].some((line) => line.file);
 let hasUploaded = false;
@@ -90,11 +91,14 @@ function refresh({ bucket, folder, view }) {
   if (hasUploaded && !isBusy()) location.assign(`?${new URLSearchParams({ bucket, folder, view, done: "uploaded" })}`);
 }
 
-function take(section, files) {
-  for (const [path, file] of files) {
+async function take(section, files) {
+  unread += 1;
+  for (const [path, file] of await confirmed(section.dataset, files)) {
     const key = section.dataset.folder + path;
     (lines.get(key) ?? new Line(section, key)).start(file);
   }
+  unread -= 1;
+  refresh(section.dataset);
 }
 
 /** The files below what was dropped, with their paths. */
@@ -135,15 +139,16 @@ export function offerUploads(section) {
     mark(false);
     const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry()).filter(Boolean);
     unread += entries.length;
+    const found = [];
     for (const entry of entries) {
       try {
-        take(section, await below(entry));
+        found.push(await below(entry));
         unread -= 1;
       } catch (error) {
         section.append(make("p", { className: "notice bad", role: "alert", textContent: `${entry.name}: ${error.message}` }));
       }
     }
-    refresh(section.dataset);
+    take(section, found.flat());
   });
   addEventListener("beforeunload", (event) => isBusy() && event.preventDefault());
 }

@@ -1,11 +1,13 @@
 //! The list of buckets, and the form that creates one.
 
+pub(crate) mod deleted;
 mod facts;
 mod table;
 
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
+use cairn_storage_base::types::Level;
 use http::{HeaderName, HeaderValue, Method};
 use maud::html;
 
@@ -30,6 +32,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let content = html! {
         div.head {
             h1 { (t("Buckets")) }
+            @if visit.gateway.level() >= Level::V5 { a.button.quiet href=(link("deleted-buckets", &[])) { (t("Deleted buckets")) } }
             details.new open[visit.problem.is_some() || (may_list && is_empty && after.is_empty())] {
                 summary.button.main { (t("New bucket")) }
                 (form::post(&link("buckets", &[]), "card", html! {

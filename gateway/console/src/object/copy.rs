@@ -2,10 +2,11 @@
 //!
 //! Nothing is overwritten, and a source is deleted only while it still has the ETag that was copied.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_console_calls::listing::list;
+use cairn_gateway_console_calls::listing::{Entry, list};
 use cairn_gateway_core::encryption;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::bucket_name::without_view;
@@ -16,7 +17,7 @@ use maud::html;
 use super::copy_parts::{Upload, part_len, size};
 use super::history;
 use crate::form::{self, hidden};
-use crate::language::{t, tf};
+use crate::language::{grouped, t, tf};
 use crate::selection::{BATCH_DURATION, Selection};
 use crate::{ConsoleRequest, Done, Page, link};
 
@@ -42,7 +43,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>, action: &str) -> Result<Pag
                 (choice.fields())
                 label { (t("Destination bucket")) input name="into" value=(visit.form.get("into").unwrap_or(without_view(&choice.bucket))) required autocapitalize="none" spellcheck="false"; }
                 label { (label) input name="to" value=(visit.form.get("to").unwrap_or(stem(&choice))) autocapitalize="none" spellcheck="false"; }
-                p.hint { (t("Stops at the first object that already exists at the destination. Metadata and tags are preserved; earlier versions stay where they are.")) }
+                p.hint { (t("Objects at the destination are never overwritten. Metadata and tags are preserved; earlier versions stay where they are.")) }
                 label.check { input type="checkbox" name="skip" checked[visit.form.has("skip")]; (t("Skip objects that exist at the destination, and keep their sources")) }
                 @if let Some(warning) = warning { p.notice { (warning) } }
                 div.row { button.main name="do" value=(action) { (title) } a.button.quiet href=(choice.back("")) { (t("Cancel")) } }
@@ -73,6 +74,13 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done
     }
     let (mut at, mut after) = (visit.field("at").parse().unwrap_or(0_usize), visit.field("after").to_owned());
     let skips = visit.form.has("skip");
+    // Only a progress page posts a position.
+    if !visit.form.has("at") {
+        Box::pin(check_destination(visit, &choice, (into, &to), skips)).await?;
+        if action == "move" {
+            Box::pin(choice.check_deletable(visit, true)).await?;
+        }
+    }
     let (began, mut done) = (Instant::now(), 0);
     let mut upload = serde_json::from_str::<Upload>(visit.field("upload")).ok();
     let mut is_between_parts = false;
@@ -98,11 +106,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done
         }
         for key in keys {
             let new = format!("{to}{}", key.strip_prefix(stem).unwrap_or(&key));
-            // A copy inside a selected folder would be listed and copied again.
-            let is_inside = into == choice.bucket && choice.prefixes.iter().any(|prefix| new.starts_with(prefix));
-            if is_inside || into.is_empty() || (into, &new) == (&choice.bucket, &key) {
-                return Err(S3Error::with(Code::InvalidArgument, t("Choose a destination outside the selection.")));
-            }
+            check_outside(&choice, &key, (into, &new))?;
             // A folder marker has an empty key at the root of a bucket.
             if !new.is_empty() {
                 let sent =
@@ -127,6 +131,56 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done
         at += usize::from(after.is_empty() && !is_between_parts);
     }
     Ok(Done::Next(choice.back(if action == "move" { "moved" } else { "copied" })))
+}
+
+/// Checks, before the first change, that the destination is outside the selection and that no new name is taken. Names
+/// that [`Selection::scan`] does not reach are protected by the condition on each write.
+async fn check_destination(
+    visit: &ConsoleRequest<'_>,
+    choice: &Selection,
+    (into, to): (&str, &str),
+    skips: bool,
+) -> Result<(), S3Error> {
+    let renamed = |key: &String| format!("{to}{}", key.strip_prefix(stem(choice)).unwrap_or(key));
+    for name in choice.prefixes.iter().chain(&choice.keys) {
+        check_outside(choice, name, (into, &renamed(name)))?;
+    }
+    if skips {
+        return Ok(());
+    }
+    let [keys, prefixes] = [&choice.keys, &choice.prefixes].map(|names| names.iter().map(renamed).collect());
+    let destination = Selection { bucket: into.to_owned(), folder: String::new(), keys, prefixes, view: String::new() };
+    let mut existing = HashSet::new();
+    let scanned = destination.scan(visit, &mut |object| existing.extend([blake3::hash(object.key.as_bytes())])).await;
+    match scanned {
+        Err(error) if error.code != Code::AccessDenied => return Err(error),
+        _ if existing.is_empty() => return Ok(()),
+        _ => {}
+    }
+    let (mut taken, mut first) = (0, None);
+    let mut check = |object: Entry| {
+        let new = renamed(&object.key);
+        if existing.contains(&blake3::hash(new.as_bytes())) {
+            taken += 1;
+            first.get_or_insert(new);
+        }
+    };
+    choice.scan(visit, &mut check).await?;
+    let Some(key) = first else { return Ok(()) };
+    let problem = tf(
+        "The destination already exists for {count} of the objects. Nothing was changed.",
+        &[("count", &grouped(taken))],
+    );
+    Err(S3Error::with(Code::PreconditionFailed, problem).detail("Destination", key))
+}
+
+fn check_outside(choice: &Selection, key: &str, (into, new): (&str, &str)) -> Result<(), S3Error> {
+    // A copy inside a selected folder would be listed and copied again.
+    let is_inside = new == key || choice.prefixes.iter().any(|prefix| new.starts_with(prefix));
+    if into.is_empty() || (into == choice.bucket && is_inside) {
+        return Err(S3Error::with(Code::InvalidArgument, t("Choose a destination outside the selection.")));
+    }
+    Ok(())
 }
 
 fn stopped(error: S3Error, key: &str) -> S3Error {

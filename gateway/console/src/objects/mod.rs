@@ -1,16 +1,16 @@
 //! Object browser: shows a bucket as folders, split at the slashes in keys. Each page is one indexed listing, so a
 //! million keys are no slower than ten.
 
+mod deleted;
 mod entries;
 
-use cairn_gateway_console_calls::listing::{list, versions};
+use cairn_gateway_console_calls::listing::list;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
 
 use self::entries::Location;
-use super::formatting::time;
-use super::icons::{self, Icon};
+use super::icons;
 use super::language::{t, tf};
 use super::page::is_past;
 use super::{ConsoleRequest, HOME, Page, form, link};
@@ -38,7 +38,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         link("objects", &[("bucket", bucket), ("folder", folder), ("filter", filter), ("view", view), ("after", after)])
     };
     let list = if is_deleted {
-        deleted(visit, bucket, folder, &prefix).await?
+        Box::pin(deleted::show(visit, bucket, folder, &prefix)).await?
     } else {
         let listed = list(visit, bucket, &prefix, (visit.param("after"), page_len, false)).await?;
         let is_empty = listed.folders.is_empty() && listed.objects.is_empty();
@@ -115,6 +115,7 @@ fn uploads(visit: &ConsoleRequest<'_>, Location { bucket, folder, view }: Locati
                 progress aria-label=(t("Total progress")) {}
             }
             div id="transfers" {}
+            (crate::overwrite::dialog())
             noscript { p.notice.bad { (t("Uploading from here needs JavaScript. Everything else works without it.")) } }
         }
     }
@@ -185,40 +186,6 @@ pub(crate) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
 /// Substitutes a label for an empty name. Keys may end with a slash or have consecutive slashes.
 fn named(name: &str) -> &str {
     if name.is_empty() { t("(no name)") } else { name }
-}
-
-/// Lists deleted objects that have earlier versions, and the folders that may contain more of them. The objects are
-/// filtered from a listing of all versions, so a page may be empty.
-async fn deleted(visit: &ConsoleRequest<'_>, bucket: &str, folder: &str, prefix: &str) -> Result<Markup, S3Error> {
-    let after = (visit.param("key"), visit.param("version"));
-    let found = versions(visit, bucket, prefix, (after, 1_000, false)).await?;
-    let gone: Vec<_> = found.past.iter().filter(|past| past.is_current && past.size.is_none()).collect();
-    let short = |key: &str| named(key.strip_prefix(folder).unwrap_or(key).trim_end_matches('/')).to_owned();
-    let here = [("bucket", bucket), ("deleted", "1")];
-    Ok(html! {
-        @if gone.is_empty() && found.folders.is_empty() {
-            div.empty { p { (t("No deleted objects on this page.")) } p.hint { (t("Deleted objects can be restored only if the bucket keeps earlier versions.")) } }
-        } @else {
-            table {
-                thead { tr { th { (t("Name")) } th.wide { (t("Deleted")) } th { span.unseen { (t("Actions")) } } } }
-                tbody {
-                    @for folder in &found.folders {
-                        tr { td.name colspan="3" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (icons::FOLDER.svg()) span { (short(folder)) } } } }
-                    }
-                    @for past in gone {
-                        tr {
-                            td.name { a.object href=(link("object", &[("bucket", bucket), ("key", &past.key)])) { (Icon::for_key(&past.key).svg()) span { (short(&past.key)) } } }
-                            td.wide { (time(&past.modified)) }
-                            td.end { (undelete_button(bucket, &past.key)) }
-                        }
-                    }
-                }
-            }
-        }
-        @if let Some((key, version)) = &found.next {
-            p.pages { a.button href=(link("objects", &[here[0], here[1], ("folder", folder), ("filter", visit.param("filter")), ("key", key), ("version", version)])) { (t("Next page")) } }
-        }
-    })
 }
 
 #[cfg(test)]

@@ -48,6 +48,33 @@ pub(super) async fn preview(
     })
 }
 
+/// Renders what saving the rules in `document` would delete. Returns `None` if they are known to delete none of the
+/// current contents within [`LATER_DAYS`] days.
+pub(super) async fn losses(
+    visit: &ConsoleRequest<'_>,
+    bucket: &str,
+    document: &Element,
+) -> Result<Option<Markup>, S3Error> {
+    let mut rules = read_lifecycle(xml(document).as_bytes())?;
+    rules.retain(|rule| rule.enabled);
+    if !rules
+        .iter()
+        .any(|rule| rule.expiration.is_some() || rule.noncurrent.is_some() || rule.abort_after_days.is_some())
+    {
+        return Ok(None);
+    }
+    match Box::pin(forecast::count(visit, bucket, &rules)).await {
+        Ok(forecast) => {
+            let deletes = forecast.counts.iter().any(|counts| counts.objects + counts.versions + counts.uploads > 0);
+            Ok((deletes || forecast.is_partial).then(|| table(&forecast)))
+        }
+        Err(error) if error.code == Code::AccessDenied => Ok(Some(html! {
+            p { (t("No counts are available because you do not have permission to list object versions.")) }
+        })),
+        Err(error) => Err(error),
+    }
+}
+
 fn scope(rule: &Rule) -> String {
     let mut parts = vec![match rule.prefix.as_str() {
         "" => t("All objects").to_owned(),

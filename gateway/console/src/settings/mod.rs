@@ -25,7 +25,7 @@ use super::editor::{self, xml};
 use super::exposure::{exposure, exposure_badge};
 use super::language::{t, tf};
 use super::objects::tabs;
-use super::{ConsoleRequest, Done, Page, form, link};
+use super::{ConsoleRequest, Done, Page, confirm, form, link, recovery};
 
 pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     let bucket = visit.bucket()?;
@@ -46,6 +46,12 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 
 pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     let (bucket, name) = (visit.bucket()?, visit.param("of"));
+    if visit.field("do") == "save"
+        && !confirm::is_given(visit)
+        && let Some(question) = Box::pin(question_before_saving(visit, bucket, name)).await?
+    {
+        return Ok(question);
+    }
     let mut id = String::new();
     match (name, visit.field("do")) {
         (_, "preview") => return Ok(Done::Show(show(visit).await?)),
@@ -68,6 +74,30 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     }
     let done = if visit.field("do") == "save" { "saved" } else { "removed" };
     Ok(Done::Next(link("settings", &[("bucket", bucket), ("of", name), ("id", &id), ("done", done)])))
+}
+
+/// Returns a confirmation page if saving the posted form would remove a whole configuration, or expire objects.
+async fn question_before_saving(visit: &ConsoleRequest<'_>, bucket: &str, name: &str) -> Result<Option<Done>, S3Error> {
+    let is_removal = match Setting::named(name) {
+        Ok(setting) => {
+            let (document, is_filled) = editor::posted(setting.fields, setting.root, &visit.form)?;
+            if is_filled && name == "lifecycle" {
+                visit.access(setting.call(Method::PUT, bucket, "")).await?;
+                let losses = lifecycle::losses(visit, bucket, &document).await?;
+                return Ok(
+                    losses.map(|losses| confirm::ask(visit, &here(visit), t("Save rules that delete data"), &losses))
+                );
+            }
+            !is_filled && setting.kept == SettingKind::Deletable && setting.is_set(visit, bucket).await?
+        }
+        Err(_) => {
+            name == "policy"
+                && visit.field("policy").trim().is_empty()
+                && !policy::stored(visit, bucket).await?.is_empty()
+        }
+    };
+    let warning = html! { p { (t("The form is empty, so saving it removes the whole configuration.")) } };
+    Ok(is_removal.then(|| confirm::ask(visit, &here(visit), t("Remove permanently"), &warning)))
 }
 
 /// Authorizes an admin action, for settings that are not part of the S3 API.
@@ -115,6 +145,7 @@ async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Er
     if all.is_empty() {
         return Err(Code::AccessDenied.into());
     }
+    let outlook = recovery::of_bucket(visit, bucket).await;
     // The switch recognizes only one form of public access.
     let exposure = Box::pin(exposure(visit, bucket)).await;
     let content = html! {
@@ -134,7 +165,7 @@ async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Er
         }
         details.card {
             summary { (t("Delete this bucket…")) }
-            p { (t("The bucket must be empty, including earlier versions. Its settings are deleted, and its name becomes available to others.")) }
+            p { (t("The bucket must be empty, including earlier versions. Its name becomes available to others.")) " " (outlook) }
             (form::post(&here(visit), "", html! { button.bad name="do" value="delete" { (tf("Delete {what}", &[("what", &bucket)])) } }))
         }
     };

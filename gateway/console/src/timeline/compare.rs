@@ -2,10 +2,13 @@
 
 use cairn_gateway_admin_types::history::{ChangeKind, Difference, Object};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_protocol::bucket_name::of_view;
+use cairn_gateway_protocol::bucket_name::{of_view, parse_point};
 use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_api::meta::history::Point;
 use maud::{Markup, html};
 
+use super::scope::Scope;
+use super::{activity, point_label};
 use crate::form::{self, hidden};
 use crate::formatting::size;
 use crate::language::{t, tf};
@@ -16,21 +19,45 @@ use crate::{ConsoleRequest, Page, link};
 const ROWS: &str = "200";
 
 pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) -> Result<Page, S3Error> {
-    let (prefix, after) = (visit.param("prefix"), visit.param("after"));
+    let title = tf("Changes since {point}", &[("point", &point_label(point))]);
+    let Some(scope) = Scope::resolve(visit, bucket, point).await? else {
+        let content = html! {
+            (tabs(bucket, "", "history"))
+            h1 { (title) }
+            p.notice.caution role="alert" { (t("This name is both an object and a folder. Choose one.")) }
+            ul.plain { @for scope in Scope::candidates(visit.param("prefix")) { li { a href=(scope.url(bucket, point)) { (scope.label()) } } } }
+        };
+        return Ok(Page { title, content });
+    };
+    let chart = match parse_point(point) {
+        Some(Point::Time(at_ms)) => Box::pin(activity::around(visit, bucket, &scope, at_ms)).await,
+        _ => html! {},
+    };
+    let (prefix, after) = (scope.path.as_str(), visit.param("after"));
     let call = routes::diff(bucket).with("from", point).with("to", "now").with("prefix", prefix).with("limit", ROWS);
-    let diff = visit.api(if after.is_empty() { call } else { call.with("after", after) }).await?;
+    let mut diff = visit.api(if after.is_empty() { call } else { call.with("after", after) }).await?;
+    if scope.is_exact {
+        // The key sorts before all longer keys with that prefix, so it is on the first page.
+        diff.changes.retain(|change| change.key == prefix);
+        diff.next = None;
+    }
     let (changes, next) = (&diff.changes, diff.next.as_deref());
     let view = of_view(bucket, point);
-    let here = [("bucket", bucket), ("from", point), ("prefix", prefix)];
+    let here = scope.url(bucket, point);
     let is_unchanged = changes.is_empty() && next.is_none() && after.is_empty();
-    let title = tf("Changes since {point}", &[("point", &point)]);
     let content = html! {
         (tabs(bucket, "", "history"))
-        div.head { h1 { (title) } a.button href=(link("objects", &[("bucket", &view)])) { (t("Browse")) } }
+        div.head {
+            h1 { (title) }
+            a.button href=(link("objects", &[("bucket", &view)])) { (t("Browse")) }
+            @if !is_unchanged { (form::post(&here, "", html! { button.main name="do" value="plan" { (t("Undo these changes…")) } })) }
+        }
+        p.lead.long { (scope.label()) @if next.is_some() { ". " (t("The list continues on the next page.")) } }
+        (chart)
         form.filter method="get" action=(link("history", &[])) role="search" {
             (hidden("bucket", bucket)) (hidden("from", point))
-            label.unseen for="filter" { (t("Filter by prefix")) }
-            input id="filter" name="prefix" type="search" value=(prefix) placeholder=(t("Filter by prefix")) autocapitalize="none" spellcheck="false";
+            label.unseen for="filter" { (t("Folder or object")) }
+            input id="filter" name="prefix" type="search" value=(prefix) placeholder=(t("Folder or object")) autocapitalize="none" spellcheck="false";
             button { (t("Filter")) }
         }
         @if is_unchanged {
@@ -44,22 +71,12 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) 
             }
         }
         @if let Some(next) = next {
-            p.pages { a.button href=(link("history", &[here[0], here[1], here[2], ("after", next)])) { (t("Next page")) } }
-        }
-        @if !is_unchanged {
-            details.card {
-                summary { (t("Undo these changes…")) }
-                p {
-                    @if prefix.is_empty() { (t("This applies to the whole bucket.")) } @else { (tf("This applies to all keys that start with “{prefix}”.", &[("prefix", &prefix)])) }
-                    " " (t("Changed and removed objects are restored, and added ones are deleted. A snapshot is taken first, so that you can undo this too."))
-                }
-                (form::post(&link("history", &here), "", html! { button.bad name="do" value="restore" { (t("Restore")) } }))
-            }
+            p.pages { a.button href=(scope.url_with(bucket, &[("from", point), ("after", next)])) { (t("Next page")) } }
         }
         details.card open[visit.field("do") == "fork"] {
             summary { (t("Fork into a new bucket…")) }
             p { (t("The new bucket gets all objects as they were then, without copying their data. Both buckets can then change independently.")) }
-            (form::post(&link("history", &here), "controls", html! {
+            (form::post(&here, "controls", html! {
                 label { (t("Name of the new bucket")) input name="name" value=(visit.field("name")) required autocapitalize="none" spellcheck="false" autocomplete="off"; }
                 button.main name="do" value="fork" { (t("Fork")) }
             }))

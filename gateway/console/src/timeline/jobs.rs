@@ -5,6 +5,7 @@ use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
+use super::scope::Scope;
 use crate::form::{self, hidden};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Done, Page, link};
@@ -13,10 +14,8 @@ use crate::{ConsoleRequest, Done, Page, link};
 const MAX_SHOWN: usize = 50;
 
 pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
-    let [to, prefix] = ["from", "prefix"].map(|name| visit.param(name).to_owned());
-    let request =
-        Restore { to, prefix, dry_run: false, no_undo: false, cursor: visit.form.get("cursor").map(str::to_owned) };
-    let step = visit.api(routes::restore(bucket, &request)).await?;
+    let scope = Scope::of(visit)?;
+    let step = visit.api(routes::restore(bucket, &scope.step(visit, false))).await?;
     let failures = &step.failures;
     let failed = total(visit, "failed", failures.len() as u64);
     if let Some(cursor) = &step.cursor {
@@ -26,9 +25,38 @@ pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<
     if failed == 0 {
         // Without an undo snapshot, the bucket already matched.
         let done = if step.undo.is_some() { "rewound" } else { "" };
-        return Ok(Done::Next(link("history", &[("bucket", bucket), ("done", done)])));
+        return Ok(Done::Next(
+            scope.url_with(bucket, &[("done", done), ("undo", step.undo.as_deref().unwrap_or_default())]),
+        ));
     }
-    Ok(incomplete(visit, bucket, failed, failures))
+    let undo = html! { @if let Some(undo) = &step.undo { (undo_link(bucket, &scope, undo)) } };
+    Ok(incomplete(visit, bucket, failed, failures, &undo))
+}
+
+pub(super) fn undo_link(bucket: &str, scope: &Scope, snapshot: &str) -> Markup {
+    html! { a.button href=(scope.url(bucket, snapshot)) { (t("Undo this restore…")) } }
+}
+
+/// Restores one deleted object. The key must still be absent, so this needs no confirmation and no undo snapshot.
+pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+    let key = visit.key()?;
+    if visit.api(routes::previous(bucket).with("key", key)).await?.current.is_some() {
+        return Err(S3Error::with(
+            Code::OperationAborted,
+            t("An object with this name exists again. Nothing was changed."),
+        )
+        .detail("Key", key));
+    }
+    let to = visit.field("point").to_owned();
+    let request = Restore { to, prefix: key.to_owned(), exact: true, dry_run: false, no_undo: true, cursor: None };
+    let step = visit.api(routes::restore(bucket, &request)).await?;
+    if !step.failures.is_empty() {
+        return Ok(incomplete(visit, bucket, 1, &step.failures, &html! {}));
+    }
+    if step.changes.is_empty() {
+        return Err(Code::NoSuchKey.into());
+    }
+    Ok(Done::Next(link("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
 }
 
 pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
@@ -38,7 +66,7 @@ pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Don
     Ok(match &step.failures[..] {
         [] if step.done => Done::Next(link("objects", &[("bucket", name), ("done", "made")])),
         [] => progress(visit, step.copied, &[], &hidden("name", name)),
-        failures => incomplete(visit, bucket, failures.len() as u64, failures),
+        failures => incomplete(visit, bucket, failures.len() as u64, failures, &html! {}),
     })
 }
 
@@ -48,9 +76,9 @@ fn total(visit: &ConsoleRequest<'_>, field: &str, more: u64) -> u64 {
 }
 
 /// Renders the page that posts the next step. A script submits it, unless there are failures to read first.
-fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failure], fields: &Markup) -> Done {
+pub(super) fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failure], fields: &Markup) -> Done {
     let (done, title) = (total(visit, "count", done), t("Working…"));
-    let here = link("history", &["bucket", "from", "prefix"].map(|name| (name, visit.param(name))));
+    let here = link("history", &["bucket", "from", "prefix", "exact"].map(|name| (name, visit.param(name))));
     let content = html! {
         section.card.narrow {
             h1 { (title) }
@@ -65,7 +93,7 @@ fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failure], fields:
     Done::Show(Page { title: title.to_owned(), content })
 }
 
-fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Failure]) -> Done {
+fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Failure], undo: &Markup) -> Done {
     visit.trail().failed(Code::OperationAborted);
     let title = t("The operation is incomplete");
     let content = html! {
@@ -73,13 +101,13 @@ fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &
             h1 { (title) }
             p.notice.bad role="alert" { (tf("Objects that failed: {count}. Remove the cause, then repeat the operation.", &[("count", &grouped(failed))])) }
             (failure_list(failures))
-            a.button href=(link("history", &[("bucket", bucket)])) { (t("History")) }
+            a.button href=(link("history", &[("bucket", bucket)])) { (t("History")) } " " (undo)
         }
     };
     Done::Show(Page { title: title.to_owned(), content })
 }
 
-fn failure_list(failures: &[Failure]) -> Markup {
+pub(super) fn failure_list(failures: &[Failure]) -> Markup {
     html! {
         @if !failures.is_empty() {
             ul.plain {

@@ -1,0 +1,77 @@
+//! The keys that a comparison or a restore covers. As in `cairn rm -r`, a path names a folder or one object, so `user1`
+//! never covers `user10/`.
+
+use cairn_gateway_admin_types::history::Restore;
+use cairn_gateway_console_calls::listing::list;
+use cairn_gateway_protocol::bucket_name::of_view;
+use cairn_gateway_protocol::error::{Code, S3Error};
+
+use crate::language::{t, tf};
+use crate::{ConsoleRequest, link};
+
+pub(super) struct Scope {
+    /// An object key if `is_exact`; otherwise empty, or a prefix that ends with a slash.
+    pub path: String,
+    pub is_exact: bool,
+}
+
+impl Scope {
+    /// Reads the scope from a URL built by [`Self::url`].
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the URL has a bare prefix.
+    pub fn of(visit: &ConsoleRequest<'_>) -> Result<Self, S3Error> {
+        let (path, is_exact) = (visit.param("prefix"), !visit.param("exact").is_empty());
+        if is_exact || path.is_empty() || path.ends_with('/') {
+            return Ok(Self { path: path.to_owned(), is_exact });
+        }
+        Err(S3Error::with(Code::InvalidArgument, t("A folder's name must end with a slash.")))
+    }
+
+    /// Resolves a typed path against the bucket now and at `point`. Returns `None` if it is both an object and a folder.
+    pub async fn resolve(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
+        if let Ok(scope) = Self::of(visit) {
+            return Ok(Some(scope));
+        }
+        let [folder, object] = Self::candidates(visit.param("prefix"));
+        let (mut is_folder, mut is_object) = (false, false);
+        for bucket in [bucket.to_owned(), of_view(bucket, point)] {
+            is_folder |= !list(visit, &bucket, &folder.path, ("", 1, true)).await?.objects.is_empty();
+            is_object |= match list(visit, &bucket, &object.path, ("", 1, true)).await {
+                // A policy may allow listing only inside the folder.
+                Err(error) if error.code == Code::AccessDenied => false,
+                listed => listed?.objects.iter().any(|first| first.key == object.path),
+            };
+        }
+        Ok(if is_object { (!is_folder).then_some(object) } else { Some(folder) })
+    }
+
+    /// Returns the folder and the object that a path without a trailing slash can name.
+    pub fn candidates(path: &str) -> [Self; 2] {
+        [Self { path: format!("{path}/"), is_exact: false }, Self { path: path.to_owned(), is_exact: true }]
+    }
+
+    /// Returns the URL of the changes in this scope since `point`.
+    pub fn url(&self, bucket: &str, point: &str) -> String {
+        self.url_with(bucket, &[("from", point)])
+    }
+
+    pub fn url_with(&self, bucket: &str, more: &[(&str, &str)]) -> String {
+        let own = [("bucket", bucket), ("prefix", self.path.as_str()), ("exact", if self.is_exact { "1" } else { "" })];
+        link("history", &[&own[..], more].concat())
+    }
+
+    pub fn label(&self) -> String {
+        match self.path.as_str() {
+            path if self.is_exact => tf("Only the object “{path}”", &[("path", &path)]),
+            "" => t("The whole bucket").to_owned(),
+            path => tf("Everything in the folder “{path}”", &[("path", &path)]),
+        }
+    }
+
+    /// Builds the request for the next step of the posted restore.
+    pub fn step(&self, visit: &ConsoleRequest<'_>, dry_run: bool) -> Restore {
+        let (to, cursor) = (visit.param("from").to_owned(), visit.form.get("cursor").map(str::to_owned));
+        Restore { to, prefix: self.path.clone(), exact: self.is_exact, dry_run, no_undo: false, cursor }
+    }
+}
