@@ -72,8 +72,6 @@ def test_a_terminal_is_asked_with_totals_before_the_first_change(cairn, b, tmp_p
 @pytest.mark.parametrize(
     ("line", "advice"),
     [
-        ("rm -r {0}/a {0}/log", "both an object and a folder"),
-        ("mv -r {0}/log {0}/moved", "both an object and a folder"),
         ("rm {0}/a {0}/d", "is a folder"),
         ("rm -r {0}/d --older-than 0m", "0min or 0months"),
     ],

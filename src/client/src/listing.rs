@@ -8,12 +8,11 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cairn_cli_client_arguments::ListingOptions;
-use cairn_cli_common::scope::{Found, Scope};
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt, future};
 
 use crate::entry::{Entry, Kind, split_name};
-use crate::error::{Missing, has_status};
+use crate::error::Missing;
 use crate::filter::{Filter, Glob};
 use crate::local;
 use crate::names::Names;
@@ -55,8 +54,6 @@ pub struct Query {
     pub listed: Listed,
     pub filter: Filter,
     pub version: Option<String>,
-    /// Whether the command removes its selection, so that a path must not name both an object and a folder.
-    pub removes: bool,
 }
 
 /// Lists a folder. An error from a store ends the stream. An unreadable local directory is skipped and reported as a
@@ -169,14 +166,6 @@ pub async fn select<'a>(session: &'a Session, place: &Place, query: &Query) -> R
     let selection =
         |folder, shape, entries| Selection { folder, shape, entries: filtered(entries, query.filter.clone()) };
     if takes_folders && let Some(entries) = of_folder(session, place, query).await? {
-        if query.removes && place.remote().is_some() {
-            let key = match Box::pin(of_name(place, query)).await {
-                // The caller's rights may end at the folder.
-                Err(error) if has_status(&error, 403) => false,
-                found => found.with_context(|| place.to_string())?.is_some(),
-            };
-            Scope::resolve(&place.to_string(), Found { key, folder: true }, "omit --recursive")?;
-        }
         return Ok(selection(place.as_folder(), Shape::Folder, entries));
     }
     if let Some(entries) = Box::pin(of_name(place, query)).await.with_context(|| place.to_string())? {

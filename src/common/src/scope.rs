@@ -13,7 +13,7 @@ pub enum Scope {
     Key(String),
 }
 
-/// What exists at a path, in any state that the command reads or changes.
+/// The keys that exist at a path, in any state that the command reads or changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Found {
     /// A key equals the path.
@@ -28,7 +28,7 @@ impl Scope {
     ///
     /// # Errors
     /// The path names both an object and a folder. The message ends with `for_key`, which tells how to select the
-    /// object, such as "omit --recursive".
+    /// object, such as "pass --exact".
     pub fn resolve(path: &str, found: Found, for_key: &str) -> Result<Option<Self>> {
         Ok(match found {
             _ if is_folder(path) => Some(Self::Folder(path.to_owned())),

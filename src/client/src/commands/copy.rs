@@ -40,7 +40,6 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
         deep: recursive,
         filter: Filter::new(&patterns)?,
         version: version_id,
-        removes: moves,
         ..Query::default()
     };
     if target == "-" {

@@ -50,7 +50,7 @@ pub async fn run(session: &Session, args: Rm) -> Result<()> {
     );
     let listed = if args.version_id.is_some() { Listed::Versions } else { Listed::from(&args.which) };
     let (filter, version) = (Filter::new(&args.patterns)?, args.version_id.clone());
-    let query = Query { deep: args.recursive, listed, filter, version, removes: true, ..Query::default() };
+    let query = Query { deep: args.recursive, listed, filter, version, ..Query::default() };
     let mut objects = Vec::new();
     for path in &args.paths {
         let object = session.remote(path).await?;
