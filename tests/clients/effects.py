@@ -4,11 +4,13 @@ A way acts on `attempt.key`, which the policy under test guards. It may also use
 may do everything. Requests are sent without boto3, which would take most of the test's time.
 """
 
+import contextlib
 import dataclasses
 import functools
 import hashlib
 import html
 import http.client
+import json
 import re
 import secrets
 import urllib.parse
@@ -257,6 +259,82 @@ def console_share(a):
     a.check(response.status, response.headers, response.text)
 
 
+@contextlib.contextmanager
+def snapshot(a):
+    """Root keeps a snapshot, whose name this yields."""
+    name, path = secrets.token_hex(4), f"/_cairn/history/{a.bucket}/snapshots"
+    assert a.root.send("POST", path, body=json.dumps({"name": name})).status == 200
+    try:
+        yield name
+    finally:
+        assert a.root.send("DELETE", f"{path}/{name}").status == 200
+
+
+def transfer(a, route, **request):
+    response = a.caller.send("POST", f"/_cairn/history/{a.bucket}/{route}", body=json.dumps(request))
+    a.check(response.status, response.headers, response.text)
+    for failure in json.loads(response.text)["failures"]:
+        assert failure["code"] == "AccessDenied", failure
+        raise Denied
+
+
+def restore(a, name):
+    a.root.send("DELETE", f"/{a.bucket}/{a.key}")
+    a.before = None
+    transfer(a, "restore", to=name, prefix=a.key, no_undo=True)
+
+
+def restore_deleted(a):
+    with snapshot(a) as name:
+        restore(a, name)
+
+
+def read_by_restore(a, name):
+    restore(a, name)
+    a.received += a.as_root("GET", a.key).text
+
+
+def read_by_fork(a, name):
+    try:
+        transfer(a, "fork", name=f"fork-{name}", at=name)
+    finally:
+        a.received += a.root.send("GET", f"/fork-{name}/{a.key}").text
+
+
+def in_view(read):
+    def act(a, name):
+        bucket, a.bucket = a.bucket, f"{a.bucket}_at_{name}"
+        try:
+            read(a)
+        finally:
+            a.bucket = bucket
+
+    return act
+
+
+def copy_from_view(a, name, query=""):
+    return a.s3("PUT", a.other, query, {"x-amz-copy-source": f"{a.bucket}_at_{name}/{a.key}"})
+
+
+def part_from_view(a, name):
+    upload = a.s3("POST", a.other, "?uploads").element("UploadId")
+    complete(a, a.other, upload, copy_from_view(a, name, f"?partNumber=1&uploadId={upload}").element("ETag"))
+
+
+# The ways to read an object of the named snapshot. The restore comes last, because it changes the object.
+PAST_READS = {
+    "GetObject": in_view(lambda a: a.s3("GET", a.key)),
+    "GetObject of a version": in_view(lambda a: a.s3("GET", a.key, "?versionId=null")),
+    "HeadObject": in_view(lambda a: a.s3("HEAD", a.key)),
+    "GetObjectAttributes": in_view(attributes),
+    "ListObjectsV2 with metadata": in_view(lambda a: list_metadata(a, "list-type=2")),
+    "CopyObject": copy_from_view,
+    "UploadPartCopy": part_from_view,
+    "fork": read_by_fork,
+    "restore": read_by_restore,
+}
+
+
 @dataclasses.dataclass
 class Way:
     # Starts with the names of the operations in `gateway/protocol/src/table/mod.rs` that it covers, if it calls S3.
@@ -350,6 +428,7 @@ WRITES = [
     Way("UploadPartCopy", lambda a: roots_upload(a, "part", "copy")),
     Way("CompleteMultipartUpload", lambda a: roots_upload(a, "complete")),
     Way("RenameObject", lambda a: rename(a, a.source(), a.key)),
+    Way("snapshot restore", restore_deleted, "credentials", {}),
     Way("console upload", lambda a: console_upload(a, "PUT", a.key, body="new"), "console"),
     Way("console upload in parts", lambda a: multipart(a, a.key, send=functools.partial(console_upload, a)), "console"),
     Way("console metadata", lambda a: console_edit(a, "metadata", {"content-language": "en"}), "console", {}),
@@ -367,6 +446,7 @@ TAGGINGS = [
     ),
     Way("CopyObject of a tagged object", lambda a: copy(a, a.source(TAG), a.key)),
     Way("RenameObject of a tagged object", lambda a: rename(a, a.source(TAG), a.key)),
+    Way("snapshot restore", restore_deleted, "credentials", TAG),
     Way("console tags", lambda a: console_edit(a, "tags", {".Key": "class", ".Value": "marked"}), "console", {}),
     *console_transfers(lambda a: a.source(TAG), lambda a: a.key),
 ]
@@ -379,6 +459,7 @@ PUBLICATIONS = [
     Way("PutObjectAcl, grant", lambda a: a.s3("PUT", a.key, "?acl", GRANT), "credentials", {}),
     Way("PutObjectAcl, document", acl_document, "credentials", {}),
     Way("PutObjectAcl of a version", lambda a: a.s3("PUT", a.key, "?acl&versionId=null", PUBLIC), "credentials", {}),
+    Way("snapshot restore", restore_deleted, "credentials", PUBLIC),
     Way("RenameObject of a public object", lambda a: rename(a, a.source(PUBLIC), a.key)),
     *console_transfers(lambda a: a.source(PUBLIC), lambda a: a.key, ["move"]),
 ]

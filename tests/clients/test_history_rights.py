@@ -9,6 +9,8 @@ from expect import error
 from history import Bucket, Cairn, new_name
 from tools import eventually
 
+SECRET = {"TagSet": [{"Key": "class", "Value": "secret"}]}
+IS_SECRET = {"StringEquals": {"s3:ExistingObjectTag/class": "secret"}}
 OBJECT_ACTIONS = ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:CreateBucket"]
 HISTORY_ACTIONS = [
     "s3:ListSnapshots",
@@ -132,7 +134,7 @@ def test_a_deny_that_is_newer_than_the_snapshot_stops_reads_restores_and_forks(a
     assert view["open"] == b"open"
     with error("AccessDenied", 403):
         view["secret"]
-    for flags in [["--dry-run"], []]:
+    for flags in [["--dry-run"], ["--skip-failed"]]:
         change, failure, summary = cairn.lines("snapshot", "restore", b, "one", *flags, status=1)
         assert (change["key"], failure["key"], failure["code"]) == ("open", "secret", "AccessDenied")
         assert (summary["restored"], summary["failed"]) == (1, 1)
@@ -142,12 +144,58 @@ def test_a_deny_that_is_newer_than_the_snapshot_stops_reads_restores_and_forks(a
         Bucket(view.s3, fork)["secret"]
 
 
+@pytest.mark.parametrize(
+    "then",
+    [
+        "kept",
+        "replaced twice",
+        "noncurrent",
+        *(pytest.param(then, marks=pytest.mark.full) for then in ["deleted", "renamed", "snapshot and delete"]),
+    ],
+)
+def test_a_deny_applies_to_a_tag_that_is_newer_than_the_snapshot(account, root, then):
+    b = Bucket.create(account.s3(), versioned=then == "noncurrent")
+    written, version = b.put("key", b"secret"), {}
+    root("snapshot", "create", b, "one")
+    if then == "noncurrent":
+        b["key"], version = b"other", {"VersionId": written["VersionId"]}
+    b.s3.put_object_tagging(Bucket=b.name, Key="key", Tagging=SECRET, **version)
+    if then == "replaced twice":
+        b.put("key", b"other", Tagging="class=public")
+        b["key"] = b"other"
+    elif then == "renamed":
+        b.s3.rename_object(Bucket=b.name, Key="moved", RenameSource="key")
+    elif "delete" in then:
+        if then != "deleted":
+            root("snapshot", "create", b, "two")
+        del b["key"]
+    _, keys = account.user(statement("Allow", "s3:*"), statement("Deny", "s3:GetObject", Condition=IS_SECRET))
+    cairn = Cairn(account.url, keys)
+    with error("AccessDenied", 403):
+        Bucket(account.s3(keys), b.name).at("one")["key"]
+    assert "failed: key" in cairn.fails("fork", f"{b}@one", new_name())
+    assert "failed: key" in cairn.fails("snapshot", "restore", b, "one", "--skip-failed")
+    assert "secret" not in cairn("snapshot", "diff", b, "one", "--json")
+    assert b.at("one")["key"] == b"secret"
+
+
+@pytest.mark.parametrize(("old", "action"), [("", "s3:DeleteObjectTagging"), ("class=public", "s3:PutObjectTagging")])
+def test_a_restore_does_not_remove_a_tag_that_the_caller_may_not_change(account, root, old, action):
+    b = Bucket.create(account.s3())
+    b.put("key", b"secret", Tagging=old)
+    root("snapshot", "create", b, "one")
+    b.s3.put_object_tagging(Bucket=b.name, Key="key", Tagging=SECRET)
+    _, keys = account.user(statement("Allow", "s3:*"), statement("Deny", action, Condition=IS_SECRET))
+    assert action in Cairn(account.url, keys).fails("snapshot", "restore", b, "one")
+    assert b.s3.get_object_tagging(Bucket=b.name, Key="key")["TagSet"] == SECRET["TagSet"]
+
+
 def test_a_restore_writes_and_deletes_only_what_the_caller_may(account, b):
     b["added"] = b"added"
     denials = [("s3:PutObject", "secret"), ("s3:DeleteObject", "added")]
     denials = [statement("Deny", action, f"arn:aws:s3:::{b}/{key}") for action, key in denials]
     _, keys = account.user(statement("Allow", "s3:*"), *denials)
-    message = Cairn(account.url, keys).fails("snapshot", "restore", b, "one")
+    message = Cairn(account.url, keys).fails("snapshot", "restore", b, "one", "--skip-failed")
     assert "failed: added" in message and "failed: secret" in message and "2 keys could not" in message
     assert b.keys() == ["added", "open"]
 

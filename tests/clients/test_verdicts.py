@@ -13,7 +13,20 @@ from collections.abc import Callable
 import pytest
 from account import Account, Console, arn, policy, statement
 from conftest import WEBSITES
-from effects import PUBLICATIONS, READS, TAGGINGS, WRITES, Attempt, Caller, Denied, Way
+from effects import (
+    PAST_READS,
+    PUBLICATIONS,
+    READS,
+    TAG,
+    TAG_XML,
+    TAGGINGS,
+    WRITES,
+    Attempt,
+    Caller,
+    Denied,
+    Way,
+    snapshot,
+)
 from minio.error import MinioAdminException
 from test_account_rights import is_allowed
 from test_iam import unique
@@ -245,6 +258,50 @@ def test_an_effect_on_an_object_has_the_policys_verdict_in_every_api(subject, ef
                 continue
             if (succeeded, happened) != (expected, expected):
                 wrong.append(f"{form.name}: {way.name}: {expected=}, {succeeded=}, {happened=}")
+        caller.connection.close()
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize(
+    "place", ["user", *(pytest.param(p, marks=pytest.mark.full) for p in ["group", "bucket", "role"])]
+)
+@pytest.mark.parametrize("tagged", [pytest.param("always", marks=pytest.mark.full), "before", "since", "until deleted"])
+def test_reading_the_past_has_the_policys_verdict_in_views_forks_and_restores(subject, place, tagged):
+    subject.bucket, effect = unique("bucket").lower(), EFFECTS["read"]
+    assert subject.root.send("PUT", f"/{subject.bucket}").status == 200
+    bucket, wrong = f"arn:aws:s3:::{subject.bucket}", []
+    all_else = [{"Effect": "Allow", "NotAction": effect.actions, "Resource": [bucket, f"{bucket}/*"]}]
+    if place != "bucket":
+        all_else.append(statement("Allow", "s3:*", "arn:aws:s3:::fork-*"))
+    all_forms = list(forms(effect.actions, f"{bucket}/*", effect.key))
+    if tagged != "always":
+        allow, deny = all_forms[2].statements
+        all_forms = [
+            Form(f"Deny if {value}", [allow, deny | {"Condition": {"StringEquals": {effect.key: value}}}], True, holds)
+            for value, holds in [("marked", True), ("other", False)]
+        ]
+    for form in all_forms:
+        caller = getattr(subject, f"by_{place}")(all_else + form.statements)
+        attempt, expected = Attempt(subject.root, caller, subject.bucket), form.allows and not form.denies
+        path = f"/{subject.bucket}/{attempt.key}"
+        attempt.existing(TAG if tagged in ("always", "before") else {})
+        with snapshot(attempt) as name:
+            if tagged == "before":
+                assert subject.root.send("DELETE", f"{path}?tagging").status == 204
+            else:
+                attempt.as_root("PUT", attempt.key, "?tagging", body=TAG_XML)
+            if tagged == "until deleted":
+                assert subject.root.send("DELETE", path).status == 204
+            for way, read in PAST_READS.items():
+                attempt.received, attempt.confidential, succeeded = "", [attempt.secret], True
+                try:
+                    read(attempt, name)
+                except Denied:
+                    succeeded = False
+                if (succeeded, attempt.was_read()) != (expected, expected):
+                    wrong.append(f"{form.name}: {way}: {expected=}, {succeeded=}")
+                subject.root.send("DELETE", f"/{subject.bucket}/{attempt.other}")
+        subject.root.send("DELETE", path)
         caller.connection.close()
     assert not wrong, "\n".join(wrong)
 

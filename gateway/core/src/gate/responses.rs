@@ -16,6 +16,12 @@ pub(super) fn with_object<T>(object: &VersionRecord, ask: impl FnOnce(Of<'_>) ->
     Ok(ask((object.owner, &list, &tags)))
 }
 
+/// Whether `matches` holds for the object with any of the `later` tag sets in place of its own.
+pub(super) fn with_later_tags(object: &VersionRecord, later: &[Tags], matches: impl Fn(Of<'_>) -> bool) -> bool {
+    let acl = || Acl::decode(object.attributes.label(Label::Acl), object.owner);
+    later.iter().any(|tags| matches((object.owner, &acl(), tags)))
+}
+
 /// Returns the object in a response, with the object key taken from the query.
 pub(super) fn object_in<'a>(answer: &'a Answer, query: &'a Query) -> Option<(&'a str, &'a VersionRecord)> {
     let object = match answer {

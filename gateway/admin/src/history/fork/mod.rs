@@ -111,8 +111,9 @@ impl Fork<'_> {
             // The transfer is bound to the settings that are checked here.
             check_not_aborted(&self.target.found())?;
             let mut transfer = Transfer::new(self.source, self.target);
-            for entry in &entries {
-                if let Err(error) = transfer.add(entry) {
+            let results = Box::pin(transfer.add_all(&entries, &at)).await?;
+            for (entry, result) in entries.iter().zip(results) {
+                if let Err(error) = result {
                     self.fail(&entry.key, &error);
                 }
             }

@@ -108,6 +108,7 @@ impl Access {
             Verdict::OfObject => {
                 with_object(object, |of| evaluation::of_object(&self.caller, action, &found, (key, of), context, None))
                     .unwrap_or(false)
+                    && !self.is_denied_later(&found, action, key, object)
             }
         }
     }

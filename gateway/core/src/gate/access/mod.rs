@@ -8,6 +8,7 @@
 mod commands;
 mod deferred;
 mod extra_actions;
+mod later_tags;
 mod purpose;
 mod replicate;
 
@@ -19,6 +20,7 @@ use cairn_gateway_policy::Context;
 use cairn_gateway_protocol::acl::Asked;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::tags::Tags;
 use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord};
 use cairn_storage_api::meta::{Answer, Query, TypedQuery};
 use cairn_storage_base::types::{BucketId, UserId};
@@ -95,6 +97,8 @@ pub struct Access {
     purpose: Purpose,
     /// Further actions that were allowed after the initial ones. They are authorized again if the settings change.
     further_actions: Mutex<Vec<ExtraAction>>,
+    /// The later tags of the view's object that was read last, if a policy tests tags.
+    later_tags: Mutex<Vec<Tags>>,
     /// Whether the caller initiated the request's multipart upload, once that is known.
     initiated: OnceLock<bool>,
     /// The value of the request's `x-amz-expected-bucket-owner` header.
@@ -147,6 +151,7 @@ impl Access {
             bucket: bucket.to_owned(),
             key: key.to_owned(),
             further_actions: Mutex::new(Vec::new()),
+            later_tags: Mutex::default(),
             purpose: purpose.clone(),
             initiated: if matches!(purpose, Purpose::OwnUpload) { true.into() } else { OnceLock::new() },
             expected_owner: expected_owner.cloned(),
@@ -383,6 +388,9 @@ impl Access {
                 && let Some((key, object)) = object_in(&answer, &query(entry.id))
             {
                 self.authorize_object(&found, key, object)?;
+                if let Some(view) = self.view().filter(|_| evaluation::uses_existing_tags(&self.caller, &found)) {
+                    Box::pin(self.authorize_later_tags(&found, &view.point, key, object)).await?;
+                }
             }
             return Ok((known.entry.clone(), Q::decode(answer)?));
         }

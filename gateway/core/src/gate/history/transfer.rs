@@ -9,9 +9,11 @@ use cairn_gateway_policy::{Context, key_resource};
 use cairn_gateway_protocol::acl::{Acl, Canned};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection, unexpected_response};
 use cairn_gateway_protocol::operation::Version;
+use cairn_gateway_protocol::tags::Tags;
 use cairn_storage_api::meta::history::{Copied, CopyKey, Difference, Point};
 use cairn_storage_api::meta::record::{Amount, Label, VersionRecord};
 use cairn_storage_api::meta::{Rejection, Request as _, TypedCommand as _, commands};
+use futures::future::try_join_all;
 
 use crate::audit::Trail;
 use crate::bucket::Bucket;
@@ -19,7 +21,10 @@ use crate::encryption::stored::{SealedBy, StoredEncryption};
 use crate::gate::Access;
 use crate::gate::evaluation::{self, Verdict};
 use crate::gate::quota::MAX_TRIES;
-use crate::gate::responses::with_object;
+use crate::gate::responses::{with_later_tags, with_object};
+
+/// The most keys whose later tags are fetched at once.
+const CONCURRENT_LOOKUPS: usize = 32;
 
 /// Labels whose contents have permissions of their own, with the actions that read and write them.
 const GUARDED_LABELS: [(Label, &str, &str); 2] = [
@@ -50,16 +55,45 @@ impl<'a> Transfer<'a> {
         &self.keys
     }
 
-    /// Authorizes changing a key of the target from `difference.from` to `difference.to`, and adds the key.
+    /// Authorizes changing each key of the target from `from` to `to`, its version at `at`, and adds the keys that are
+    /// allowed. Returns each key's result; an `AccessDenied` names the missing permission.
+    ///
+    /// # Errors
+    /// A policy tests tags, and the tags that the objects got after `at` cannot be fetched.
+    pub async fn add_all(&mut self, entries: &[Difference], at: &Point) -> Result<Vec<Result<(), S3Error>>, S3Error> {
+        if !evaluation::uses_existing_tags(self.source.caller(), &self.from) {
+            return Ok(entries.iter().map(|entry| self.add_with(entry, &[])).collect());
+        }
+        let mut results = Vec::with_capacity(entries.len());
+        for entries in entries.chunks(CONCURRENT_LOOKUPS) {
+            let lookups: Vec<_> = entries.iter().map(|entry| self.later_tags(entry, at)).collect();
+            let later = try_join_all(lookups).await?;
+            results.extend(entries.iter().zip(later).map(|(entry, later)| self.add_with(entry, &later)));
+        }
+        Ok(results)
+    }
+
+    async fn later_tags(&self, entry: &Difference, at: &Point) -> Result<Vec<Tags>, S3Error> {
+        let Some(record) = &entry.to else { return Ok(Vec::new()) };
+        self.source.fetch_later_tags(&self.from, at, &entry.key, record).await
+    }
+
+    /// Authorizes and adds one key.
     ///
     /// # Errors
     /// `AccessDenied`, which names the missing permission; `InternalError` if the version's labels cannot be read.
+    #[deprecated(note = "use `add_all`, which also applies a Deny of the tags that the object got later")]
     pub fn add(&mut self, difference: &Difference) -> Result<(), S3Error> {
+        self.add_with(difference, &[])
+    }
+
+    fn add_with(&mut self, difference: &Difference, later: &[Tags]) -> Result<(), S3Error> {
         let Difference { key, from, to } = difference;
         match to {
             Some(record) => {
-                self.authorize_read(key, record)?;
+                self.authorize_read(key, record, later)?;
                 self.authorize_write(key, record)?;
+                from.as_ref().map_or(Ok(()), |current| self.authorize_tag_change(key, current, record))?;
                 self.authorize_kms_key(record)?;
             }
             None => {
@@ -83,7 +117,7 @@ impl<'a> Transfer<'a> {
         })
     }
 
-    fn authorize_read(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {
+    fn authorize_read(&self, key: &str, record: &VersionRecord, later: &[Tags]) -> Result<(), S3Error> {
         let (caller, found, context) = (self.source.caller(), &*self.from, || self.context());
         let of_labels = guarded_labels(record).map(|(_, read, _)| read);
         std::iter::once("s3:GetObject").chain(of_labels).try_for_each(|action| {
@@ -94,10 +128,27 @@ impl<'a> Transfer<'a> {
                     with_object(record, |of| evaluation::of_object(caller, action, found, (key, of), context, None))?
                 }
             };
-            require(action, is_allowed)
+            let is_denied = with_later_tags(record, later, |of| {
+                evaluation::is_denied(caller, action, found, (key, Some(of)), context)
+            });
+            require(action, is_allowed && !is_denied)
         })?;
-        let is_denied = with_object(record, |of| self.source.is_past_version_denied(found, key, record, of))?;
+        let is_denied = with_object(record, |of| self.source.is_past_version_denied(found, key, record, of))?
+            || with_later_tags(record, later, |of| self.source.is_past_version_denied(found, key, record, of));
         require("s3:GetObjectVersion", !is_denied)
+    }
+
+    /// Applies a Deny of tagging the current object, if the restore keeps its content and changes its tags.
+    fn authorize_tag_change(&self, key: &str, current: &VersionRecord, past: &VersionRecord) -> Result<(), S3Error> {
+        let tags = past.attributes.label(Label::Tags);
+        if current.etag != past.etag || current.attributes.label(Label::Tags) == tags {
+            return Ok(());
+        }
+        let action = if tags.is_some() { "s3:PutObjectTagging" } else { "s3:DeleteObjectTagging" };
+        let (caller, context) = (self.target.caller(), self.write_context(past)?);
+        let is_denied =
+            with_object(current, |of| evaluation::is_denied(caller, action, &self.to, (key, Some(of)), || &context))?;
+        require(action, !is_denied)
     }
 
     fn authorize_write(&self, key: &str, record: &VersionRecord) -> Result<(), S3Error> {
