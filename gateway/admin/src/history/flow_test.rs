@@ -119,7 +119,7 @@ async fn a_long_restore_takes_steps_with_a_cursor_that_fits_no_other_request() {
     }
     let mut request = json!({ "to": "empty" });
     let mut step = world.ok("POST bucket/restore", request.clone()).await;
-    assert_eq!(world.kinds().await, ["job", "manual", "undo"]);
+    assert_eq!(world.kinds().await, ["job", "job", "manual", "undo"]);
 
     let (ben, cursor) = (world.user("ben", &[allow(&["s3:*"])]).await, &step["cursor"]);
     for (caller, body) in [

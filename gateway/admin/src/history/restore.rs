@@ -1,4 +1,4 @@
-//! Returns the keys under a prefix to a snapshot or a past time. The client repeats its request with the
+//! Returns one key, or the keys under a prefix, to a snapshot or a past time. The client repeats its request with the
 //! returned cursor until that is null.
 //!
 //! Each page is a diff against the bucket as it is, so repeating a step or a whole restore is harmless. The source is
@@ -14,9 +14,10 @@ use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::history::{Difference, Point, SnapshotKind};
-use cairn_storage_base::types::now_ms;
+use cairn_storage_base::types::{Level, now_ms};
 use serde::{Deserialize, Serialize};
 
+use super::attempts::Attempts;
 use super::diff::{self, PAGE_LEN, Page};
 use super::step::{Deadline, MAX_TRIES, failure, rejected};
 use super::{input, overview, snapshots};
@@ -37,7 +38,18 @@ struct Cursor {
     after: Option<String>,
     /// The snapshot that pins the source.
     pin: Option<String>,
+    /// The snapshot of the state before this attempt.
     undo: Option<String>,
+    /// The undo snapshot of an earlier, unfinished attempt.
+    first_undo: Option<String>,
+    has_failures: bool,
+}
+
+impl Cursor {
+    fn decode(plain: &[u8]) -> Option<Self> {
+        // A gateway of the previous release omits the last two fields.
+        postcard::from_bytes(&[plain, &[0, 0]].concat()).ok()
+    }
 }
 
 /// One step of a restore.
@@ -46,6 +58,7 @@ struct Restore<'a> {
     trail: &'a Trail,
     options: &'a Options,
     to: Point,
+    attempts: Attempts,
     cursor: Cursor,
     changes: Vec<Restored>,
     failures: Vec<Failure>,
@@ -54,11 +67,14 @@ struct Restore<'a> {
 
 pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep, S3Error> {
     // Authorization needs the prefix, which is in the body.
-    let form = r#"{"to", "prefix", "dry_run", "no_undo", "cursor"}"#;
+    let form = r#"{"to", "prefix", "exact", "dry_run", "no_undo", "cursor"}"#;
     let options: Options = input::body(gateway, &mut request, form).await?;
     request.trail.place(&request.bucket, &options.prefix);
     let to = input::point(&request, "to", &options.to)?;
     input::check_key("prefix", &options.prefix)?;
+    if options.exact && options.prefix.is_empty() {
+        return Err(invalid_argument("`exact` needs the key in `prefix`."));
+    }
     let access = history::admit(gateway, &request, Action::Restore { prefix: &options.prefix }).await?;
     let entry = access.settings().await?.entry.clone();
 
@@ -66,20 +82,23 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep
     let Options { prefix, dry_run, no_undo, .. } = &options;
     let request_id =
         encode(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
-    let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}"));
+    let scope = if options.exact { ", exact" } else { "" };
+    let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}{scope}"));
+    let attempts = Attempts::of(&options, &to);
     let cursor = match &options.cursor {
-        None => Cursor::default(),
+        None if options.dry_run => Cursor::default(),
+        None => Cursor { first_undo: attempts.first_undo(&access).await?, ..Cursor::default() },
         Some(sealed) => {
-            let opened = keyring.open_text(&purpose, sealed).ok().and_then(|plain| postcard::from_bytes(&plain).ok());
+            let opened = keyring.open_text(&purpose, sealed).ok().and_then(|plain| Cursor::decode(&plain));
             opened.ok_or_else(|| invalid_argument("The cursor is not from this restore. Start again without it."))?
         }
     };
 
     let (trail, changes, failures) = (&request.trail, Vec::new(), Vec::new());
     let mut restore =
-        Restore { access: &access, trail, options: &options, to, cursor, changes, failures, response_len: 0 };
+        Restore { access: &access, trail, options: &options, to, attempts, cursor, changes, failures, response_len: 0 };
     let result = Box::pin(restore.run()).await;
-    let Restore { cursor, changes, failures, .. } = restore;
+    let Restore { attempts, cursor, changes, failures, .. } = restore;
     // Clients retry after a server error. Without the cursor they would take, and report, a second undo snapshot that
     // already has some of the changes.
     let has_new_undo = options.cursor.is_none() && cursor.undo.is_some();
@@ -95,19 +114,26 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep
     if let Some(pin) = cursor.pin.as_ref().filter(|_| is_over) {
         snapshots::unpin(gateway, access.pass(), (entry.group, entry.id), pin).await;
     }
-    let is_done = result.map_err(|error| match &cursor.undo {
+    let undo = cursor.first_undo.clone().or_else(|| cursor.undo.clone());
+    let is_done = result.map_err(|error| match &undo {
         Some(undo) if options.cursor.is_none() => {
             let message = format!("{} The snapshot {undo} has the state before this restore.", error.message());
             S3Error::with(error.code, message)
         }
         _ => error,
     })?;
+    if is_done && !options.dry_run {
+        Box::pin(attempts.end(&access, cursor.has_failures)).await;
+    }
     let sealed = || {
         let plain = postcard::to_stdvec(&cursor).map_err(|_| Code::InternalError)?;
         keyring.seal_text(&purpose, &plain).map_err(|_| Code::InternalError)
     };
     let next = (!is_done).then(sealed).transpose()?;
-    Ok(RestoreStep { changes, failures, undo: cursor.undo, cursor: next })
+    let warning = (options.dry_run && !changes.is_empty() && gateway.level() < Level::V5)
+        .then(|| "Quotas were not checked. Until `cairn upgrade finish`, they can refuse a restore.".to_owned());
+    let undo_attempt = cursor.first_undo.and(cursor.undo);
+    Ok(RestoreStep { changes, failures, undo, undo_attempt, warning, cursor: next })
 }
 
 impl Restore<'_> {
@@ -115,7 +141,10 @@ impl Restore<'_> {
     async fn run(&mut self) -> Result<bool, S3Error> {
         let (deadline, options) = (Deadline::start(), self.options);
         loop {
-            let Page { entries, next } = self.page(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?;
+            let Page { entries, next } = match options.exact {
+                true => Page { entries: self.compare_key(&options.prefix).await?.into_iter().collect(), next: None },
+                false => self.page(&options.prefix, self.cursor.after.as_deref(), PAGE_LEN).await?,
+            };
             if !options.dry_run && (!entries.is_empty() || next.is_some()) {
                 self.pin().await?;
             }
@@ -151,8 +180,15 @@ impl Restore<'_> {
         }
     }
 
+    async fn compare_key(&self, key: &str) -> Result<Option<Difference>, S3Error> {
+        // The key itself comes first among the keys that it is a prefix of.
+        Ok(self.page(key, None, 1).await?.entries.into_iter().find(|entry| entry.key == key))
+    }
+
     async fn pin(&mut self) -> Result<(), S3Error> {
-        if self.cursor.pin.is_some() || self.to == Point::Now {
+        // One command restores one key, so only a new undo snapshot could displace its source.
+        let is_atomic = self.options.exact && self.options.no_undo;
+        if self.cursor.pin.is_some() || self.to == Point::Now || is_atomic {
             return Ok(());
         }
         match snapshots::pin(self.access, "restore", &self.to).await {
@@ -164,6 +200,7 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Every attempt takes its own snapshot, because clients may have written since the previous one.
     async fn take_undo(&mut self) -> Result<(), S3Error> {
         let overview = overview::load(self.access).await?;
         let lifetime_ms = overview.window_ms.unwrap_or(overview.default_window_ms).max(MIN_UNDO_LIFETIME_MS);
@@ -173,6 +210,9 @@ impl Restore<'_> {
             match snapshots::take(self.access, &name, &Point::Now, SnapshotKind::Undo, Some(lifetime_ms)).await {
                 Ok(_) => {
                     self.trail.subject(Subject::Snapshot, &name);
+                    if self.cursor.first_undo.is_none() {
+                        self.attempts.begin(self.access, &name).await?;
+                    }
                     self.cursor.undo = Some(name);
                     return Ok(());
                 }
@@ -191,9 +231,7 @@ impl Restore<'_> {
             for (entry, result) in entries.iter().zip(results) {
                 match result {
                     Err(error) if error.code == Code::OperationAborted && attempt < MAX_TRIES => {
-                        // The key itself comes first among the keys that it is a prefix of.
-                        let again = self.page(&entry.key, None, 1).await?.entries;
-                        changed.extend(again.into_iter().filter(|again| again.key == entry.key));
+                        changed.extend(self.compare_key(&entry.key).await?);
                     }
                     result => self.report(entry, result),
                 }
@@ -209,7 +247,7 @@ impl Restore<'_> {
     /// Authorizes the keys and, unless this is a dry run, copies those that are allowed. Returns each key's result.
     async fn copy(&self, entries: &[Difference]) -> Result<Vec<Result<(), S3Error>>, S3Error> {
         let mut transfer = Transfer::new(self.access, self.access);
-        let mut results: Vec<_> = entries.iter().map(|entry| transfer.add(entry)).collect();
+        let mut results = Box::pin(transfer.add_all(entries, &self.source())).await?;
         if !self.options.dry_run {
             let copied = Box::pin(transfer.send(&self.source())).await?;
             for (result, copied) in results.iter_mut().filter(|result| result.is_ok()).zip(copied) {
@@ -233,6 +271,7 @@ impl Restore<'_> {
             }
             Err(error) => {
                 self.response_len += error.message().len();
+                self.cursor.has_failures = true;
                 self.failures.push(failure(key, &error));
             }
         }

@@ -7,6 +7,7 @@ use cairn_cli_common::endpoint::{Endpoint, status_of};
 use cairn_gateway_admin_types::call::Call;
 use cairn_gateway_admin_types::history::Overview;
 use cairn_gateway_admin_types::routes;
+use cairn_gateway_remote::code_of;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
@@ -37,6 +38,14 @@ impl Bucket<'_> {
 
     pub async fn overview(self) -> Result<Overview> {
         self.endpoint.call(routes::overview(self.name)).await
+    }
+
+    /// Returns `None` if the caller lacks `s3:ListSnapshots`, which commands that change history do not require.
+    pub async fn overview_if_allowed(self) -> Result<Option<Overview>> {
+        match self.overview().await {
+            Err(error) if code_of(&error) == Some("AccessDenied") => Ok(None),
+            overview => overview.map(Some),
+        }
     }
 
     /// Resolves a relative time by the server's clock, because history is recorded by that clock.

@@ -1,10 +1,9 @@
 //! Arguments of the history commands. Doc comments on these types are the `--help` text and the man pages.
 
-use std::time::Duration;
-
 use cairn_cli_common::endpoint::Endpoint;
 use clap::{Args, Subcommand};
 
+use super::length::Length;
 use super::moment::{Moment, snapshot_name};
 use super::target::{Source, Target, bucket_name};
 
@@ -18,12 +17,12 @@ pub enum Command {
     /// Show a bucket's history, set how far back it can be rewound, or purge a key from it.
     #[command(subcommand)]
     History(History),
-    /// Return a bucket or prefix to its state at any second within the history window.
+    /// Return a bucket, folder or object to its state at any second within the history window.
     ///
     /// Takes a snapshot first, so that the rewind can be undone. On a terminal, asks for confirmation.
     Rewind {
-        /// Bucket to rewind. With a prefix, only the keys that start with it.
-        #[arg(value_name = "s3://BUCKET[/PREFIX]", value_parser = Target::parse)]
+        /// Bucket, folder or object to rewind.
+        #[arg(value_name = "s3://BUCKET[/PATH]", value_parser = Target::parse)]
         target: Target,
         /// A time such as "10 minutes ago", by the server's clock, or 2030-01-31T10:15:00Z.
         #[arg(long, value_name = "TIME", value_parser = Moment::parse_time)]
@@ -86,12 +85,12 @@ pub enum Snapshot {
         #[command(flatten)]
         endpoint: Endpoint,
     },
-    /// Make a bucket or prefix match a snapshot, deleting the keys that the snapshot does not have.
+    /// Make a bucket, folder or object match a snapshot, deleting the keys that the snapshot does not have.
     ///
     /// Takes a snapshot first, so that the restore can be undone. On a terminal, asks for confirmation.
     Restore {
-        /// Bucket to restore. With a prefix, only the keys that start with it.
-        #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Target::parse)]
+        /// Bucket, folder or object to restore.
+        #[arg(value_name = "BUCKET[/PATH]", value_parser = Target::parse)]
         target: Target,
         /// Snapshot to restore.
         #[arg(value_parser = snapshot_name)]
@@ -109,11 +108,13 @@ pub enum Snapshot {
         #[arg(value_parser = snapshot_name)]
         name: String,
         /// Interval, such as 1h or 1d.
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
-        every: Duration,
+        #[arg(long, value_name = "TIME", value_parser = Length::parse)]
+        every: Length,
         /// Number of snapshots to keep; older ones are deleted.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         keep: u32,
+        #[command(flatten)]
+        consent: Consent,
         #[command(flatten)]
         endpoint: Endpoint,
     },
@@ -192,7 +193,22 @@ pub struct RestoreOptions {
     #[arg(short, long)]
     pub quiet: bool,
     #[command(flatten)]
+    pub matching: Matching,
+    #[command(flatten)]
     pub consent: Consent,
+}
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct Matching {
+    /// Treat the path as one key, even if a folder has the same name.
+    #[arg(long, conflicts_with = "prefix")]
+    pub exact: bool,
+    /// Include every key that starts with the path: `user1` then covers `user10/a`.
+    #[arg(long)]
+    pub prefix: bool,
+    /// If some keys cannot be changed, change the others instead of none. The exit status is still 1.
+    #[arg(long)]
+    pub skip_failed: bool,
 }
 
 #[derive(Debug, Clone, Copy, Args)]
@@ -202,28 +218,20 @@ pub struct Consent {
     pub yes: bool,
 }
 
-/// A bucket's history window in milliseconds, where 0 is off; `None` follows the cluster's default.
+/// A bucket's history window, where zero is off; `None` follows the cluster's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window(pub Option<u64>);
+pub struct Window(pub Option<Length>);
 
 impl Window {
     pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "default" => Ok(Self(None)),
-            "off" => Ok(Self(Some(0))),
-            _ => match humantime::parse_duration(text) {
-                // Rounding must not turn the window off.
-                Ok(length) if length < Duration::from_secs(1) && !length.is_zero() => {
-                    Err("the shortest window is 1s".to_owned())
-                }
-                Ok(length) => Ok(Self(Some(milliseconds(length)))),
-                Err(_) => Err("expected a duration such as 7d, or off".to_owned()),
+            "off" => Ok(Self(Some(Length::ZERO))),
+            _ => match Length::parse(text) {
+                Ok(Length { ms: 1..1000, .. }) => Err("the shortest window is 1s".to_owned()),
+                Ok(length) => Ok(Self(Some(length))),
+                Err(expected) => Err(format!("{expected}, or off")),
             },
         }
     }
-}
-
-/// Converts a duration for the API. The server refuses one that is too long.
-pub fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

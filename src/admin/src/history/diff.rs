@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::count;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::Difference;
 use cairn_gateway_admin_types::routes;
@@ -9,7 +10,7 @@ use serde_json::json;
 
 use super::api::Bucket;
 use super::moment::Moment;
-use super::output::{Output, count};
+use super::output::Output;
 use super::target::Target;
 
 pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Moment) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::count;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::NamedPoint;
 use cairn_gateway_admin_types::routes;
@@ -10,7 +11,7 @@ use serde_json::json;
 use super::api::Bucket;
 use super::arguments::Fork;
 use super::moment::{Moment, Point};
-use super::output::{Output, count};
+use super::output::Output;
 use super::target::Source;
 
 pub async fn run(Fork { source, name, abort, endpoint }: Fork) -> Result<()> {

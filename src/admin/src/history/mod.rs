@@ -3,12 +3,15 @@
 
 mod api;
 mod arguments;
+pub mod deleted_buckets;
 mod diff;
 mod fork;
+mod length;
 mod moment;
 mod output;
 mod purge;
 mod restore;
+mod selection;
 mod snapshots;
 mod target;
 mod window;
@@ -45,8 +48,8 @@ async fn run_unboxed(command: Command) -> Result<()> {
         Command::Snapshot(Snapshot::Restore { target, name, options, endpoint }) => {
             restore::run(&endpoint, &target, &Moment::Snapshot(name), options).await
         }
-        Command::Snapshot(Snapshot::Schedule { bucket, name, every, keep, endpoint }) => {
-            snapshots::schedule(&endpoint, &bucket, &name, every, keep).await
+        Command::Snapshot(Snapshot::Schedule { bucket, name, every, keep, consent, endpoint }) => {
+            snapshots::schedule(&endpoint, &bucket, &name, every, keep, consent).await
         }
         Command::Snapshot(Snapshot::Unschedule { bucket, name, endpoint }) => {
             snapshots::unschedule(&endpoint, &bucket, &name).await

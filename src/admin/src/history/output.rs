@@ -1,17 +1,15 @@
-//! Output of the history commands: results on standard output; notes, progress and questions on standard error.
+//! Output of the history commands: results on standard output; notes and progress on standard error.
 
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::terminal::printable;
 use cairn_gateway_admin_types::history::Failure;
-use indicatif::{HumanCount, ProgressBar};
+use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use super::arguments::Consent;
 
 pub struct Output {
     json: bool,
@@ -87,47 +85,13 @@ impl Drop for Output {
     }
 }
 
-/// Whether a destructive command must ask first. Scripts, which have no terminal, are not asked.
-pub fn must_ask(consent: Consent) -> bool {
-    !consent.yes && io::stdin().is_terminal()
-}
-
-/// Prints `warning`, and fails unless the user types `yes`.
-pub fn confirm(warning: &str) -> Result<()> {
-    write!(io::stderr(), "{}\nContinue? Type yes: ", printable(warning))?;
-    let mut response = String::new();
-    io::stdin().read_line(&mut response)?;
-    ensure!(response.trim() == "yes", "canceled; nothing was changed");
-    Ok(())
-}
-
-/// Formats a number with a noun that has a regular plural.
-pub fn count(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", HumanCount(number), if number == 1 { "" } else { "s" })
-}
-
+/// Formats a duration, with `min` for minutes because `m` can be read as months.
 pub fn duration(milliseconds: u64) -> String {
-    humantime::format_duration(Duration::from_millis(milliseconds)).to_string()
+    let text = humantime::format_duration(Duration::from_millis(milliseconds));
+    format!("{text} ").replace("m ", "min ").trim_end().to_owned()
 }
 
 /// Drops the fraction of a second from an RFC 3339 time in UTC.
 pub fn whole_seconds(time: &str) -> String {
     time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
-}
-
-/// Quotes an argument of a suggested command for a POSIX shell, if it needs that.
-pub fn quoted(argument: &str) -> String {
-    let is_plain = argument.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte));
-    if is_plain { argument.to_owned() } else { format!("'{}'", argument.replace('\'', r"'\''")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_suggested_argument_survives_the_shell() {
-        assert_eq!(quoted("s3://b/a-1.txt"), "s3://b/a-1.txt");
-        assert_eq!(quoted("s3://b/it's $HOME"), r"'s3://b/it'\''s $HOME'");
-    }
 }

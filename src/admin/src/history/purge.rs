@@ -1,6 +1,7 @@
 //! `cairn history purge`: removes a key's past states for good.
 
 use anyhow::Result;
+use cairn_cli_common::confirm::{confirm, count, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::Purge;
 use cairn_gateway_admin_types::routes;
@@ -8,14 +9,18 @@ use serde_json::json;
 
 use super::api::Bucket;
 use super::arguments::Consent;
-use super::output::{Output, confirm, count, must_ask};
+use super::output::Output;
 use super::target::Target;
 
 pub async fn run(endpoint: &Endpoint, object: &Target, consent: Consent) -> Result<()> {
-    if must_ask(consent) {
-        confirm(&format!("This removes the past states of {object} from all snapshots, and cannot be undone."))?;
-    }
     let bucket = Bucket { endpoint, name: &object.bucket };
+    if must_ask(consent.yes) {
+        let snapshots = match bucket.overview_if_allowed().await? {
+            Some(overview) => count(overview.snapshots.len() as u64, "snapshot"),
+            None => "all snapshots".to_owned(),
+        };
+        confirm(&format!("This removes 1 key, {object}, from {snapshots} and the window, and cannot be undone."))?;
+    }
     let (mut output, mut removed) = (Output::new(endpoint), 0_u64);
     loop {
         let step = bucket.step(routes::purge(bucket.name, &Purge { key: object.prefix.clone() })).await?;

@@ -1,16 +1,18 @@
 //! `cairn snapshot restore` and `cairn rewind`: repeat the server's bounded restore step until every key is done.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::{confirm, count, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::{self, Action, RestoreStep, Restored};
 use cairn_gateway_admin_types::routes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::api::Bucket;
 use super::arguments::RestoreOptions;
 use super::moment::{Moment, Point};
-use super::output::{Output, confirm, count, must_ask, quoted};
+use super::output::Output;
+use super::selection::Selection;
 use super::target::Target;
 
 #[derive(Default)]
@@ -19,8 +21,10 @@ struct Totals {
     bytes: u64,
     deleted: u64,
     failed: u64,
-    /// The snapshot of the state before the restore.
+    /// The snapshot of the state before the first attempt.
     undo: Option<String>,
+    /// The snapshot of the state before this attempt, if it is not the first.
+    undo_attempt: Option<String>,
 }
 
 impl Totals {
@@ -33,6 +37,7 @@ impl Totals {
                 self.bytes = self.bytes.saturating_add(change.size);
             }
         }
+        self.undo_attempt.clone_from(&step.undo_attempt);
         self.failed += step.failures.len() as u64;
     }
 
@@ -52,7 +57,7 @@ impl Totals {
 
 struct Restore<'a> {
     bucket: Bucket<'a>,
-    target: &'a Target,
+    target: &'a Selection,
     to: Point,
     output: Output,
 }
@@ -61,9 +66,23 @@ pub async fn run(endpoint: &Endpoint, target: &Target, to: &Moment, options: Res
     let bucket = Bucket { endpoint, name: &target.bucket };
     // Resolve once, so that the preview and the restore use the same second.
     let to = bucket.resolve(to).await?;
+    let target = &Selection::resolve(bucket, target, &to, options.matching).await?;
     let mut restore = Restore { bucket, target, to, output: Output::new(endpoint) };
-    if !options.dry_run && must_ask(options.consent) {
-        let preview = restore.pass(RestoreOptions { dry_run: true, quiet: true, ..options }).await?;
+    let (asks, skip_failed) = (must_ask(options.consent.yes), options.matching.skip_failed);
+    let mut preview = Totals::default();
+    if !options.dry_run && (asks || !skip_failed) {
+        preview = restore.pass(RestoreOptions { dry_run: true, quiet: true, ..options }).await?;
+    }
+    if preview.failed > 0 && !skip_failed {
+        let failed = count(preview.failed, "key");
+        restore.output.result(&[], &restore.summary(&Totals { failed: preview.failed, ..Totals::default() }, false))?;
+        bail!(
+            "{failed} could not be returned to {}, so nothing was changed; to change the other keys, add --skip-failed ({})",
+            restore.to,
+            preview.describe(true)
+        );
+    }
+    if asks && !options.dry_run {
         if preview.is_empty() {
             return restore.finish(&preview, false);
         }
@@ -80,16 +99,21 @@ impl Restore<'_> {
         let RestoreOptions { dry_run, no_undo, quiet, .. } = options;
         let mut request = history::Restore {
             to: self.to.encoded(),
-            prefix: self.target.prefix.clone(),
+            prefix: self.target.target.prefix.clone(),
+            exact: self.target.exact,
             dry_run,
             no_undo,
             cursor: None,
         };
         // The first step is not retried: a second undo snapshot could already contain some of the changes.
         let mut step = self.bucket.endpoint.call(routes::restore(self.bucket.name, &request)).await?;
-        let mut totals = Totals::default();
+        let (mut totals, mut has_warned) = (Totals::default(), false);
         loop {
             totals.add(&step);
+            if let (false, Some(warning)) = (has_warned, &step.warning) {
+                self.output.note(warning);
+                has_warned = true;
+            }
             if let (None, Some(undo)) = (&totals.undo, step.undo) {
                 // Print this early, so that the user has it even after an interruption.
                 if !self.bucket.endpoint.json {
@@ -132,15 +156,25 @@ impl Restore<'_> {
             lines.push(format!("To rewind to the same second: {}", self.command(to)));
         }
         lines.extend(totals.undo.clone().map(|undo| format!("To undo: {}", self.command(&Point::Snapshot(undo)))));
-        let summary = json!({
-            "bucket": target.bucket, "prefix": target.prefix, "to": to.to_string(), "dry_run": dry_run,
-            "restored": totals.restored, "bytes": totals.bytes, "deleted": totals.deleted, "failed": totals.failed,
-            "undo": totals.undo,
-        });
-        self.output.result(&lines, &summary)?;
+        lines.extend(totals.undo_attempt.clone().map(|undo| {
+            format!(
+                "That returns to before the first attempt. To undo only this one: {}",
+                self.command(&Point::Snapshot(undo))
+            )
+        }));
+        self.output.result(&lines, &self.summary(totals, dry_run))?;
         let outcome = if dry_run { "cannot" } else { "could not" };
         ensure!(totals.failed == 0, "{} {outcome} be returned to {to}", count(totals.failed, "key"));
         Ok(())
+    }
+
+    fn summary(&self, totals: &Totals, dry_run: bool) -> Value {
+        let Selection { target, exact } = self.target;
+        json!({
+            "bucket": target.bucket, "prefix": target.prefix, "exact": exact, "to": self.to.to_string(),
+            "dry_run": dry_run, "restored": totals.restored, "bytes": totals.bytes, "deleted": totals.deleted,
+            "failed": totals.failed, "undo": totals.undo, "undo_attempt": totals.undo_attempt,
+        })
     }
 
     /// Explains how to go on after a step has failed.
@@ -152,7 +186,7 @@ impl Restore<'_> {
 
     /// Returns the command that returns the target to `point`.
     fn command(&self, point: &Point) -> String {
-        let target = quoted(&self.target.to_string());
+        let target = self.target.arguments();
         match point {
             Point::Time(_) => format!("cairn rewind {target} --to {point}"),
             _ => format!("cairn snapshot restore {target} {point}"),

@@ -1,19 +1,22 @@
 //! `cairn snapshot create`, `list`, `delete`, `schedule` and `unschedule`.
 
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use bytesize::ByteSize;
+use cairn_cli_common::confirm::{confirm, count, must_ask};
+use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::{NamedPoint, NewSchedule, Overview};
 use cairn_gateway_admin_types::routes;
 use serde_json::json;
-use std::time::Duration;
-
-use anyhow::{Context, Result};
-use cairn_cli_common::endpoint::Endpoint;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
 use super::api::Bucket;
-use super::arguments::{Consent, milliseconds};
+use super::arguments::Consent;
+use super::length::Length;
 use super::moment::Moment;
-use super::output::{Output, confirm, duration, must_ask, whole_seconds};
+use super::output::{Output, duration, whole_seconds};
 
 pub async fn create(endpoint: &Endpoint, bucket: &str, name: Option<String>, at: Option<&Moment>) -> Result<()> {
     let bucket = Bucket { endpoint, name: bucket };
@@ -52,9 +55,20 @@ pub fn table(overview: &Overview) -> Vec<String> {
 }
 
 pub async fn delete(endpoint: &Endpoint, bucket: &str, names: &[String], consent: Consent) -> Result<()> {
-    if must_ask(consent) {
-        let noun = if names.len() == 1 { "snapshot" } else { "snapshots" };
-        confirm(&format!("This deletes the {noun} {} of {bucket}, and cannot be undone.", names.join(", ")))?;
+    let mut seen = BTreeSet::new();
+    let names: Vec<_> = names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect();
+    let mut held = String::new();
+    if let Some(Overview { snapshots, usage, .. }) = (Bucket { endpoint, name: bucket }).overview_if_allowed().await? {
+        for name in &names {
+            let exists = snapshots.iter().any(|snapshot| snapshot.name == *name);
+            ensure!(exists, "{bucket} has no snapshot {name} (NoSuchSnapshot); nothing was changed");
+        }
+        let (all, versions) = (count(snapshots.len() as u64, "snapshot"), count(usage.objects, "past version"));
+        held = format!(" The bucket has {all}, and its history holds {versions} ({}).", ByteSize(usage.bytes));
+    }
+    if must_ask(consent.yes) {
+        let total = count(names.len() as u64, "snapshot");
+        confirm(&format!("This deletes {total} of {bucket} ({}), and cannot be undone.{held}", names.join(", ")))?;
     }
     let mut output = Output::new(endpoint);
     for name in names {
@@ -65,11 +79,42 @@ pub async fn delete(endpoint: &Endpoint, bucket: &str, names: &[String], consent
     Ok(())
 }
 
-pub async fn schedule(endpoint: &Endpoint, bucket: &str, name: &str, every: Duration, keep: u32) -> Result<()> {
-    let every_ms = milliseconds(every);
+pub async fn schedule(
+    endpoint: &Endpoint,
+    bucket: &str,
+    name: &str,
+    every: Length,
+    keep: u32,
+    consent: Consent,
+) -> Result<()> {
+    let every_ms = every.ms;
+    let warning = match (Bucket { endpoint, name: bucket }).overview_if_allowed().await? {
+        Some(overview) => check_schedule(&overview, name, every, keep)?,
+        None => Some(format!("This deletes any snapshots of the schedule {name} beyond the newest {keep}.")),
+    };
+    if let Some(warning) = warning.filter(|_| must_ask(consent.yes)) {
+        confirm(&warning)?;
+    }
     let overview = endpoint.call(routes::put_schedule(bucket, name, &NewSchedule { every_ms, keep })).await?;
     let line = format!("Schedule {name} takes a snapshot every {} and keeps the newest {keep}.", duration(every_ms));
     Output::new(endpoint).result(&[line], &overview)
+}
+
+/// Returns a warning if the new schedule deletes existing snapshots, at once or sooner than the old one would.
+fn check_schedule(overview: &Overview, name: &str, every: Length, keep: u32) -> Result<Option<String>> {
+    let taken = overview.snapshots.iter().filter(|snapshot| snapshot.schedule.as_deref() == Some(name)).count() as u64;
+    if taken == 0 {
+        return Ok(None);
+    }
+    // A schedule also takes over the snapshots of a removed one that had its name.
+    let old = overview.schedules.iter().find(|schedule| schedule.name == name);
+    every.check_unit(old.map(|old| old.every_ms))?;
+    let (excess, span_ms) = (taken.saturating_sub(keep.into()), every.ms.saturating_mul(keep.into()));
+    let is_shorter = old.is_none_or(|old| span_ms < old.every_ms.saturating_mul(old.keep.into()));
+    Ok((excess > 0 || is_shorter).then(|| {
+        let (taken, span) = (count(taken, "snapshot"), duration(span_ms));
+        format!("The schedule {name} has {taken}. This deletes {excess} now and the rest within {span}, and cannot be undone.")
+    }))
 }
 
 pub async fn unschedule(endpoint: &Endpoint, bucket: &str, name: &str) -> Result<()> {

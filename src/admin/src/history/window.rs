@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
+use cairn_cli_common::confirm::{confirm, count, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_admin_types::history::{NewWindow, Overview};
 use cairn_gateway_admin_types::routes;
@@ -9,7 +10,8 @@ use futures::future::BoxFuture;
 
 use super::api::Bucket;
 use super::arguments::{Consent, Window};
-use super::output::{Output, confirm, count, duration, must_ask, whole_seconds};
+use super::length::Length;
+use super::output::{Output, duration, whole_seconds};
 use super::snapshots;
 use crate::cluster;
 use crate::redundancy::Confirmation;
@@ -22,12 +24,21 @@ pub async fn show(endpoint: &Endpoint, bucket: &str) -> Result<()> {
     Output::new(endpoint).result(&describe(&overview), &overview)
 }
 
-pub async fn set(endpoint: &Endpoint, bucket: &str, Window(window_ms): Window, consent: Consent) -> Result<()> {
+pub async fn set(endpoint: &Endpoint, bucket: &str, Window(own): Window, consent: Consent) -> Result<()> {
     let bucket = Bucket { endpoint, name: bucket };
-    if must_ask(consent) {
-        let overview = bucket.overview().await?;
-        let default = overview.default_window_ms;
-        confirm_if_shorter(bucket.name, overview.window_ms.unwrap_or(default), window_ms.unwrap_or(default))?;
+    let (window_ms, new) = (own.map(|own| own.ms), own.unwrap_or(Length::ZERO));
+    if must_ask(consent.yes) || new.is_ambiguous {
+        let overview = bucket.overview_if_allowed().await?;
+        new.check_unit(overview.as_ref().map(effective_ms))?;
+        match overview {
+            _ if !must_ask(consent.yes) => {}
+            Some(overview) => {
+                let (versions, bytes) = (count(overview.usage.objects, "past version"), ByteSize(overview.usage.bytes));
+                let subject = format!("{} (which holds {versions}, {bytes})", bucket.name);
+                confirm_if_shorter(&subject, effective_ms(&overview), window_ms.unwrap_or(overview.default_window_ms))?;
+            }
+            None => confirm(&format!("This discards any history of {} outside the new window.", bucket.name))?,
+        }
     }
     let overview = endpoint.call(routes::set_window(bucket.name, &NewWindow { window_ms })).await?;
     let line = format!("History window of {}: {}", bucket.name, describe_window(&overview));
@@ -48,14 +59,38 @@ pub fn set_default_window<'a>(
 }
 
 async fn set_default_window_unboxed(endpoint: &Endpoint, value: &str, confirmation: Confirmation) -> Result<()> {
-    let window_ms = Window::parse(value).ok().and_then(|Window(window_ms)| window_ms);
-    let window_ms =
-        window_ms.ok_or_else(|| anyhow!("{value:?} is neither a duration of 1s or more, such as 7d, nor off"))?;
-    if !confirmation.dry_run && must_ask(Consent { yes: confirmation.yes }) {
+    let new = Window::parse(value).ok().and_then(|Window(length)| length);
+    let new = new.ok_or_else(|| anyhow!("{value:?} is neither a duration of 1s or more, such as 7d, nor off"))?;
+    let asks = !confirmation.dry_run && must_ask(confirmation.yes);
+    if asks || new.is_ambiguous {
         let old_ms = endpoint.call(routes::config()).await?.history_window_ms.unwrap_or(0);
-        confirm_if_shorter("every bucket that follows the default", old_ms, window_ms)?;
+        new.check_unit(Some(old_ms))?;
+        if asks && new.ms < old_ms {
+            let totals = totals_under_default(endpoint).await.unwrap_or_else(|error| format!("not counted: {error}"));
+            confirm_if_shorter(&format!("every bucket that follows the default ({totals})"), old_ms, new.ms)?;
+        }
     }
-    cluster::set_config_with(endpoint, DEFAULT_WINDOW, &format!("{window_ms}ms"), confirmation).await
+    cluster::set_config_with(endpoint, DEFAULT_WINDOW, &format!("{}ms", new.ms), confirmation).await
+}
+
+/// Sums the history of the buckets that the caller can list and that follow the default window.
+async fn totals_under_default(endpoint: &Endpoint) -> Result<String> {
+    let (mut buckets, mut versions, mut bytes) = (0, 0_u64, 0_u64);
+    let mut output = Output::new(endpoint);
+    for name in endpoint.connect()?.list_bucket_names().await? {
+        output.progress(format!("Counting the history of {name}"));
+        let Overview { window_ms, usage, .. } = Bucket { endpoint, name: &name }.overview().await?;
+        if window_ms.is_none() {
+            buckets += 1;
+            (versions, bytes) = (versions.saturating_add(usage.objects), bytes.saturating_add(usage.bytes));
+        }
+    }
+    let (buckets, versions) = (count(buckets, "bucket"), count(versions, "past version"));
+    Ok(format!("among those that you can list: {buckets} with {versions}, {}", ByteSize(bytes)))
+}
+
+fn effective_ms(overview: &Overview) -> u64 {
+    overview.window_ms.unwrap_or(overview.default_window_ms)
 }
 
 fn confirm_if_shorter(subject: &str, old_ms: u64, new_ms: u64) -> Result<()> {
