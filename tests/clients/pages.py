@@ -63,8 +63,11 @@ def running(*command, **options):
         child.wait()
 
 
-def follow(text, directory, variables, python=sys.executable, wrapper=(), cleanup=":"):
-    """Does what `text` shows in `directory`, which is also its home, with no other variables than these."""
+def follow(text, directory, variables, python=sys.executable, wrapper=(), cleanup=":", varying=None):
+    """Does what `text` shows in `directory`, which is also its home, with no other variables than these.
+
+    `varying` is a pattern for the parts of the output that differ from run to run.
+    """
     script, shown = [], []
     for language, block in blocks(text):
         if language == "text":
@@ -72,7 +75,12 @@ def follow(text, directory, variables, python=sys.executable, wrapper=(), cleanu
         else:
             script.append({"sh": block, "python": shlex.join([str(python), "-c", block])}[language])
     assert script, "there is nothing to run"
-    environment = {"PATH": PATH, "HOME": str(directory), "LANG": "C.UTF-8", "AWS_EC2_METADATA_DISABLED": "true"} | variables
+    environment = {
+        "PATH": PATH,
+        "HOME": str(directory),
+        "LANG": "C.UTF-8",
+        "AWS_EC2_METADATA_DISABLED": "true",
+    } | variables
     shell, options = [*wrapper, "bash", "-euxc"], {"cwd": directory, "env": environment}
     # A file, as a daemon would keep a pipe open.
     with tempfile.TemporaryFile("w+") as out:
@@ -83,6 +91,8 @@ def follow(text, directory, variables, python=sys.executable, wrapper=(), cleanu
             subprocess.run([*shell, cleanup], capture_output=True, **options)
             out.seek(0)
             print(printed := out.read())
+    if varying:
+        printed, *shown = (re.sub(varying, "*", part) for part in (printed, *shown))
     lines = (line.strip() for line in printed.splitlines())
     for line in shown:
         assert line in lines, f"the page shows {line!r}, which was not printed"
