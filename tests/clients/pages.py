@@ -1,7 +1,7 @@
 """Runs what a page of docs/ shows, with the programs of `scripts/install-docs-dependencies`.
 
-Blocks that are fenced as `sh` or `python` are run in order, from one shell. The lines of those fenced as `text` must be among
-what is printed, in order. Indented blocks are not run.
+Blocks that are fenced as `sh` or `python` are run in order, from one shell. The lines of those fenced as `text` must
+be among what is printed, in order. Indented blocks are not run.
 """
 
 import contextlib
@@ -17,7 +17,6 @@ import tempfile
 
 import pytest
 import requests
-
 from conftest import BINARY
 
 TOP = pathlib.Path(__file__).resolve().parents[2]

@@ -27,6 +27,7 @@ def test_the_guide_works_and_its_restored_cluster_has_every_object(store, tmp_pa
 
     service = store.start()
     keys = {"AWS_ACCESS_KEY_ID": store.root.access_key, "AWS_SECRET_ACCESS_KEY": store.root.secret_key}
+    undo_and_backup = undo_and_backup.replace("http://127.0.0.1:9000", service.url)
     follow(undo_and_backup, home, keys | {"AWS_ENDPOINT_URL": service.url}, varying=VARYING)
     check(service, "photos")
     check(service, "photos-restored")
