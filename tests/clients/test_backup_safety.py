@@ -35,6 +35,7 @@ def test_prune_refuses_a_bare_m_and_asks_with_totals(shared):
     names = [back_up_a_change(site)[0] for _ in range(2)]
     refusal = site.refusal("backup", "prune", site.dest, "--keep-within", "6m")
     assert "6min" in refusal and "6months" in refusal
+    assert site.json("backup", "prune", site.dest, "--keep-within", "1h30m")["kept"] == names
 
     cairn, before = Cairn(site.service.url, site.store.root), tree(site.dest)
     prune = ["backup", "prune", site.dest, "--key-file", site.key]

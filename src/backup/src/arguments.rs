@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::period;
 use cairn_storage_api::seal::Keyring;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, value_parser};
 
 use crate::repository::RepositoryOptions;
-use crate::retention::parse_period;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -134,7 +134,7 @@ pub(crate) struct Prune {
     pub keep_last: Option<u32>,
     /// Keep the backups of this period, such as 30d or 6months, and the newest complete one of each cluster. Delete
     /// those that no option keeps.
-    #[arg(long, value_name = "TIME", value_parser = parse_period)]
+    #[arg(long, value_name = "TIME", value_parser = period::parse)]
     pub keep_within: Option<Duration>,
     /// Delete this backup. May be repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["keep_last", "keep_within"])]

@@ -76,19 +76,6 @@ impl Tally {
     }
 }
 
-/// Parses the value of `--keep-within`. Refuses the unit `m`, which means months in restic's flag of that name.
-pub(crate) fn parse_period(text: &str) -> Result<Duration, String> {
-    let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let is_letter = |character: char| character.is_alphabetic();
-    for (at, _) in text.match_indices('m') {
-        let (before, after) = (&text[..at], &text[at + 1..]);
-        if !before.ends_with(is_letter) && !after.starts_with(is_letter) {
-            return Err(format!("`m` could mean minutes or months: write {before}min{after} or {before}months{after}"));
-        }
-    }
-    Ok(period)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,13 +84,6 @@ mod tests {
         let backups = [("old", 10), ("old", 20), ("new", 30), ("new", 40), ("new", 50)];
         let keeps = Retention { last, within: within_ms.map(Duration::from_millis) }.keeps(&backups, now_ms);
         backups.iter().zip(keeps).filter(|(_, keep)| *keep).map(|(backup, _)| backup.1).collect()
-    }
-
-    #[test]
-    fn only_a_bare_m_is_ambiguous() {
-        assert!(parse_period("1y6m2d").unwrap_err().ends_with("1y6min2d or 1y6months2d"));
-        assert!(["6m", "6 m", "1ms 6m", "", "6"].iter().all(|text| parse_period(text).is_err()));
-        assert!(["6min", "6months", "6M", "1ms", "30d"].iter().all(|text| parse_period(text).is_ok()));
     }
 
     #[test]

@@ -449,16 +449,8 @@ pub enum Alias {
     Remove { name: String },
 }
 
-/// Parses the age above which objects are removed. Refuses a lone `m`, because minutes in place of months would select
-/// nearly everything.
 fn age_to_remove(text: &str) -> Result<Duration, String> {
-    let units = text.split(|character: char| !character.is_alphabetic());
-    // After hours, as in `1h30m`, it can only be minutes.
-    if units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m") {
-        let [minutes, months] = ["min", "months"].map(|unit| text.replace('m', unit));
-        return Err(format!("`m` could mean minutes or months; write {minutes} or {months}"));
-    }
-    text.parse().map_err(|error: humantime::DurationError| error.to_string())
+    cairn_cli_common::period::parse(text).map(Duration::from)
 }
 
 fn part_size(text: &str) -> Result<u64, String> {

@@ -8,6 +8,7 @@ pub mod endpoint;
 pub mod error;
 pub mod json;
 pub mod minio_root;
+pub mod period;
 pub mod scope;
 pub mod secret_file;
 pub mod shutdown;

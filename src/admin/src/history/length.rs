@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::period::has_bare_m;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Length {
@@ -19,10 +20,7 @@ impl Length {
         let length = humantime::parse_duration(text).map_err(|_| "expected a duration such as 7d")?;
         // Rounding must not turn a window off.
         let ms = u64::try_from(length.as_nanos().div_ceil(Duration::from_millis(1).as_nanos())).unwrap_or(u64::MAX);
-        // After hours, as in `1h30m`, it can only mean minutes.
-        let units = text.split(|character: char| !character.is_alphabetic());
-        let is_ambiguous = units.take_while(|unit| !unit.starts_with('h')).any(|unit| unit == "m");
-        Ok(Self { ms, is_ambiguous })
+        Ok(Self { ms, is_ambiguous: has_bare_m(text) })
     }
 
     /// Refuses a bare `m` if this length is shorter than the one that it replaces. `None` means that is unknown.
