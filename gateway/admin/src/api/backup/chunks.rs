@@ -84,14 +84,28 @@ async fn read_degraded(gateway: &Gateway, chunk: ChunkId, len: u32) -> Option<Ve
     locate::off_thread(move || is_intact(&chunk, &pieces).then_some(pieces)).await.ok()?
 }
 
-/// Returns the error for a chunk that could not be read. It counts as lost by the same rule as in fsck.
+/// Returns the error for a chunk that could not be read.
 async fn diagnose(client: &Client, chunk: ChunkId) -> S3Error {
-    let found = copies::locate(client, &client.map(), &[chunk], true).await;
-    if found
-        .iter()
-        .any(|found| found.is_recoverable() || found.has(PieceState::Unreachable) || found.has(PieceState::Unreadable))
-    {
+    if copies::locate(client, &client.map(), &[chunk], true).await.iter().any(is_worth_retrying) {
         return S3Error::with(Code::ServiceUnavailable, format!("Chunk {chunk} cannot be read at the moment."));
     }
     S3Error::with(Code::NoSuchKey, format!("Chunk {chunk} is lost. `cairn fsck` names the objects that need it."))
+}
+
+/// A piece that still gives I/O errors after the reads so far counts as lost. Otherwise one bad sector would stop every
+/// backup. If the errors end, the next backup stores the chunk, which also completes this one.
+fn is_worth_retrying(found: &copies::Copies) -> bool {
+    found.is_recoverable() || found.has(PieceState::Unreachable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_waits_for_a_disk_that_is_down_but_not_for_a_bad_sector() {
+        for (pieces, waits) in [("copies:u", false), ("2+1:wum", false), ("copies:u?", true), ("2+1:wuw", true)] {
+            assert_eq!(is_worth_retrying(&copies::found(pieces)), waits, "{pieces}");
+        }
+    }
 }
