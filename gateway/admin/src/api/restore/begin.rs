@@ -146,7 +146,8 @@ fn choose_group(gateway: &Gateway, pass: Pass, former: GroupId) -> Result<GroupI
 async fn free_name(gateway: &Gateway, pass: Pass, entry: DirectoryEntry) -> Result<(), S3Error> {
     let (name, bucket) = (entry.name.clone(), entry.id);
     let command = match entry.state {
-        DirectoryState::Active => RootCommand::FreeBucket { name, bucket },
+        DirectoryState::Active => return gateway.free_bucket_name(pass, &entry).await,
+        DirectoryState::Undeleting { .. } => return Err(exists(&name)),
         DirectoryState::Creating => RootCommand::GiveUpBucket { name, bucket },
     };
     gateway.submit_to_root(pass, command).await?.map(drop).map_err(|_| exists(&entry.name))
