@@ -177,6 +177,50 @@ def test_a_file_is_replaced_only_on_request_and_only_by_a_whole_object(site, rep
     assert files_in(out) == BODIES | {"user1/lost": b"mine"}
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("medium", ["directory", "s3"])
+def test_a_missing_chunk_is_found_before_the_first_file_is_written(site, repository, tmp_path, monkeypatch, medium):
+    chunk_of(repository, LOST).unlink()
+    source, out = repository.words, tmp_path / "out"
+    if medium == "s3":
+        site.s3.create_bucket(Bucket="vault")
+        for key, body in files_in(repository.path).items():
+            site.s3.put_object(Bucket="vault", Key=key, Body=body)
+        monkeypatch.setenv("CAIRN_BACKUP_ACCESS_KEY", site.root.access_key)
+        monkeypatch.setenv("CAIRN_BACKUP_SECRET_KEY", site.root.secret_key)
+        source = ["s3://vault", "--s3-endpoint", site.process.url, *source[1:]]
+    (out / "user1").mkdir(parents=True)
+    (out / "user1/lost").write_bytes(b"mine")
+    words = ["restore", *source, "--bucket", "homes", "--to", out, "--overwrite"]
+    for flag in ("--dry-run", "--yes"):
+        refusal = site.offline(*words, flag, ok=False)
+        assert 'key "user1/lost"' in refusal and "--allow-missing" in refusal
+    assert "none of the selected" in site.offline(*words, "--allow-missing", "--key", "user1/lost", ok=False)
+    assert files_in(out) == {"user1/lost": b"mine"}
+    assert "without 1 object that" in site.offline(*words, "--allow-missing")
+    assert files_in(out) == BODIES | {"user1/lost": b"mine"}
+    rest = site.cairn("restore", *source, "--bucket", "homes", "--as", f"from-{medium}", "--allow-missing")
+    assert "partial: it lacks 1 " in rest
+
+
+@pytest.mark.full
+def test_a_bucket_that_was_deleted_before_the_backup_returns_as_the_refusal_says(tmp_path):
+    old, new = Site(tmp_path / "old"), Site(tmp_path / "new")
+    try:
+        old.start("--metadata-groups", "1").s3.create_bucket(Bucket="gone")
+        old.cairn("history", "window", "gone", "7d")
+        old.s3.put_object(Bucket="gone", Key="a", Body=content(LOST), **SSE)
+        old.cairn("rb", "--force", "s3://gone")
+        words = ["restore", *old.back_up().words]
+        assert "`cairn bucket undelete gone`" in old.cairn(*words, "--bucket", "gone", ok=False)
+        new.offline(*words, *new.disks)
+        new.start().cairn("bucket", "undelete", "gone")
+        assert read(new.s3, "gone", "a") == content(LOST)
+    finally:
+        old.kill()
+        new.kill()
+
+
 def test_one_key_returns_to_its_bucket_and_replaces_nothing_by_surprise(site):
     site.s3.put_object(Bucket="homes", Key="user10/new", Body=b"changed")
     words = ["restore", *site.repository.words, "--bucket", "homes", "--key", "user10/new"]
@@ -202,7 +246,7 @@ def test_a_folder_returns_with_its_metadata_tags_and_encryption(site, repository
     words = ["--bucket", "homes", "--prefix", "user1", "--as", "second"]
     assert "cairn mb" in site.cairn("restore", *repository.words, *words, ok=False)
     site.s3.create_bucket(Bucket="second")
-    repository.files("chunks")[-1].unlink()
+    flip(repository.files("chunks")[-1])
     assert 'key "user1/sse/parts"' in site.cairn("restore", *repository.words, *words, ok=False)
     assert "Uploads" not in site.s3.list_multipart_uploads(Bucket="second")
     assert site.cairn("restore", *site.repository.words, *words, "--skip-existing", "--json")["restored"] == 1
@@ -312,6 +356,7 @@ def test_lost_metadata_costs_only_the_buckets_of_its_group(site, repository, tmp
             break
     words = ["restore", *repository.words, *new.disks]
     assert f"s3://{min(lost)}/ (the whole bucket)" in new.offline(*words, ok=False)
+    assert "is missing; choose another backup" in new.offline("backup", "ls", *repository.words, min(lost), ok=False)
     new.offline(*words, "--allow-missing")
     try:
         s3 = new.start().client(site.alice)

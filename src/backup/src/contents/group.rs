@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::scope::{Found, folder_prefix};
 use cairn_storage_api::meta::query::{ListEntry, ListFrom, VersionEntry};
 use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord, VersionSelector};
@@ -14,7 +14,7 @@ use futures::StreamExt;
 use tempfile::TempDir;
 
 use crate::progress::Progress;
-use crate::repository::{Index, Repository};
+use crate::repository::{Fault, Index, Repository};
 use crate::task::blocking;
 
 /// The number of entries that one query requests.
@@ -41,15 +41,22 @@ impl Group {
         let directory = directory.context("cannot create a temporary directory; set TMPDIR")?;
         let archive = Archive::open(directory.path())?;
         let reader = blocking(move || {
+            let mut unreadable = None;
             let frames = std::iter::from_fn(|| runtime.block_on(frames.next())).map(|frame| {
-                let frame = frame.map_err(|error| std::io::Error::other(format!("{error:#}")))?;
+                let frame = frame.map_err(|error| std::io::Error::other(unreadable.insert(error).to_string()))?;
                 progress.add(frame.len() as u64);
                 Ok(frame.into())
             });
-            archive.install(group, frames)?;
+            let installed = archive.install(group, frames);
+            if let Some(error) = unreadable {
+                let fault: Fault = error.downcast()?;
+                bail!("{fault}; choose another backup with --backup, or repair the repository from a copy");
+            }
+            installed?;
             Ok(archive.into_reader(group)?)
         });
-        let reader = reader.await.with_context(|| format!("failed to read group {group} of backup {}", index.name))?;
+        let reader =
+            reader.await.with_context(|| format!("failed to read metadata group {group} of backup {}", index.name))?;
         Ok(Self { reader, _directory: directory })
     }
 
@@ -62,7 +69,15 @@ impl Group {
     /// Looks up a bucket in the root group.
     pub fn bucket(&self, index: &Index, name: &str) -> Result<DirectoryEntry> {
         let entry = self.query(queries::Directory { name: name.to_owned() })?;
-        entry.with_context(|| format!("backup {} has no bucket {name}; `cairn backup ls` lists them", index.name))
+        entry.with_context(|| {
+            format!(
+                "backup {} has no bucket {name}; `cairn backup ls` lists its buckets. If the bucket was deleted before \
+                 {}, choose an earlier backup with --backup. Until its history window ends, `cairn bucket undelete \
+                 {name}` also brings it back, in the original cluster or in one restored from this backup",
+                index.name,
+                index.time()
+            )
+        })
     }
 
     /// Lists the buckets in the root group, sorted by name.

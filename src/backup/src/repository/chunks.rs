@@ -115,6 +115,19 @@ impl Repository {
         }
     }
 
+    /// Checks that the chunks exist, without reading them or listing the repository.
+    ///
+    /// # Errors
+    /// [`Fault::Missing`], or the repository cannot be read.
+    pub async fn ensure_present(&self, chunks: &[ChunkEntry]) -> Result<()> {
+        let names = chunks.iter().map(|chunk| Ok(layout::chunk(&self.keys.name(&chunk.hash))));
+        let check = |name: String| async move {
+            ensure!(self.medium.exists(&name).await?, Fault::Missing(name));
+            Ok(())
+        };
+        stream::iter(names).try_for_each_concurrent(PARALLEL_REQUESTS, check).await
+    }
+
     /// Stores a chunk, after checking it against its manifest entry.
     pub(crate) async fn write_chunk(&self, entry: &ChunkEntry, bytes: Bytes) -> Result<()> {
         let (name, entry, keys) = (layout::chunk(&self.keys.name(&entry.hash)), entry.clone(), self.keys.clone());

@@ -79,6 +79,9 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
     show(endpoint, &report, || {
         outln!("Restored bucket {name} from backup {} of {}.", index.name, index.time());
         outln!("This run wrote {versions} versions and delete markers ({}).", ByteSize(bytes));
+        if faults.count() > 0 {
+            outln!("The restore is partial: it lacks {} of the backup's versions or annotations.", faults.count());
+        }
         if settings.is_lifecycle_disabled {
             outln!("Its lifecycle rules were disabled, so that nothing expires before you enable them.");
         }

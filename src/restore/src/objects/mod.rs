@@ -1,7 +1,7 @@
 //! `cairn restore --bucket` with `--key`, `--prefix` or `--to`: restores objects into an existing bucket, or as files.
 //!
-//! The objects are visited twice. The first pass changes nothing: it finds those that cannot be decrypted or placed,
-//! and those that would replace something. The second repeats each check, and writes.
+//! The objects are visited twice. The first pass changes nothing: it finds those that lack a chunk or cannot be
+//! decrypted or placed, and those that would replace something. The second repeats each check, and writes.
 
 mod files;
 mod pass;
@@ -124,8 +124,12 @@ fn ensure_possible(totals: &Totals, target: &Target, arguments: &Restore) -> Res
 }
 
 fn describe(totals: &Totals, target: &Target, index: &Index) -> String {
+    let left_out = match totals.missing.count() + totals.failed.count() {
+        0 => String::new(),
+        number => format!(", without {} that cannot be restored", count(number, "object")),
+    };
     format!(
-        "{} ({}) from backup {} to {target}, replacing {} and skipping {} that exist",
+        "{} ({}) from backup {} to {target}, replacing {} and skipping {} that exist{left_out}",
         count(totals.restored, "object"),
         ByteSize(totals.bytes),
         index.name,
@@ -159,6 +163,9 @@ fn report(totals: &Totals, target: &Target, index: &Index, arguments: &Restore) 
     totals.missing.warn("objects that cannot be restored", "An earlier backup may have them; choose it with --backup.");
     let advice = "Remove the cause, and repeat the restore with --skip-existing or --overwrite.";
     totals.failed.ensure_none("objects that could not be written", advice)?;
-    ensure!(arguments.allow_missing || totals.missing.count() == 0, "the restore is incomplete");
+    if totals.missing.count() > 0 {
+        ensure!(totals.restored + totals.skipped > 0, "none of the selected objects can be restored");
+        ensure!(arguments.allow_missing, "the restore is incomplete");
+    }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Error, Result, ensure};
 use cairn_cli_backup::repository::Fault;
 use cairn_cli_common::scope::Scope;
+use cairn_gateway_admin::api::restore::wire::Data;
 use cairn_storage_api::meta::query::VersionEntry;
 use cairn_storage_api::meta::record::Label;
 use futures::{StreamExt, stream};
@@ -119,6 +120,12 @@ impl Pass<'_> {
             Ok((object, is_file)) => (object, is_file || is_in_bucket),
             Err(error) => return Ok(Outcome::Impossible(error)),
         };
+        // Writing finds a missing chunk too, but an object that lacks one must never count as a replacement.
+        if let Data::Chunks(chunks) = &object.data
+            && (!self.writes || exists)
+        {
+            self.reader.repository.ensure_present(chunks).await?;
+        }
         if self.writes {
             ensure!(!exists || self.may_replace, "it was created during the restore");
             match self.target {

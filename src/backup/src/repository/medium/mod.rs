@@ -78,6 +78,14 @@ impl Medium {
         .with_context(|| format!("cannot read {self}/{name}"))
     }
 
+    pub async fn exists(&self, name: &str) -> Result<bool> {
+        match self {
+            Self::Directory(directory) => directory.get(name, 0).await.map(|found| found.is_some()),
+            Self::S3(bucket) => bucket.exists(name).await,
+        }
+        .with_context(|| format!("cannot read {self}/{name}"))
+    }
+
     /// Creates or replaces an object atomically. A crash may undo that until its directory has been synced, but never
     /// leaves a part of it.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {

@@ -87,6 +87,13 @@ impl Bucket {
         }
     }
 
+    pub async fn exists(&self, name: &str) -> Result<bool> {
+        match self.store.send(&self.request(Method::HEAD, &self.key(name)), b"").await {
+            Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
     async fn download(&self, request: &S3Request<'_>, limit: usize) -> Result<Vec<u8>> {
         for _ in 1..READ_ATTEMPTS {
             if let Ok(bytes) = read_body(self.store.send(request, b"").await?, limit).await {
