@@ -179,6 +179,26 @@ def test_a_deny_applies_to_a_tag_that_is_newer_than_the_snapshot(account, root, 
     assert b.at("one")["key"] == b"secret"
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("undo", [[], ["--no-undo"]])
+def test_deleting_an_object_that_was_restored_and_then_tagged_does_not_lift_the_deny(account, root, undo):
+    b = Bucket.create(account.s3())
+    b["key"] = b"secret"
+    root("snapshot", "create", b, "one")
+    b.s3.put_object_tagging(Bucket=b.name, Key="key", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
+    root("snapshot", "restore", b, "one", "--no-undo")
+    del b["key"]
+    root("snapshot", "restore", b, "one", *undo)
+    _, keys = account.user(statement("Allow", "s3:*"), statement("Deny", "s3:GetObject", Condition=IS_SECRET))
+    denied = Bucket(account.s3(keys), b.name)
+    assert denied.at("one")["key"] == b"secret"
+    b.s3.put_object_tagging(Bucket=b.name, Key="key", Tagging=SECRET)
+    del denied["key"]
+    with error("AccessDenied", 403):
+        denied.at("one")["key"]
+    assert "s3:GetObject" in Cairn(account.url, keys).fails("undo", f"s3://{b}/key", status=4)
+
+
 @pytest.mark.parametrize(("old", "action"), [("", "s3:DeleteObjectTagging"), ("class=public", "s3:PutObjectTagging")])
 def test_a_restore_does_not_remove_a_tag_that_the_caller_may_not_change(account, root, old, action):
     b = Bucket.create(account.s3())

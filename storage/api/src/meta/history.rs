@@ -384,7 +384,7 @@ pub enum HistoryAnswer {
         current: Option<Summary>,
         previous: Option<PastState>,
     },
-    /// `Label::Tags` of the first object with new tags that was deleted or replaced under the key after the point.
+    /// `Label::Tags` of the first objects with new tags that were deleted or replaced under the key after the point.
     /// `labels` is empty if there was no such object.
     LastTags {
         settings: Option<u64>,

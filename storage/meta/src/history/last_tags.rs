@@ -1,5 +1,7 @@
 //! Reads the tags that a past object had when it was deleted or replaced. `apply/history/last_tags.rs` writes them.
 
+use std::collections::BTreeSet;
+
 use cairn_storage_api::meta::history::{HistoryAnswer, Point};
 use cairn_storage_base::types::BucketId;
 
@@ -8,15 +10,21 @@ use crate::error::MetaError;
 use crate::stored::history::LastTags;
 use crate::view::View;
 
+/// The most records that apply to one point. A policy is evaluated for each distinct tag set in them.
+const MAX_RECORDS: usize = 8;
+
 pub(super) fn read(view: &View<'_>, bucket: BucketId, key: &str, point: &Point) -> Result<HistoryAnswer, MetaError> {
     let Some((settings, timeline)) = timeline(view, bucket)? else {
         return Ok(HistoryAnswer::LastTags { settings: None, labels: Vec::new() });
     };
     let settings = Some(settings);
     let records = match timeline.resolve(view, &view.keys, point)? {
-        Ok(Some(mark)) => view.load_range::<LastTags>(&view.keys.last_tags_from(bucket, key.as_bytes(), mark), 1)?.0,
+        Ok(Some(mark)) => {
+            view.load_range::<LastTags>(&view.keys.last_tags_from(bucket, key.as_bytes(), mark), MAX_RECORDS)?.0
+        }
         Ok(None) => Vec::new(),
         Err(error) => return Ok(HistoryAnswer::Failed { settings, error }),
     };
-    Ok(HistoryAnswer::LastTags { settings, labels: records.into_iter().map(|LastTags(label)| label).collect() })
+    let labels: BTreeSet<_> = records.into_iter().flat_map(|LastTags(labels)| labels).collect();
+    Ok(HistoryAnswer::LastTags { settings, labels: labels.into_iter().collect() })
 }

@@ -72,9 +72,9 @@ pub(crate) struct StoredSnapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Schedules(pub Vec<(Schedule, Option<UnixMillis>)>);
 
-/// The `Label::Tags` that an object had when it was deleted or replaced.
+/// The distinct `Label::Tags` that a key's objects had when they were deleted or replaced, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LastTags(pub Option<bytes::Bytes>);
+pub(crate) struct LastTags(pub Vec<Option<bytes::Bytes>>);
 
 /// The number of holders of a shared inline body or annotation set, or the number of those that a group has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

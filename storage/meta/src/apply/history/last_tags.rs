@@ -1,9 +1,10 @@
 //! Keeps the tags that an object had when it was deleted or replaced, so that a Deny by tag goes on protecting its past
 //! states. Rows do not have them if no live mark lies between the tagging and the deletion. Needs cluster level 5.
 //!
-//! A record has the key and the mark of a row, and is swept or purged with that row. As with rows, the first record at
-//! or after a mark applies to it, so later writes to the key cannot displace it.
+//! A record has the key and the mark of a row, and is swept or purged with that row. The records at or after a mark apply
+//! to it. The first alone is not enough, because an object can be restored or copied onto itself, and tagged again.
 
+use bytes::Bytes;
 use cairn_storage_api::meta::lineage::Lineage;
 use cairn_storage_api::meta::record::{Label, VersionRecord};
 use cairn_storage_base::types::Level;
@@ -16,6 +17,9 @@ use crate::overlay::Read;
 use crate::schema::history::{Mark, row_mark};
 use crate::stored;
 use crate::stored::history::{LastTags, Row};
+
+/// The most tag sets in a record. Beyond that it keeps the oldest ones, which later writes cannot displace, and the newest.
+const MAX_TAG_SETS: usize = 8;
 
 impl Applier<'_> {
     /// Records the tags of a current version that is about to be removed or replaced. Its row must have been saved.
@@ -34,11 +38,24 @@ impl Applier<'_> {
         let rows = self.keys.rows_to(bucket, key).starting_at(self.keys.row(bucket, key, live).bytes);
         let Some((raw, _)) = self.overlay.scan(&rows, 1)?.pop() else { return Ok(()) };
         let mark = row_mark(&raw).ok_or_else(|| MetaError::corrupt("history row", &raw))?;
-        if self.overlay.scan(&self.keys.last_tags_from(bucket, key, mark), 1)?.is_empty() {
-            let tags = LastTags(record.attributes.label(Label::Tags).cloned());
-            self.overlay.put(self.keys.last_tags(bucket, key, mark), &tags)?;
+        self.add_last_tags(place, mark, vec![record.attributes.label(Label::Tags).cloned()])
+    }
+
+    fn add_last_tags(
+        &mut self,
+        (bucket, key): Place<'_>,
+        mark: Mark,
+        new: Vec<Option<Bytes>>,
+    ) -> Result<(), MetaError> {
+        let slot = self.keys.last_tags(bucket, key.as_bytes(), mark);
+        let mut all = self.overlay.load::<LastTags>(&slot)?.map(|LastTags(all)| all).unwrap_or_default();
+        for tags in new {
+            if !all.contains(&tags) {
+                all.truncate(MAX_TAG_SETS - 1);
+                all.push(tags);
+            }
         }
-        Ok(())
+        self.overlay.put(slot, &LastTags(all))
     }
 
     /// Whether a version's tags were changed in place, or it has tags that the key's oldest saved version lacks.
@@ -58,7 +75,7 @@ impl Applier<'_> {
         Ok(rows.len() > 1)
     }
 
-    /// Removes the record of the row at `mark`. The preceding `snapshot`, if any, gets it unless it has its own.
+    /// Removes the record of the row at `mark`. The preceding `snapshot`, if any, gets its tags.
     pub(super) fn release_last_tags(
         &mut self,
         (bucket, key): Place<'_>,
@@ -68,9 +85,6 @@ impl Applier<'_> {
         let slot = self.keys.last_tags(bucket, key.as_bytes(), mark);
         let Some(tags) = self.overlay.load::<LastTags>(&slot)? else { return Ok(()) };
         self.overlay.delete(slot);
-        match snapshot.map(|snapshot| self.keys.last_tags(bucket, key.as_bytes(), snapshot)) {
-            Some(slot) if !self.overlay.contains(&slot)? => self.overlay.put(slot, &tags),
-            _ => Ok(()),
-        }
+        snapshot.map_or(Ok(()), |snapshot| self.add_last_tags((bucket, key), snapshot, tags.0))
     }
 }

@@ -37,7 +37,13 @@ fn last_tags_outlive_later_writes_and_snapshots_until_a_purge() {
     forget(&mut rig, "second");
     tag(&mut rig, Some(Bytes::from_static(b"public")));
     rig.delete("k").unwrap();
-    assert_eq!(last_tags(&mut rig, &first), [SECRET]);
+    assert_eq!(last_tags(&mut rig, &first), [Some(Bytes::from_static(b"public")), SECRET]);
+    for number in 0..20 {
+        rig.put_bytes("k", b"new");
+        tag(&mut rig, Some(vec![number].into()));
+    }
+    let kept = last_tags(&mut rig, &first);
+    assert!(kept.len() == 8 && kept.contains(&SECRET) && kept.contains(&Some(vec![18].into())), "{kept:?}");
     let later = snapshot(&mut rig, "later");
     assert!(last_tags(&mut rig, &later).is_empty());
     run(&mut rig, HistoryCommand::Purge { bucket: BUCKET, key: "k".into(), limit: 10 }).unwrap();
