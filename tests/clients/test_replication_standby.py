@@ -7,6 +7,7 @@ import pytest
 import requests
 from conftest import BINARY
 from expect import error
+from history import Cairn
 from site_pair import LINK, running_pair
 from sites import replicate, rule, versioned_bucket
 from tools import eventually
@@ -158,10 +159,14 @@ def test_verify_reports_drift_and_only_overwrite_removes_it(pair):
     assert "Not compared: identities" in primary.command(*verify, CAIRN_TARGET_ACCESS_KEY="").stdout
     assert "identities" in primary.report(*verify, CAIRN_TARGET_ACCESS_KEY="")["not_compared"][0]
     before, refusal = standby.command("export").stdout, primary.command(*command, ok=False).stderr
+    terminal, keys = Cairn(primary.url, primary.keys), standby.keys
+    terminal.env |= {"CAIRN_TARGET_ACCESS_KEY": keys.access_key, "CAIRN_TARGET_SECRET_KEY": keys.secret_key}
+    question = terminal.fails(*command, "--overwrite", typed="no")
+    assert all(item in question for item in [*items, "canceled; nothing was changed"])
     assert all(item in refusal for item in items) and standby.command("export").stdout == before
 
     own = ["--except", f"users.monitor,buckets.{bucket}.tags"]
-    primary.command(*command, "--overwrite", *own)
+    terminal(*command, "--overwrite", "--yes", *own, typed="no")
     primary.command(*verify, *own)
     assert not any(standby.accepts(keys) for keys in (leaked, gone, revoked, replaced))
     assert all(standby.accepts(keys) for keys in (*fresh, renamed, local))

@@ -42,6 +42,21 @@ pub async fn confirm_async(warning: String) -> Result<()> {
     receiver.await?
 }
 
+/// Lists the `destructive` ones among `total` changes of settings, and asks if there are any.
+///
+/// # Errors
+/// See [`confirm`].
+pub async fn confirm_changes(destructive: Vec<String>, total: usize) -> Result<()> {
+    if destructive.is_empty() {
+        return Ok(());
+    }
+    for change in &destructive {
+        writeln!(io::stderr(), "  {}", printable(change))?;
+    }
+    let (total, listed) = (count(total as u64, "change"), destructive.len());
+    confirm_async(format!("This makes {total}, of which the {listed} above will replace or remove something.")).await
+}
+
 /// Prints `prompt` unescaped on standard error, and reads a line. The result is empty at the end of the input.
 ///
 /// # Errors

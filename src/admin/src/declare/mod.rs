@@ -22,6 +22,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use cairn_cli_common::confirm::{confirm_changes, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_gateway_remote::{code_of, status_of};
 use cairn_storage_base::types::now_ms;
@@ -55,6 +56,10 @@ pub struct Apply {
     #[arg(long)]
     dry_run: bool,
 
+    /// Do not ask before replacing or removing something.
+    #[arg(long)]
+    yes: bool,
+
     #[command(flatten)]
     endpoint: Endpoint,
 }
@@ -83,7 +88,7 @@ pub fn apply(arguments: Apply) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn apply_unboxed(arguments: Apply) -> Result<()> {
-    let Apply { file, dry_run, endpoint } = arguments;
+    let Apply { file, dry_run, yes, endpoint } = arguments;
     let declared = if file.as_os_str() == "-" { Declared::from_stdin()? } else { Declared::load(&file)? };
     let client = Client::connect(&endpoint)?;
     let mut changes = Vec::new();
@@ -99,6 +104,12 @@ async fn apply_unboxed(arguments: Apply) -> Result<()> {
         plan::plan(&declared, &current)?.iter().for_each(&mut report);
         plan::warnings(&declared, &current, now_ms())
     } else {
+        if must_ask(yes) {
+            let planned = plan::plan(&declared, &current::read(&client, &declared).await?)?;
+            let destructive = planned.iter().filter(|change| change.is_destructive);
+            let lines = destructive.map(|change| format!("{}: {}", change.setting, change.description)).collect();
+            confirm_changes(lines, planned.len()).await?;
+        }
         converge(&client, &declared, &mut report).await?.warnings
     };
     for warning in &warnings {

@@ -32,7 +32,15 @@ pub struct Change {
     pub setting: String,
     /// An imperative phrase, without secrets.
     pub description: String,
+    /// Whether it replaces or removes something, or makes existing objects expire.
+    pub(super) is_destructive: bool,
     pub(super) call: Call,
+}
+
+impl Change {
+    fn destructive_if(&mut self, condition: bool) {
+        self.is_destructive = condition;
+    }
 }
 
 /// Returns the changes in the order in which they must be made. Keys come last, so that a client's new key works only
@@ -82,8 +90,10 @@ struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    fn push(&mut self, setting: &str, description: impl Into<String>, call: Call) {
-        self.changes.push(Change { setting: setting.to_owned(), description: description.into(), call });
+    fn push(&mut self, setting: &str, description: impl Into<String>, call: Call) -> &mut Change {
+        let (setting, description, index) = (setting.to_owned(), description.into(), self.changes.len());
+        self.changes.push(Change { setting, description, is_destructive: false, call });
+        &mut self.changes[index]
     }
 
     fn policy(&mut self, name: &str, text: &str) -> Result<()> {
@@ -94,7 +104,8 @@ impl Plan<'_> {
             Some(_) => "replace the document",
             None => "create",
         };
-        self.push(&path, description, routes::put_policy(name, &Raw(text.into())).into());
+        let exists = self.current.policies.contains_key(name);
+        self.push(&path, description, routes::put_policy(name, &Raw(text.into())).into()).destructive_if(exists);
         Ok(())
     }
 
@@ -123,7 +134,8 @@ impl Plan<'_> {
         let switch = if kind == "users" { routes::switch_user } else { routes::switch_group };
         // Disable before the permissions change, and enable after.
         if wanted.disabled == Some(true) && !old.disabled {
-            self.push(&format!("{path}.disabled"), "disable", switch(name, "disable").into());
+            self.push(&format!("{path}.disabled"), "disable", switch(name, "disable").into())
+                .destructive_if(existing.is_some());
         }
         for (policy, is_added) in differences(&old.policies, wanted.policies.as_ref(), MAX_ATTACHED_POLICIES) {
             let (verb, call) = if is_added {
@@ -131,7 +143,7 @@ impl Plan<'_> {
             } else {
                 ("detach", routes::detach(kind, name, policy))
             };
-            self.push(&format!("{path}.policies"), format!("{verb} {policy}"), call.into());
+            self.push(&format!("{path}.policies"), format!("{verb} {policy}"), call.into()).destructive_if(!is_added);
         }
         for (group, is_added) in differences(&old.groups, wanted.groups.as_ref(), MAX_GROUPS_OF_USER) {
             let (verb, call) = if is_added {
@@ -139,7 +151,7 @@ impl Plan<'_> {
             } else {
                 ("leave", routes::remove_member(group, name))
             };
-            self.push(&format!("{path}.groups"), format!("{verb} {group}"), call.into());
+            self.push(&format!("{path}.groups"), format!("{verb} {group}"), call.into()).destructive_if(!is_added);
         }
         if wanted.disabled == Some(false) && old.disabled {
             self.push(&format!("{path}.disabled"), "enable", switch(name, "enable").into());
@@ -173,7 +185,8 @@ impl Plan<'_> {
             }
         };
         let key = DeclaredKey { user: user.clone(), secret_key: Secret(secret.as_str().to_owned()) };
-        self.push(&path, description, routes::declare_key(name, &key).into());
+        self.push(&path, description, routes::declare_key(name, &key).into())
+            .destructive_if(current.keys.contains_key(name));
         Ok(())
     }
 
@@ -235,7 +248,8 @@ impl Plan<'_> {
         let mut document = Document::new("VersioningConfiguration");
         document.text("Status", status);
         let call = Call::s3(Method::PUT, name, "versioning").with_body(document.finish());
-        self.push(&format!("{path}.versioning"), description, call);
+        self.push(&format!("{path}.versioning"), description, call)
+            .destructive_if(old.versioning == Versioning::Enabled);
         Ok(())
     }
 
@@ -244,12 +258,15 @@ impl Plan<'_> {
         match (wanted.lock, &old.lock) {
             (Some(false), Some(_)) => bail!("{path}.lock: the bucket has Object Lock, which cannot be disabled"),
             // With the retention, so that a slower process does not undo the next step of a faster one.
-            (Some(true), None) => self.push(&format!("{path}.lock"), "enable", call(wanted.retention.flatten())),
+            (Some(true), None) => {
+                self.push(&format!("{path}.lock"), "enable", call(wanted.retention.flatten()));
+            }
             _ => {}
         }
         let old = old.lock.as_ref().and_then(|lock| lock.default);
         if let Some(new) = wanted.retention.filter(|new| *new != old) {
-            self.push(&format!("{path}.retention"), transition(old, new, rules::quote_retention), call(new));
+            self.push(&format!("{path}.retention"), transition(old, new, rules::quote_retention), call(new))
+                .destructive_if(old.is_some());
         }
         Ok(())
     }
@@ -265,11 +282,12 @@ impl Plan<'_> {
             false => routes::set_quota(name).with_some("bytes", new.bytes).with_some("objects", new.objects).into(),
         };
         if new.bytes != old.bytes {
-            self.push(&format!("{path}.quota"), transition(old.bytes, new.bytes, rules::quote_size), call());
+            self.push(&format!("{path}.quota"), transition(old.bytes, new.bytes, rules::quote_size), call())
+                .destructive_if(old.bytes.is_some());
         }
         if new.objects != old.objects {
             let description = transition(old.objects, new.objects, |count| count.to_string());
-            self.push(&format!("{path}.quota_objects"), description, call());
+            self.push(&format!("{path}.quota_objects"), description, call()).destructive_if(old.objects.is_some());
         }
     }
 
@@ -281,13 +299,15 @@ impl Plan<'_> {
         if let Some(new) = wanted.cors.as_ref().filter(|new| **new != old.cors) {
             let document = (!new.is_empty()).then(|| rules::cors_document(new));
             let origins = |rule: &cairn_gateway_protocol::cors::Rule| rule.origins.join(" ");
-            self.push(&format!("{path}.cors"), list_changes(&old.cors, new, origins), call("cors", document));
+            self.push(&format!("{path}.cors"), list_changes(&old.cors, new, origins), call("cors", document))
+                .destructive_if(drops_any(&old.cors, new));
         }
         if let Some(new) = wanted.storage.as_ref().filter(|new| **new != old.storage) {
             let keys = |rule: &BucketRule| format!("{}*{}", rule.prefix, rule.suffix);
             let changes = list_changes(old.storage.rules(), new.rules(), keys);
             let call = routes::set_storage_rules(name, &NewRules { rules: new.clone() }).into();
-            self.push(&format!("{path}.storage"), format!("{changes} (for new, unencrypted objects)"), call);
+            self.push(&format!("{path}.storage"), format!("{changes} (for new, unencrypted objects)"), call)
+                .destructive_if(drops_any(old.storage.rules(), new.rules()));
         }
         let effective = |list: &[Rule]| list.iter().map(rules::effective).collect::<Vec<_>>();
         let old = effective(&old.lifecycle);
@@ -296,10 +316,13 @@ impl Plan<'_> {
             let mut description = list_changes(&old, &new, |rule| rule.id.clone());
             let expires =
                 |rule: &Rule| rule.noncurrent.is_some() || matches!(rule.expiration, Some(Expiration::Days(_)));
+            let mut is_destructive = drops_any(&old, &new);
             if new.iter().any(|rule| rule.enabled && expires(rule) && !old.contains(rule)) {
                 description.push_str(" (objects will expire, including existing ones)");
+                is_destructive |= self.current.buckets.contains_key(name);
             }
-            self.push(&format!("{path}.lifecycle"), description, call("lifecycle", document));
+            self.push(&format!("{path}.lifecycle"), description, call("lifecycle", document))
+                .destructive_if(is_destructive);
         }
     }
 
@@ -347,7 +370,7 @@ impl Plan<'_> {
             (None, _) => "stop public reads",
         };
         self.block(name, path, old.block, interim);
-        self.push(&setting, description, call);
+        self.push(&setting, description, call).destructive_if(old.policy.is_some());
         self.block(name, path, interim.unwrap_or(old.block), block);
         Ok(())
     }
@@ -355,7 +378,8 @@ impl Plan<'_> {
     fn block(&mut self, name: &str, path: &str, old: PublicAccessBlock, new: Option<PublicAccessBlock>) {
         if let Some(new) = new.filter(|new| *new != old) {
             let description = transition(None, public_access::quote(new), |text| text);
-            self.push(&format!("{path}.public_access_block"), description, public_access::call(name, new));
+            self.push(&format!("{path}.public_access_block"), description, public_access::call(name, new))
+                .destructive_if(old != PublicAccessBlock::default());
         }
     }
 }
@@ -367,6 +391,10 @@ fn differences<'a>(old: &'a BTreeSet<String>, new: Option<&'a BTreeSet<String>>,
     let added = new.difference(old).map(|name| (name.as_str(), true));
     let removed = old.difference(new).map(|name| (name.as_str(), false));
     if old.union(new).count() <= max { added.chain(removed).collect() } else { removed.chain(added).collect() }
+}
+
+fn drops_any<T: PartialEq>(old: &[T], new: &[T]) -> bool {
+    old.iter().any(|rule| !new.contains(rule))
 }
 
 fn transition<T>(old: Option<T>, new: Option<T>, show: impl Fn(T) -> String) -> String {

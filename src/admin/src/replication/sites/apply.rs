@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::confirm::{confirm_changes, must_ask};
 use cairn_cli_common::{endpoint, errln, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{KeyCopy, UserCopy};
@@ -49,6 +50,10 @@ impl Outcome {
             make_plan(&mut plan, &from.state, to.as_ref().map_or(&State::default(), |to| &to.state));
             let progress = if self.changes.is_empty() { "nothing was changed" } else { "stopped after some changes" };
             plan.check(arguments.overwrite || arguments.dry_run).context(progress)?;
+            if !arguments.dry_run && must_ask(arguments.yes) {
+                let confirmed = confirm_changes(plan.overwriting(), plan.changes.len()).await;
+                ensure!(confirmed.is_ok(), "canceled; {progress}");
+            }
             self.left_out.extend(plan.left_out.into_iter().chain(arguments.other.except.iter().cloned()));
             self.warnings.extend(plan.warnings);
             if arguments.dry_run || plan.changes.is_empty() {

@@ -64,6 +64,10 @@ struct Common {
     #[arg(long)]
     overwrite: bool,
 
+    /// Do not ask before replacing or removing something.
+    #[arg(long)]
+    yes: bool,
+
     #[command(flatten)]
     other: Pairing,
 

@@ -72,14 +72,18 @@ impl Plan {
         self.changes.push(Change { item: item.to_owned(), description: description.into(), overwrites, step });
     }
 
+    /// Describes the changes that need `--overwrite`.
+    pub fn overwriting(&self) -> Vec<String> {
+        let overwriting = self.changes.iter().filter(|change| change.overwrites);
+        overwriting.map(|change| format!("{}: {}", change.item, change.description)).collect()
+    }
+
     /// Fails unless every change is possible and allowed.
     pub fn check(&self, may_overwrite: bool) -> Result<()> {
         ensure!(self.problems.is_empty(), "the sites cannot be made equal:{}", lines(&self.problems));
-        let overwriting = self.changes.iter().filter(|change| change.overwrites && !may_overwrite);
-        let overwriting: Vec<_> =
-            overwriting.map(|change| format!("{}: {}", change.item, change.description)).collect();
+        let overwriting = self.overwriting();
         ensure!(
-            overwriting.is_empty(),
+            may_overwrite || overwriting.is_empty(),
             "these changes need --overwrite, or --except ITEM to leave one out:{}",
             lines(&overwriting)
         );
