@@ -113,7 +113,7 @@ def test_undo_restores_from_a_snapshot_and_deletes_nothing(cairn, b):
     b["u1/new"], b["u1/edited"] = b"new", b"later"
     cairn("undo", f"{path}/u1/a")
     assert "--recursive" in cairn.fails("undo", f"{path}/u1")
-    assert "no earlier version" in cairn.fails("undo", f"{path}/u1/new")
+    assert "did not exist at one" in cairn.fails("undo", f"{path}/u1/new")
     cairn.fails("undo", "-r", f"{path}/u", status=3)
     assert "skipped 3 objects" in cairn.run("undo", "-r", f"{path}/u1", "--since", "2020-01-01T00:00:00Z").stderr
     assert len(cairn.lines("undo", "-r", f"{path}/u1", "--dry-run")) == 3
@@ -152,6 +152,18 @@ def test_the_undo_of_a_repeated_rm_returns_to_before_the_first_attempt(cairn, s3
     cairn("undo", f"s3://{b}/it's/old")
 
 
+@pytest.mark.full
+def test_undo_from_versions_names_an_object_that_only_history_holds(cairn, s3):
+    b = Bucket.create(s3, versioned=True)
+    fill(b, "d/a", "d/b")
+    cairn("snapshot", "create", b, "one")
+    del b["d/a"]
+    cairn("rm", "--versions", "--force", f"s3://{b}/d/b")
+    assert "such as d/b at one" in cairn.run("undo", "-r", f"s3://{b}/d").stderr and b.keys() == ["d/a"]
+    cairn("snapshot", "restore", b, "one", "--missing-only")
+    assert cairn.run("undo", "-r", f"s3://{b}/d").stderr == "" and b.keys() == ["d/a", "d/b"]
+
+
 def test_the_undo_of_rb_brings_back_objects_that_were_just_written(cairn, b):
     cairn("history", "window", b, "7d")
     before = fill(b, "a", "d/b")
@@ -182,6 +194,23 @@ def test_undo_from_history_goes_past_the_first_page(cairn, service, b):
     assert "1,005 objects" in cairn.run("rm", "-rf", f"s3://{b}", typed="yes").stderr
     assert len(cairn.lines("undo", "-r", f"s3://{b}")) == 1005
     assert b.keys() == keys
+
+
+@pytest.mark.full
+def test_apply_asks_only_before_it_replaces_or_expires_something(cluster, tmp_path):
+    root, name, file = Cairn(cluster.server.url, cluster.root), new_name(), tmp_path / "state.toml"
+    file.write_text(f'[users.{name}]\npolicies = ["readonly"]\n[buckets.{name}]\nversioning = true')
+    root("apply", file, typed="no")
+    for text, line in [
+        (f"[users.{name}]\npolicies = []", "detach readonly"),
+        (f"[buckets.{name}]\nversioning = false\nquota_objects = 9", "2 changes, of which the 1 above"),
+        (f'[[buckets.{name}.lifecycle]]\nid = "old"\nexpire_noncurrent_days = 1', "objects will expire"),
+        (f"[buckets.{name}]\nlifecycle = []", 'remove rule "old"'),
+    ]:
+        file.write_text(text)
+        planned = root.json("apply", file, "--dry-run", typed="no")["changes"]
+        assert line in root.fails("apply", file, typed="no")
+        assert root.json("apply", file, "--yes", typed="no")["changes"] == planned
 
 
 def test_removing_an_identity_asks(cluster, tmp_path):

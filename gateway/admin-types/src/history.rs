@@ -157,6 +157,9 @@ bodies! {
         /// Restores only the key that equals `prefix`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub exact: bool,
+        /// Restores only the keys that have no object at the moment of the write. Nothing is overwritten or deleted.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub missing_only: bool,
         #[serde(default)]
         pub dry_run: bool,
         #[serde(default)]

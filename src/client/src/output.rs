@@ -119,6 +119,11 @@ impl Output {
         }
     }
 
+    /// Withdraws the notes that were added so far.
+    pub fn clear_notes(&self) {
+        self.notes.borrow_mut().clear();
+    }
+
     pub fn warn(&self, text: &str) {
         self.above_bar(|| self.print_error(text, &json!({ "warning": text })));
     }

@@ -67,7 +67,7 @@ struct Restore<'a> {
 
 pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep, S3Error> {
     // Authorization needs the prefix, which is in the body.
-    let form = r#"{"to", "prefix", "exact", "dry_run", "no_undo", "cursor"}"#;
+    let form = r#"{"to", "prefix", "exact", "missing_only", "dry_run", "no_undo", "cursor"}"#;
     let options: Options = input::body(gateway, &mut request, form).await?;
     request.trail.place(&request.bucket, &options.prefix);
     let to = input::point(&request, "to", &options.to)?;
@@ -82,7 +82,8 @@ pub async fn step(gateway: &Gateway, mut request: Request) -> Result<RestoreStep
     let Options { prefix, dry_run, no_undo, .. } = &options;
     let request_id =
         encode(&(entry.id.to_string(), request.caller.id.to_string(), &options.to, prefix, dry_run, no_undo));
-    let scope = if options.exact { ", exact" } else { "" };
+    let scope = [(options.exact, ", exact"), (options.missing_only, ", missing only")];
+    let scope: String = scope.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect();
     let (keyring, purpose) = (&gateway.settings().keyring, format!("restore cursor 1, {request_id}{scope}"));
     let attempts = Attempts::of(&options, &to);
     let cursor = match &options.cursor {
@@ -176,6 +177,11 @@ impl Restore<'_> {
                 Code::NoSuchSnapshot,
                 "This restore has finished, or its snapshot was deleted. Run it again to restore any remaining keys.",
             )),
+            // The copy fails for a key that is written after this, and the key is then compared again.
+            Ok(mut page) if self.options.missing_only => {
+                page.entries.retain(|entry| entry.from.is_none());
+                Ok(page)
+            }
             page => page,
         }
     }

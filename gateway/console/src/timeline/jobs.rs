@@ -40,21 +40,24 @@ pub(super) fn undo_link(bucket: &str, scope: &Scope, snapshot: &str) -> Markup {
 /// Restores one deleted object. The key must still be absent, so this needs no confirmation and no undo snapshot.
 pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
     let key = visit.key()?;
-    if visit.api(routes::previous(bucket).with("key", key)).await?.current.is_some() {
-        return Err(S3Error::with(
-            Code::OperationAborted,
-            t("An object with this name exists again. Nothing was changed."),
-        )
-        .detail("Key", key));
-    }
     let to = visit.field("point").to_owned();
-    let request = Restore { to, prefix: key.to_owned(), exact: true, dry_run: false, no_undo: true, cursor: None };
+    let request = Restore {
+        to,
+        prefix: key.to_owned(),
+        exact: true,
+        missing_only: true,
+        dry_run: false,
+        no_undo: true,
+        cursor: None,
+    };
     let step = visit.api(routes::restore(bucket, &request)).await?;
     if !step.failures.is_empty() {
         return Ok(incomplete(visit, bucket, 1, &step.failures, &html! {}));
     }
     if step.changes.is_empty() {
-        return Err(Code::NoSuchKey.into());
+        visit.api(routes::previous(bucket).with("key", key)).await?.current.ok_or(Code::NoSuchKey)?;
+        let problem = t("An object with this name exists again. Nothing was changed.");
+        return Err(S3Error::with(Code::OperationAborted, problem).detail("Key", key));
     }
     Ok(Done::Next(link("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
 }

@@ -72,6 +72,14 @@ impl Scope {
     /// Builds the request for the next step of the posted restore.
     pub fn step(&self, visit: &ConsoleRequest<'_>, dry_run: bool) -> Restore {
         let (to, cursor) = (visit.param("from").to_owned(), visit.form.get("cursor").map(str::to_owned));
-        Restore { to, prefix: self.path.clone(), exact: self.is_exact, dry_run, no_undo: false, cursor }
+        Restore {
+            to,
+            prefix: self.path.clone(),
+            exact: self.is_exact,
+            missing_only: false,
+            dry_run,
+            no_undo: false,
+            cursor,
+        }
     }
 }

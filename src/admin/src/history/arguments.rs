@@ -206,6 +206,9 @@ pub struct Matching {
     /// Include every key that starts with the path: `user1` then covers `user10/a`.
     #[arg(long)]
     pub prefix: bool,
+    /// Only bring back deleted objects. Overwrite and delete nothing, even while clients write.
+    #[arg(long)]
+    pub missing_only: bool,
     /// If some keys cannot be changed, change the others instead of none. The exit status is still 1.
     #[arg(long)]
     pub skip_failed: bool,

@@ -111,7 +111,7 @@ async fn find(Choice { bucket, id, endpoint }: &Choice) -> Result<DeletedBucket>
         ([], Some(id)) => bail!("no deleted bucket named {bucket} has the id {id}; see `cairn bucket deleted`"),
         ([], None) => bail!(
             "you have no deleted bucket named {bucket}; a bucket is kept only for the length of its history window. If \
-             an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete`"
+             an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete --missing-only`"
         ),
         (several, _) => bail!(
             "{} deleted buckets were named {bucket}; choose one with --id from `cairn bucket deleted {bucket}`",
@@ -133,14 +133,15 @@ async fn undelete(endpoint: &Endpoint, deleted: &DeletedBucket, request: &Undele
         return output.result(&[done, reason], &undeleted);
     };
     let time = deleted.emptied.as_deref().map(whole_seconds).unwrap_or_default();
-    let command = format!("cairn snapshot restore s3://{bucket} {snapshot}");
+    let command = format!("cairn snapshot restore s3://{bucket} {snapshot} --missing-only{}", endpoint.flags());
     if empty {
         return output.result(&[done, format!("To restore its objects as of {time}: {command}")], &undeleted);
     }
     output.result(&[done, format!("Restoring its objects as of {time}, before it was emptied.")], &undeleted)?;
-    // The bucket is empty, so there is nothing to confirm, and every key that returns is a gain.
-    let (matching, consent) = (Matching { skip_failed: true, ..Matching::default() }, Consent { yes: true });
-    let options = RestoreOptions { dry_run: false, no_undo: false, quiet: true, matching, consent };
+    // Clients may already write again. Their objects stay, so there is nothing to confirm or to undo.
+    let (matching, consent) =
+        (Matching { missing_only: true, skip_failed: true, ..Matching::default() }, Consent { yes: true });
+    let options = RestoreOptions { dry_run: false, no_undo: true, quiet: true, matching, consent };
     let target = Target { bucket: bucket.clone(), prefix: String::new() };
     let restored = restore::run(endpoint, &target, &Moment::Snapshot(snapshot.clone()), options).await;
     restored.with_context(|| format!("the bucket is back, but not all of its objects; finish with `{command}`"))

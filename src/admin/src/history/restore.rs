@@ -59,6 +59,7 @@ struct Restore<'a> {
     bucket: Bucket<'a>,
     target: &'a Selection,
     to: Point,
+    missing_only: bool,
     output: Output,
 }
 
@@ -67,7 +68,8 @@ pub async fn run(endpoint: &Endpoint, target: &Target, to: &Moment, options: Res
     // Resolve once, so that the preview and the restore use the same second.
     let to = bucket.resolve(to).await?;
     let target = &Selection::resolve(bucket, target, &to, options.matching).await?;
-    let mut restore = Restore { bucket, target, to, output: Output::new(endpoint) };
+    let mut restore =
+        Restore { bucket, target, to, missing_only: options.matching.missing_only, output: Output::new(endpoint) };
     let (asks, skip_failed) = (must_ask(options.consent.yes), options.matching.skip_failed);
     let mut preview = Totals::default();
     if !options.dry_run && (asks || !skip_failed) {
@@ -101,6 +103,7 @@ impl Restore<'_> {
             to: self.to.encoded(),
             prefix: self.target.target.prefix.clone(),
             exact: self.target.exact,
+            missing_only: self.missing_only,
             dry_run,
             no_undo,
             cursor: None,
@@ -148,6 +151,7 @@ impl Restore<'_> {
     fn finish(&mut self, totals: &Totals, dry_run: bool) -> Result<()> {
         let (target, to) = (self.target, &self.to);
         let mut lines = vec![match (totals.is_empty(), dry_run) {
+            (true, _) if self.missing_only => format!("{target} lacks no object of {to}; nothing was changed."),
             (true, _) => format!("{target} already matches {to}; nothing was changed."),
             (false, true) => format!("{}. This was a dry run; nothing was changed.", totals.describe(true)),
             (false, false) => format!("{}.", totals.describe(false)),
@@ -187,9 +191,11 @@ impl Restore<'_> {
     /// Returns the command that returns the target to `point`.
     fn command(&self, point: &Point) -> String {
         let target = self.target.arguments();
+        let only = if self.missing_only && *point == self.to { " --missing-only" } else { "" };
+        let endpoint = self.bucket.endpoint.flags();
         match point {
-            Point::Time(_) => format!("cairn rewind {target} --to {point}"),
-            _ => format!("cairn snapshot restore {target} {point}"),
+            Point::Time(_) => format!("cairn rewind {target} --to {point}{only}{endpoint}"),
+            _ => format!("cairn snapshot restore {target} {point}{only}{endpoint}"),
         }
     }
 }

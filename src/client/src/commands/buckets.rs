@@ -2,17 +2,19 @@
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_client_arguments::{Mb, Rb};
-use cairn_cli_common::confirm::{confirm_async, count, quoted};
+use cairn_cli_common::confirm::{confirm_async, count};
+use cairn_cli_common::endpoint;
 use cairn_gateway_admin_types::routes;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
 use super::preview::{Preview, Spool};
-use super::recovery::{NextSecond, Protection, undo_command, window};
+use super::recovery::{Attempt, NextSecond, Protection, window};
 use super::remove::{Guard, remove_all};
 use crate::entry::{Entry, Kind};
 use crate::error::{Unreachable, has_code, names_snapshots};
 use crate::listing::{Entries, Query, list};
+use crate::output::date;
 use crate::place::Place;
 use crate::s3::{Cursor, Listed, Object};
 use crate::session::Session;
@@ -80,30 +82,48 @@ pub async fn rb(session: &Session, args: Rb) -> Result<()> {
     }
     let dry_run = session.options.dry_run;
     let is_removed = !dry_run && try_delete(&bucket, args.force).await.context(name.clone())?;
+    // The history commands know no aliases or profiles.
+    let flags = endpoint::flags(&bucket.store.endpoint, session.options.ca.as_deref());
+    let rewind = |time| format!("cairn rewind s3://{} --to {}{flags}", bucket.bucket, date(time));
+    let mut earlier = None;
     if !is_removed && args.force {
-        if is_kept
-            && !dry_run
-            && let Some(next) = NextSecond::of(&bucket.history().await?)
-        {
+        let mut attempt = None;
+        if window.is_some() && !dry_run {
+            let history = bucket.history().await?;
+            let next = NextSecond::of(&history).context("the server reported an invalid time")?;
             next.wait().await;
+            attempt = Attempt::begin(&bucket, next.time);
+            let oldest = history.oldest.and_then(|time| humantime::parse_rfc3339(&time).ok());
+            earlier =
+                attempt.as_ref().map(|first| first.began).filter(|began| *began < next.time && Some(*began) >= oldest);
+            // Notes are also printed after an error or a signal.
+            session.out.note(&format!("To undo: {}", rewind(earlier.unwrap_or(next.time))));
         }
         let entries = confirmed.as_ref().map_or_else(|| Ok(contents(session, &bucket, listed)), Spool::entries)?;
         Box::pin(remove_all(session, &bucket, entries, Guard::None, "remove")).await?;
-        if is_kept && session.out.has_failed() {
-            session.out.note(&format!("To see what can be restored: {} -r --dry-run", undo_command(session, &bucket)));
-        }
         ensure!(!session.out.has_failed(), "{name} was not removed, because it could not be emptied");
         if !dry_run {
             bucket.delete_bucket().await.context(name.clone())?;
         }
+        session.out.clear_notes();
+        attempt.into_iter().for_each(Attempt::finish);
     }
     session.out.change("remove_bucket", name, json!({ "target": name }));
     if let Some(window) = window.filter(|_| is_kept) {
-        // That command knows no aliases or profiles.
-        let (bucket, endpoint) = (&bucket.bucket, quoted(&bucket.store.endpoint));
-        session.out.note(&format!("To undo within {window}: cairn bucket undelete {bucket} --endpoint {endpoint}"));
+        let undelete =
+            format!("cairn bucket undelete {}{}{flags}", bucket.bucket, id_flag(&bucket).await.unwrap_or_default());
+        // The server cannot tell that attempts belong together, if a pause or writes lie between them.
+        let rest = earlier.map(|began| format!(" && {} --missing-only", rewind(began))).unwrap_or_default();
+        session.out.note(&format!("To undo within {window}: {undelete}{rest}"));
     }
     Ok(())
+}
+
+/// Returns the flag that tells the bucket that was just deleted from earlier and later ones of its name.
+async fn id_flag(bucket: &Object) -> Option<String> {
+    let page = bucket.store.call(routes::deleted_buckets().with("bucket", &bucket.bucket)).await.ok()?;
+    let newest = page.buckets.iter().max_by_key(|found| &found.deleted).filter(|_| page.next.is_none())?;
+    Some(format!(" --id {}", newest.id))
 }
 
 /// Deletes the bucket if it is empty. With `force`, returns false if only its contents prevent that, which shows

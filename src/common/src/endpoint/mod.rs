@@ -5,7 +5,7 @@ mod trust;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use self::environment::default_url;
 pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
+use crate::confirm::quoted;
 use crate::terminal::print;
 pub use cairn_gateway_remote::status_of;
 
@@ -76,6 +77,12 @@ pub struct Endpoint {
     keys: Option<(String, Secret)>,
 }
 
+/// Like [`Endpoint::flags`]. The URL is always named, because a variable may have been set for one command only.
+pub fn flags(url: &str, ca: Option<&Path>) -> String {
+    let ca = ca.map(|file| format!(" --ca {}", quoted(&file.to_string_lossy())));
+    format!(" --endpoint {}{}", quoted(url), ca.unwrap_or_default())
+}
+
 #[derive(Clone, Default)]
 struct SharedStore(Arc<OnceLock<Store>>);
 
@@ -122,6 +129,11 @@ impl Endpoint {
     /// response lacks a required field.
     pub async fn call<R: DeserializeOwned>(&self, call: Call<R>) -> Result<R> {
         decode(&self.send(call.request, RESPONSE_TIMEOUT).await?.1)
+    }
+
+    /// Returns the flags, each after a space, that a suggested command needs to reach this endpoint and no other.
+    pub fn flags(&self) -> String {
+        flags(&self.endpoint, self.connection.ca.as_deref())
     }
 
     /// Like [`Self::call`], with a longer timeout for requests that read chunk copies.

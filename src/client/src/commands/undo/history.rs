@@ -31,7 +31,7 @@ pub async fn undo(session: &Session, path: &Object, recursive: bool, period: Per
         return Ok(());
     }
     if !is_folder(&path.key) {
-        let states = path.store.call(routes::previous(&path.bucket).with("key", path.stored_key()?)).await?;
+        let states = states(path).await?;
         if recursive && states.current.is_some() {
             return Ok(());
         }
@@ -51,6 +51,24 @@ pub async fn undo(session: &Session, path: &Object, recursive: bool, period: Per
     }
     ensure!(recursive || deleted(&folder).try_next().await?.is_none(), "{path} is a folder; use --recursive");
     Err(Missing(format!("history holds no removed object at {path}; nothing to undo")).into())
+}
+
+/// Warns if history holds a deleted object that the removal of delete markers did not bring back. It is not restored,
+/// because its versions may have been removed on purpose.
+pub async fn warn_of_rest(session: &Session, path: &Object, period: Period) {
+    let folder = path.with_key(&folder_prefix(&path.key));
+    let mut rest = deleted(&folder).try_filter(|found| future::ready(period.contains(time(found.deleted.as_deref()))));
+    // Other stores have no history, and the caller may lack the right to read it.
+    if let Ok(Some(DeletedKey { key, point, .. })) = rest.try_next().await {
+        session.out.warn(&format!(
+            "history holds more removed objects, such as {key} at {point}; to restore them, use `cairn rewind` or \
+             `cairn snapshot restore` with --missing-only"
+        ));
+    }
+}
+
+async fn states(object: &Object) -> Result<KeyStates> {
+    object.store.call(routes::previous(&object.bucket).with("key", object.stored_key()?)).await
 }
 
 /// Lists the deleted keys in a folder that history holds, with their names decrypted.
@@ -77,12 +95,11 @@ async fn undelete_all(session: &Session, bucket: &Object, mut keys: Deleted<'_>,
     });
     let undelete = |found: DeletedKey| async move {
         let object = bucket.with_key(&found.key);
-        // The listing runs ahead, so it may be old by now.
-        if Box::pin(object.head_if_exists()).await.with_context(|| object.to_string())?.is_some() {
+        if !restore(session, &object, &found.point, false).await.with_context(|| object.to_string())? {
+            ensure!(states(&object).await?.current.is_some(), "history no longer holds {object}");
             session.out.warn(&format!("not restoring {object}, because it has been written again"));
-            return Ok(());
         }
-        restore(session, &object, &found.point, false).await.with_context(|| object.to_string())
+        Ok(())
     };
     each(session, keys.boxed_local(), &|found| undelete(found).boxed_local()).await?;
     if period.is_bounded() && undated.get() > 0 {
@@ -96,8 +113,14 @@ async fn undelete_all(session: &Session, bucket: &Object, mut keys: Deleted<'_>,
 }
 
 async fn undo_one(session: &Session, object: &Object, states: KeyStates, period: Period) -> Result<()> {
-    let Some(PastState { point, object: Some(past), ended }) = states.previous else {
+    let Some(PastState { point, object: past, ended }) = states.previous else {
         bail!("{object} has no earlier version in history; `cairn rm` removes it");
+    };
+    let Some(past) = past else {
+        bail!(
+            "{object} did not exist at {point}, and undo never deletes; `cairn rm` removes it, and `cairn rewind` or \
+             `cairn snapshot restore` brings back any older object of that name"
+        );
     };
     let current = states.current.as_ref();
     period.check(object, time(ended.as_deref()).or(time(current.map(|it| it.modified.as_str()))))?;
@@ -105,15 +128,19 @@ async fn undo_one(session: &Session, object: &Object, states: KeyStates, period:
         let [from, to] = [current, &past].map(|state| format!("{}, written {}", size(state.size), state.modified));
         confirm_async(format!("This replaces {object} ({from}) with its state at {point} ({to}).")).await?;
     }
-    restore(session, object, &point, current.is_some()).await.with_context(|| object.to_string())
+    let is_restored = restore(session, object, &point, current.is_some()).await.with_context(|| object.to_string())?;
+    ensure!(is_restored, "{object} or its history was changed concurrently; nothing was restored");
+    Ok(())
 }
 
-/// Returns one key to `point`. If it `overwrites` an object, an undo snapshot keeps that.
-async fn restore(session: &Session, object: &Object, point: &str, overwrites: bool) -> Result<()> {
+/// Returns one key to `point`. If it `overwrites` an object, an undo snapshot keeps that; otherwise the key must
+/// still be absent. Returns whether the key was changed.
+async fn restore(session: &Session, object: &Object, point: &str, overwrites: bool) -> Result<bool> {
     let mut request = Restore {
         to: point.to_owned(),
         prefix: object.stored_key()?,
         exact: true,
+        missing_only: !overwrites,
         dry_run: session.options.dry_run,
         no_undo: !overwrites,
         cursor: None,
@@ -132,7 +159,9 @@ async fn restore(session: &Session, object: &Object, point: &str, overwrites: bo
         let status = if failure.code == "AccessDenied" { 403 } else { 400 };
         bail!(ErrorResponse::new(status, Some(&failure.code), Some(&failure.message)));
     }
-    ensure!(is_changed, "the object or its history was changed concurrently; nothing was restored");
+    if !is_changed {
+        return Ok(false);
+    }
     let action = if overwrites { "restore" } else { "undelete" };
     let fields = json!({ "target": object.to_string(), "id": null, "point": point, "undo": undo });
     session.out.change(action, &format!("{object} ({point})"), fields);
@@ -140,7 +169,7 @@ async fn restore(session: &Session, object: &Object, point: &str, overwrites: bo
         session.out.note(&format!("Saved the previous state as snapshot {undo}."));
         session.out.note(&format!("To undo: {}", undo_command(session, object)));
     }
-    Ok(())
+    Ok(true)
 }
 
 fn time(text: Option<&str>) -> Option<SystemTime> {

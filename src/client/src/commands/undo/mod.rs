@@ -22,6 +22,10 @@ pub async fn run(session: &Session, args: Undo) -> Result<()> {
         match Box::pin(versions::undo(session, &object, args.recursive, period)).await {
             // History may still hold an object whose versions were all removed.
             Err(error) if error.is::<Missing>() => missing = Some(error),
+            Ok(()) if args.recursive && !session.options.dry_run && !session.out.has_failed() => {
+                Box::pin(history::warn_of_rest(session, &object, period)).await;
+                return Ok(());
+            }
             result => return result,
         }
     }
