@@ -568,3 +568,7 @@ mod groups_tests;
 #[cfg(test)]
 #[path = "failures_test.rs"]
 mod failures_tests;
+
+#[cfg(test)]
+#[path = "undelete_test.rs"]
+mod undelete_tests;

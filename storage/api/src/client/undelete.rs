@@ -15,6 +15,9 @@ use crate::meta::{Rejection, RootCommand, queries};
 /// undeleted under another name, in which case this name is free again.
 pub async fn finish(client: &Client, entry: DirectoryEntry) -> Result<Result<(), Rejection>, ServiceError> {
     let DirectoryState::Undeleting { incarnation } = entry.state else { return Ok(Err(Rejection::Invalid)) };
+    if let Err(rejection) = free_former_name(client, entry.group, entry.id).await? {
+        return Ok(Err(rejection));
+    }
     let reopen =
         HistoryCommand::Undelete { bucket: entry.id, incarnation, name: entry.name.clone(), owner: entry.owner };
     let reopened = client.submit(entry.group, reopen).await?.map(drop);
@@ -23,6 +26,24 @@ pub async fn finish(client: &Client, entry: DirectoryEntry) -> Result<Result<(),
     }
     let settle = RootCommand::SettleBucket { entry, keep: reopened.is_ok() };
     Ok(client.submit(ROOT_GROUP, settle).await?.and(reopened))
+}
+
+/// Frees the name that an interrupted delete has left behind, through which the reopened bucket could otherwise be
+/// reached too, by its former owner and past its renamed policy.
+async fn free_former_name(
+    client: &Client,
+    group: GroupId,
+    bucket: BucketId,
+) -> Result<Result<(), Rejection>, ServiceError> {
+    if let Some((deleted, _)) = client.read(group, queries::DeletedBucket { bucket }).await?
+        && let Some(former) = client.read(ROOT_GROUP, queries::Directory { name: deleted.record.name }).await?
+        && former.id == bucket
+        // The entry could also be from a concurrent undelete that has just finished.
+        && client.read(group, queries::Bucket { bucket }).await?.is_none()
+    {
+        return free_name(client, &former).await;
+    }
+    Ok(Ok(()))
 }
 
 /// Frees the name of a bucket that its group has sealed, unless an undelete has begun since.
