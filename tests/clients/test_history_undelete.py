@@ -4,6 +4,7 @@
 
 import json
 import os
+import re
 
 import botocore.auth
 import botocore.awsrequest
@@ -108,6 +109,62 @@ def test_two_deleted_buckets_of_one_name_need_an_id_and_a_purge_asks(site, cairn
         assert "It is empty" in cairn("bucket", "undelete", b)
         site.s3.delete_bucket(Bucket=b.name)
         assert b.name not in cairn("ls")
+
+
+@pytest.mark.full
+def test_tags_that_were_set_after_an_unrelated_delete_return(cairn, b):
+    b.fill({"junk": b"", "report": b"secret"})
+    cairn("history", "window", b, "7d")
+    cairn.next_second(b)
+    del b["junk"]
+    at, tags = {"Bucket": b.name, "Key": "report"}, [{"Key": "class", "Value": "secret"}]
+    b.s3.put_object_tagging(**at, Tagging={"TagSet": tags})
+    remove(cairn, b)
+    cairn("bucket", "undelete", b)
+    assert b.s3.get_object_tagging(**at)["TagSet"] == tags and b.keys() == ["report"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("versioned", [False, True])
+def test_an_undelete_leads_to_the_objects_that_its_estimate_misses(site, cairn, versioned):
+    b = Bucket.create(site.s3, versioned)
+    objects = b.fill({key: key.encode() for key in "abc"})
+    cairn("history", "window", b, "7d")
+    cairn.next_second(b)
+    del b["a"], b["b"]
+    objects |= b.fill({"log": b"a write that ends the run of deletes"})
+    remove(cairn, b)
+    warnings = cairn.run("bucket", "undelete", b).stderr
+    assert b.keys() == ["c", "log"]
+    assert "not undone: 2." in warnings and "is an estimate" in warnings and "Writes after" not in warnings
+    cairn(*re.search("`cairn (rewind s3.*) --dry-run`", warnings)[1].split())
+    assert b.contents() == objects
+
+
+@pytest.mark.full
+def test_an_undelete_reports_the_writes_during_a_mass_delete(cairn, b):
+    objects = b.fill({str(number): b"" for number in range(11)})
+    cairn("history", "window", b, "7d")
+    cairn.next_second(b)
+    b.s3.delete_objects(Bucket=b.name, Delete={"Objects": [{"Key": key} for key in objects]})
+    b["late"] = b""
+    remove(cairn, b)
+    warnings = cairn.run("bucket", "undelete", b).stderr
+    assert b.contents() == objects and "Writes after that time: 1." in warnings and "not undone" not in warnings
+
+
+@pytest.mark.full
+def test_an_aborted_fork_is_not_kept(site, cairn, b):
+    b.fill({"open": b"copied", "secret": b"stops the fork"})
+    deny(b, "s3:GetObject", "/secret")
+    fork = new_name()
+    site.root("config", "set", "history-window", "7d")
+    try:
+        cairn.fails("fork", b, fork)
+        cairn("fork", "--abort", fork)
+        assert deleted(cairn, fork) == []
+    finally:
+        site.root("config", "set", "history-window", "off")
 
 
 @pytest.mark.full

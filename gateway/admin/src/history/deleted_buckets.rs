@@ -11,7 +11,8 @@ use cairn_gateway_policy::{Kind, Policy};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
 use cairn_gateway_protocol::xml::rfc_3339;
-use cairn_storage_api::client::undelete;
+use cairn_storage_api::client::{Client, ServiceError, undelete};
+use cairn_storage_api::meta::changes::Bin;
 use cairn_storage_api::meta::history::HistoryCommand;
 use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry, DirectoryState, Setting};
 use cairn_storage_api::meta::undelete::{SNAPSHOT, rename_in_policy};
@@ -67,7 +68,9 @@ pub async fn undelete(gateway: &Gateway, mut request: Request) -> Result<Undelet
     gateway.forget_bucket(&name);
     let settings = client.read(deleted.group, queries::BucketSettings { bucket: BucketId(id) }).await?;
     let snapshot = deleted.bucket.emptied_ms.map(|_| SNAPSHOT.to_owned());
-    Ok(Undeleted { warnings: warnings(&deleted, &name, &settings), bucket: name, snapshot })
+    let mut warnings = snapshot_warnings(client, &deleted, &name).await?;
+    warnings.extend(setting_warnings(&deleted, &name, &settings));
+    Ok(Undeleted { warnings, bucket: name, snapshot })
 }
 
 fn refused(request: &Request, rejection: Rejection) -> S3Error {
@@ -124,15 +127,45 @@ async fn reserve(gateway: &Gateway, deleted: &Admitted, name: &str, owner: UserI
     Err(Code::OperationAborted.into())
 }
 
-fn warnings(deleted: &Admitted, name: &str, now: &queries::Settings) -> Vec<String> {
+/// Reports the changes that a restore of [`SNAPSHOT`] misses, because its time is only an estimate.
+async fn snapshot_warnings(client: &Client, deleted: &Admitted, name: &str) -> Result<Vec<String>, ServiceError> {
     let (bucket, mut warnings) = (&deleted.bucket, Vec::new());
-    if bucket.later_writes > 0 {
+    let changes = |from_s, to_s| async move {
+        let query = queries::Activity { bucket: bucket.record.id, from_s, to_s, bins: 1 };
+        client.read(deleted.group, query).await.map(|mut activity| activity.bins.pop().unwrap_or_default())
+    };
+    let end_s = bucket.deleted_ms / 1000 + 1;
+    let emptied_s = bucket.emptied_ms.map_or(end_s, |emptied_ms| emptied_ms / 1000);
+    if bucket.emptied_ms.is_some() {
         warnings.push(format!(
-            "Clients wrote to the bucket while it was being emptied ({} writes). The snapshot {SNAPSHOT} is from before \
-             that; `cairn undo` finds later objects within the window.",
-            bucket.later_writes
+            "The time of the snapshot {SNAPSHOT} is an estimate: the start of the last run of deletes. Objects that \
+             were deleted on purpose in that run return too. `cairn rewind` chooses another time."
         ));
     }
+    // The activity also has the writes in the second of the first delete. With versioning, however, it counts each
+    // version that a delete made current.
+    let writes = match setting(deleted, Setting::Versioning) {
+        None => changes(emptied_s, end_s).await?.writes.max(bucket.later_writes),
+        Some(_) => bucket.later_writes,
+    };
+    if writes > 0 {
+        warnings.push(format!(
+            "Writes after that time: {writes}. Their objects are missing from the snapshot, or have older contents, \
+             tags or ACLs."
+        ));
+    }
+    if let Bin { deletes, first_delete_s: Some(first_s), .. } = changes(0, emptied_s).await? {
+        warnings.push(format!(
+            "Earlier deletes, which are not undone: {deletes}. To list the objects that are missing since the first: \
+             `cairn rewind s3://{name} --to {} --missing-only --dry-run`",
+            rfc_3339(first_s.saturating_mul(1000))
+        ));
+    }
+    Ok(warnings)
+}
+
+fn setting_warnings(deleted: &Admitted, name: &str, now: &queries::Settings) -> Vec<String> {
+    let (bucket, mut warnings) = (&deleted.bucket, Vec::new());
     if setting(deleted, Setting::Versioning).is_some() {
         warnings
             .push("History holds only the current version of each key, so older versions do not return.".to_owned());

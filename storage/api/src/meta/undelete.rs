@@ -31,7 +31,7 @@ pub struct DeletedBucket {
     pub expires_ms: UnixMillis,
     /// The moment that [`SNAPSHOT`] shows; `None` if the bucket was not emptied within its window.
     pub emptied_ms: Option<UnixMillis>,
-    /// The number of objects that were written while the bucket was being emptied.
+    /// The number of writes, including changes of tags, ACLs and annotations, since the first delete.
     pub later_writes: u64,
     /// The number and total size of the past versions that the bucket holds.
     pub objects: u64,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cairn_storage_api::meta::command::{Command, Outcome, Rejection};
 use cairn_storage_api::meta::history::{HistoryCommand, Point, Snapshot, SnapshotKind};
-use cairn_storage_api::meta::record::{BucketRecord, Setting};
+use cairn_storage_api::meta::record::{BucketRecord, Label, Setting};
 use cairn_storage_api::meta::undelete::SNAPSHOT;
 use cairn_storage_base::types::{BucketId, Level, UnixMillis, UserId, VersionId};
 
@@ -29,6 +29,7 @@ impl Model {
             | Command::CopyObject { bucket, .. }
             | Command::CompleteUpload { bucket, .. }
             | Command::AppendObject { bucket, .. }
+            | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
             | Command::RenameObject { bucket, .. } => (*bucket, vec![false]),
             Command::History(command) => {
                 let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return };

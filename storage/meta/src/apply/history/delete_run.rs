@@ -3,9 +3,13 @@
 //!
 //! The rows of history cannot tell: deleting the versions of a key one by one makes older versions current, and so
 //! looks like writing.
+//!
+//! The result is an estimate. In doubt it is late, because objects that are missing can be added afterwards, whereas an
+//! early moment brings back stale contents.
 
 use cairn_storage_api::meta::command::Command;
 use cairn_storage_api::meta::history::HistoryCommand;
+use cairn_storage_api::meta::record::Label;
 use cairn_storage_base::types::{BucketId, Level};
 
 use crate::apply::{Applier, increase};
@@ -16,6 +20,9 @@ use crate::stored::undelete::DeleteRun;
 
 /// A delete after a longer pause starts a new run, unless the bucket has no current objects left.
 const MAX_PAUSE_MS: u64 = 10 * 60 * 1000;
+
+/// The same for a run that has writes, so that regular cleanups of a bucket in use do not merge into one run.
+const MAX_PAUSE_WITH_WRITES_MS: u64 = 60 * 1000;
 
 /// A run ends once it has a write for this many deletes. A client that still writes does not end a mass delete.
 const DELETES_PER_WRITE: u64 = 10;
@@ -32,8 +39,10 @@ fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
         | Command::CopyObject { bucket, .. }
         | Command::CompleteUpload { bucket, .. }
         | Command::AppendObject { bucket, .. }
+        | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
         | Command::RenameObject { bucket, .. } => (*bucket, 0, 1),
         Command::PutAnnotated(put) => (put.bucket, 0, 1),
+        Command::SetAnnotation(set) => (set.bucket, 0, 1),
         Command::History(command) => {
             let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return None };
             let writes = keys.iter().filter(|key| key.source.is_some()).count();
@@ -58,8 +67,9 @@ impl Applier<'_> {
             return Ok(old.map(|_| (bucket, None)));
         }
         let now_ms = self.timestamp_ms;
+        let max_pause_ms = if old.is_some_and(|run| run.writes > 0) { MAX_PAUSE_WITH_WRITES_MS } else { MAX_PAUSE_MS };
         let mut run = match old {
-            Some(run) if now_ms.abs_diff(run.last_ms) <= MAX_PAUSE_MS => run,
+            Some(run) if now_ms.abs_diff(run.last_ms) <= max_pause_ms => run,
             Some(run) if deletes > 0 && self.overlay.is_empty(&self.keys.current_of(bucket, b""))? => run,
             _ => DeleteRun { first_ms: now_ms, last_ms: now_ms, deletes: 0, writes: 0 },
         };

@@ -77,6 +77,18 @@ fn a_write_ends_a_short_run_of_deletes_but_not_a_mass_delete() {
 }
 
 #[test]
+fn regular_cleanups_of_a_bucket_in_use_are_not_one_run() {
+    let mut rig = rig(Level::V5);
+    for _ in 0..3 {
+        rig.run(delete(&["temporary"; 100])).unwrap();
+        rig.put_bytes("a", b"newer");
+        rig.now += HOUR_MS / 12;
+    }
+    let deleted = remove(&mut rig).unwrap();
+    assert_eq!((deleted.emptied_ms, deleted.later_writes), (Some(rig.now), 0));
+}
+
+#[test]
 fn a_deleted_bucket_counts_for_its_owner_until_it_expires_or_changes_hands() {
     let other = UserId([3; 16]);
     let held = |rig: &Rig| [OWNER, other].map(|user| read(rig, queries::OfUser { user }).0.unwrap().held.1);
