@@ -29,6 +29,8 @@ SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
 RETAIN_UNTIL = datetime.datetime(2120, 1, 1, tzinfo=datetime.UTC)
 # A part of the least size that S3 allows. It repeats, so the archive stays small.
 FIRST_PART = b"p" * (5 << 20)
+# The sizes of the objects that the bucket `limited` shares with its snapshot.
+SHARED = {"appended": 20_000, "inline": 100, "tagged": 21_000}
 READ_PLAIN = {
     "Version": "2012-10-17",
     "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::plain/*"}],
@@ -190,6 +192,32 @@ def fill_audit(store):
     s3.put_object(Bucket="stuck", Key="sse-c", Body=body("sse-c", 100), **SSE_C)
 
 
+def fill_deleted_bucket(store):
+    """From level 5: a deleted bucket that its window keeps, with an encryption key of its own."""
+    s3 = store.s3()
+    s3.create_bucket(Bucket="removed")
+    s3.put_bucket_tagging(Bucket="removed", Tagging={"TagSet": [{"Key": "cost", "Value": "7"}]})
+    s3.put_object(Bucket="removed", Key="inline", Body=body("removed", 100))
+    s3.put_object(Bucket="removed", Key="sealed", Body=body("removed", 20_000), ServerSideEncryption="AES256")
+    store.cairn("history", "window", "removed", "3650d")
+    store.cairn("rb", "--force", "s3://removed")
+
+
+def fill_quota(store):
+    """From level 5: a quota over bodies that a snapshot shares, and enough newer keys for its listing to skip some."""
+    s3 = store.s3()
+    s3.create_bucket(Bucket="limited")
+    store.cairn("quota", "limited", "--bytes", "50KB")
+    for key, length in SHARED.items():
+        s3.put_object(Bucket="limited", Key=key, Body=body(key, length))
+    store.cairn("snapshot", "create", "limited", "then")
+    for key in ("inline", "tagged"):
+        s3.put_object_tagging(Bucket="limited", Key=key, Tagging={"TagSet": [{"Key": "changed", "Value": "later"}]})
+    s3.put_object(Bucket="limited", Key="appended", Body=b"end", WriteOffsetBytes=SHARED["appended"])
+    for number in range(100):
+        s3.put_object(Bucket="limited", Key=f"new/{number:02}", Body=b"")
+
+
 def text(name):
     """Compressible, and long enough for several frames and content-defined chunks."""
     return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
@@ -215,6 +243,8 @@ def write(archive):
             fill_history(store)
             fill_replication(store)
             fill_audit(store)
+            fill_deleted_bucket(store)
+            fill_quota(store)
             fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:

@@ -8,7 +8,7 @@ import tarfile
 import pytest
 from botocore.exceptions import ClientError
 from conftest import Keys
-from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SSE_C, Store, body, text
+from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SHARED, SSE_C, Store, body, text
 from tools import eventually
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
@@ -97,6 +97,27 @@ def check_storage_rules(store):
     assert len(chunks) > 3 and all(chunk["compressed"] for chunk in chunks)
 
 
+def check_undelete(store):
+    s3 = store.s3()
+    assert refusal(s3.list_objects_v2, Bucket="removed") == "NoSuchBucket"
+    store.cairn("bucket", "undelete", "removed")
+    assert contents(s3, "removed") == {"inline": body("removed", 100), "sealed": body("removed", 20_000)}
+    assert s3.get_bucket_tagging(Bucket="removed")["TagSet"] == [{"Key": "cost", "Value": "7"}]
+
+
+def check_shared_bodies(store):
+    def used():
+        return json.loads(store.cairn("quota", "limited", "--json"))["used_bytes"]
+
+    s3, shared = store.s3(), sum(SHARED.values())
+    assert contents(s3, "limited_at_then") == {key: body(key, length) for key, length in SHARED.items()}
+    assert used() == shared + len(b"end")
+    assert refusal(s3.put_object, Bucket="limited", Key="more", Body=bytes(10_000)) == "QuotaExceeded"
+    # Only a change reads the stored reference counts.
+    s3.delete_objects(Bucket="limited", Delete={"Objects": [{"Key": key} for key in SHARED]})
+    assert used() == shared
+
+
 def check(store, ids, level):
     if level >= 4:
         check_history(store)
@@ -143,6 +164,9 @@ def test_a_fixture_opens_at_its_level_and_after_the_upgrade(unpacked):
         assert queues["stuck"]["skipped"] == (level >= 5)
         # Replicas of level 4 have no lineage, and must still be recognized.
         store.cairn("replication", "verify", "sent")
+    if level >= 5:
+        check_undelete(store)
+        check_shared_bodies(store)
 
     s3, upload = store.s3(), {"Bucket": "plain", "Key": "open", "UploadId": ids["upload"]}
     s3.upload_part(**upload, PartNumber=2, Body=b"end")
@@ -205,11 +229,15 @@ def test_the_unfinished_work_of_level_4_continues(unpacked):
     assert refusal(s3.list_objects_v2, Bucket="unfinished") == "NoSuchBucket"
 
 
-def test_the_backup_of_level_4_restores(tmp_path):
-    with tarfile.open(FIXTURES / "level-4.tar.gz") as tar:
+@pytest.mark.parametrize("level", [4, pytest.param(5, marks=pytest.mark.full)])
+def test_the_backup_in_a_fixture_restores(tmp_path, level):
+    with tarfile.open(FIXTURES / f"level-{level}.tar.gz") as tar:
         tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
-    store = Store(tmp_path, 4, restored_from=tmp_path / "backup")
+    store = Store(tmp_path, level, restored_from=tmp_path / "backup")
     try:
-        check(store, json.loads((tmp_path / "ids.json").read_text()), 4)
+        check(store, json.loads((tmp_path / "ids.json").read_text()), level)
+        if level >= 5:
+            check_undelete(store)
+            check_shared_bodies(store)
     finally:
         store.process.kill()

@@ -19,8 +19,8 @@ use cairn_storage_base::types::{
 };
 use cairn_storage_testing::holds;
 use cairn_storage_testing::inputs::edit;
-use cairn_storage_testing::level4;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
+use cairn_storage_testing::{level4, level5};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::wire::auth::SignedBody;
@@ -288,9 +288,11 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     ];
     seeds.extend(map_updates().iter().map(|update| seed(21, update)));
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
-    seeds.extend(samples::results().iter().chain(&level4::results()).map(|result| seed(11, result)));
-    seeds.extend(queries().iter().chain(&level4::queries()).map(|query| seed(12, query)));
-    seeds.extend(answers().iter().chain(&level4::answers()).map(|answer| seed(13, answer)));
+    seeds.extend(
+        samples::results().iter().chain(&level4::results()).chain(&level5::results()).map(|result| seed(11, result)),
+    );
+    seeds.extend(queries().iter().chain(&level4::queries()).chain(&level5::queries()).map(|query| seed(12, query)));
+    seeds.extend(answers().iter().chain(&level4::answers()).chain(&level5::answers()).map(|answer| seed(13, answer)));
     seeds
 }
 

@@ -82,4 +82,13 @@ mod tests {
         rig.collect_all(10, 0);
         assert_eq!(contents(&rig), before);
     }
+
+    #[test]
+    fn a_group_at_level_4_rejects_the_commands_of_level_5() {
+        let mut rig = Rig::with_bucket();
+        rig.run(Command::SetLevel { level: Level::V4 }).unwrap();
+        for command in cairn_storage_testing::level5::commands() {
+            assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
+        }
+    }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use cairn_storage_api::meta::backup::{MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS};
 use cairn_storage_api::meta::command::{Outcome, Rejection, RootCommand, WriteCondition};
+use cairn_storage_api::meta::history::{HistoryCommand, Point, SnapshotKind};
 use cairn_storage_api::meta::query::Wanted;
-use cairn_storage_api::meta::record::{Setting, UserRecord, VersionSelector};
+use cairn_storage_api::meta::record::{Quota, Setting, UserRecord, VersionSelector};
 use cairn_storage_base::types::{BucketId, ManifestId, ROOT_GROUP, UserId, VersionId};
 use tempfile::TempDir;
 
@@ -350,4 +351,36 @@ fn the_time_of_any_version_can_be_set_but_not_to_the_future() {
     assert_eq!(run(&mut rig, set(VersionId::default(), 5)), Err(Rejection::NoSuchKey));
     assert_eq!(run(&mut rig, set(versions[0], START_MS + 60 * MINUTE_MS)), Err(Rejection::Invalid));
     check(&rig.store);
+}
+
+#[test]
+fn the_usage_in_a_backup_of_level_4_is_counted_again_at_level_5() {
+    let used = |rig: &Rig| match rig.ask(Query::Usage { bucket: BUCKET }) {
+        Answer::Usage(Some(usage)) => (usage.quota, usage.bytes),
+        other => panic!("{other:?}"),
+    };
+    let (mut old, quota) = (at_level_4(Rig::with_bucket()), Quota { bytes: Some(250), objects: None });
+    old.run(Command::SetQuota { bucket: BUCKET, quota: Some(quota) }).unwrap();
+    old.put_chunks("key", &[100]);
+    let (name, kind) = ("kept".to_owned(), SnapshotKind::Manual);
+    let snapshot = HistoryCommand::CreateSnapshot { bucket: BUCKET, name, at: Point::Now, kind, lifetime_ms: None };
+    old.run(Command::History(Box::new(snapshot))).unwrap();
+    let copy = crate::testing::copy(("key", version(&old, "key")), "key", UserId([9; 16]), old.id());
+    old.run(copy).unwrap();
+    assert_eq!(used(&old), (quota, 200));
+
+    let frames = export(&old).into_iter().map(|frame| BackupCommand::Load { frame: frame.into() });
+    let steps = [BackupCommand::BeginLoad].into_iter().chain(frames).chain([BackupCommand::FinishLoad]);
+    let steps: Vec<_> = steps.map(Box::new).map(Command::Backup).collect();
+    // The level rises before, during or after the load.
+    for position in 0..=steps.len() {
+        let dir = TempDir::new().unwrap();
+        let (mut new, mut commands) = (new_cluster(&dir, old.store.group()), steps.clone());
+        commands.insert(position, Command::SetLevel { level: Level::V5 });
+        for command in commands {
+            new.run(command).unwrap();
+        }
+        assert_eq!(used(&new), (quota, 100), "position {position}");
+        check(&new.store);
+    }
 }

@@ -1,4 +1,4 @@
-//! A sample of each command, result, query and answer that cluster level 4 added. `storage/api/tests/level4_test.rs`
+//! A sample of each command, result, query and answer that cluster level 4 added. `storage/api/tests/levels_test.rs`
 //! pins their encodings.
 
 use bytes::Bytes;
@@ -21,19 +21,19 @@ use cairn_storage_base::types::{BucketId, ReplicaId, VersionId};
 
 use super::{BUCKET, DISK, OWNER, version};
 
-const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
+pub(super) const VERSION: VersionId = VersionId { log_index: 300, position: 2 };
 const LATER: VersionId = VersionId { log_index: 301, position: 0 };
 const PAUSED: PausedAt = PausedAt { replica: ReplicaId(3), disk: DISK, term: 4, index: 5 };
 
-fn destination() -> Destination {
+pub(super) fn destination() -> Destination {
     Destination { target: "t".into(), bucket: "b".into() }
 }
 
-fn entry_id() -> EntryId {
+pub(super) fn entry_id() -> EntryId {
     EntryId { destination: destination(), key: "k".into(), version: VERSION }
 }
 
-fn replica() -> ReplicaOf {
+pub(super) fn replica() -> ReplicaOf {
     ReplicaOf { origin: format!("s/{VERSION}"), modified_ms: Some(9) }
 }
 

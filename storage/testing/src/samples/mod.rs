@@ -2,6 +2,7 @@
 //! of most samples, so changing a sample changes a digest there.
 
 pub mod level4;
+pub mod level5;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
@@ -394,7 +395,7 @@ pub fn envelopes() -> Vec<Envelope> {
     let operation = OperationId { issued_ms: 1_700_000_000_000, random: u64::MAX };
     let envelope =
         |command| Envelope { operation, command, judged: vec![(BucketId(1), 300)], author: Some(Box::new(author())) };
-    commands().into_iter().chain(level4::commands()).map(envelope).collect()
+    commands().into_iter().chain(level4::commands()).chain(level5::commands()).map(envelope).collect()
 }
 
 pub fn author() -> Author {

@@ -1,4 +1,4 @@
-//! Pins the encoding of everything that cluster level 4 added. A difference is a format change, which needs a new level.
+//! Pins the encoding of the messages of cluster levels 4 and 5. A difference is a format change, which needs a new level.
 #![cfg(test)]
 
 use std::fmt::{Debug, Write};
@@ -9,7 +9,7 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Attributes, Label};
 use cairn_storage_api::meta::{Command, RootCommand};
 use cairn_storage_base::types::{Compression, Level};
-use cairn_storage_testing::{level4, samples};
+use cairn_storage_testing::{level4, level5, samples};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -34,7 +34,21 @@ fn the_messages_of_level_4_keep_their_bytes() {
 }
 
 #[test]
-fn the_new_commands_need_level_4() {
+fn the_messages_of_level_5_keep_their_bytes() {
+    let mut found = String::new();
+    list(&mut found, "command", &level5::commands());
+    list(&mut found, "result", &level5::results());
+    list(&mut found, "query", &level5::queries());
+    list(&mut found, "answer", &level5::answers());
+    let pinned = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/level5.hex")).unwrap();
+    assert!(found == pinned, "the encodings differ from level5.hex; they are now:\n{found}");
+}
+
+#[test]
+fn the_new_commands_need_their_level() {
+    for command in level5::commands() {
+        assert_eq!(command.level(), Level::V5, "{command:?}");
+    }
     for command in level4::commands() {
         assert_eq!(command.level(), Level::V4, "{command:?}");
     }

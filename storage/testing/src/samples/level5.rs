@@ -1,0 +1,153 @@
+//! A sample of each command, result, query and answer that cluster level 5 added. `storage/api/tests/levels_test.rs`
+//! pins their encodings.
+
+use bytes::Bytes;
+use cairn_storage_api::meta::backup::{self, BackupCommand};
+use cairn_storage_api::meta::changes::{Activity, Bin, DeletedKeys, PastState, Summary};
+use cairn_storage_api::meta::command::WriteCondition;
+use cairn_storage_api::meta::history::{HistoryAnswer, HistoryCommand, HistoryQuery, Point};
+use cairn_storage_api::meta::lineage::{Arrival, Lineage, Provenance, Revision, SiteId, Stamp};
+use cairn_storage_api::meta::query::ListFrom;
+use cairn_storage_api::meta::record::{DirectoryEntry, DirectoryState, Setting, VersionSelector};
+use cairn_storage_api::meta::replication::{
+    Audit, Change, Conflict, Metadata, ReplicationAnswer, ReplicationCommand, ReplicationQuery, Report, Sent,
+    Verification,
+};
+use cairn_storage_api::meta::undelete::DeletedBucket;
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection, RootCommand};
+use cairn_storage_base::types::GroupId;
+
+use super::level4::{VERSION, destination, entry_id, replica};
+use super::{BUCKET, ETAG, OWNER, bucket, directory_entry};
+
+const SITE: SiteId = SiteId(11);
+const OLD: Bytes = Bytes::from_static(b"old");
+const NEW: Bytes = Bytes::from_static(b"new");
+
+fn lineage(provenance: Provenance) -> Lineage {
+    let stamp = Stamp { time_ms: 3, version: VERSION, step: 4, digest: 5 };
+    let (tags, legal_hold) = (Revision::default(), Revision::default());
+    Lineage { stamp, site: Some(SITE), provenance, tags, legal_hold, retention_changed: true }
+}
+
+fn reservation() -> DirectoryEntry {
+    DirectoryEntry { state: DirectoryState::Undeleting { incarnation: 3 }, ..directory_entry() }
+}
+
+fn replication_commands() -> Vec<ReplicationCommand> {
+    let (bucket, version, owner, key) = (BUCKET, VERSION, OWNER, || "k".to_owned());
+    let sent = Sent::Refused { remote_version: Some("r".into()), has_content: true };
+    let arrival = Arrival { modified_ms: 6, lineage: Some(lineage(Provenance::Expiration)) };
+    let conflicts = vec![Conflict { key: key(), version: Some(version), theirs: Some(lineage(Provenance::Estimated)) }];
+    let merge = |value| ReplicationCommand::Merge { bucket, key: key(), version, revision: Revision::default(), value };
+    let (condition, lineage) = (WriteCondition::Always, lineage(Provenance::Written));
+    let versions = vec![(key(), version, Change::Metadata)];
+    vec![
+        ReplicationCommand::Serve {
+            bucket,
+            server: 1,
+            reports: vec![Report { id: entry_id(), revision: version, sent }],
+        },
+        ReplicationCommand::ReceiveMarker { bucket, key: key(), owner, condition, replica: Some(replica()), arrival },
+        merge(Metadata::Tags { expected: Some(OLD), value: Some(NEW) }),
+        merge(Metadata::LegalHold(true)),
+        ReplicationCommand::RestoreLineage { bucket, key: key(), version, modified_ms: 6, lineage },
+        ReplicationCommand::Resend { bucket, destination: destination(), versions },
+        ReplicationCommand::Supersede { bucket, destination: destination(), owner, conflicts },
+        ReplicationCommand::Verified { bucket, destination: destination(), site: Some(SITE), differences: 2, skips: 3 },
+        ReplicationCommand::Observe { bucket, destination: destination(), site: SITE },
+    ]
+}
+
+pub fn commands() -> Vec<Command> {
+    let backup = BackupCommand::RecordDestination { location: [0xab; 32], name: "n".into(), lost_chunks: 4 };
+    let root = [
+        RootCommand::ReclaimBucket { bucket: bucket(), group: GroupId(2), incarnation: 3 },
+        RootCommand::SettleBucket { entry: reservation(), keep: true },
+    ];
+    let history = [
+        HistoryCommand::Undelete { bucket: BUCKET, incarnation: 3, name: "n".into(), owner: OWNER },
+        HistoryCommand::DiscardDeleted { bucket: BUCKET, incarnation: 3 },
+        HistoryCommand::ResealDeleted { bucket: BUCKET, old: OLD, new: NEW },
+    ];
+
+    let mut commands = vec![Command::Backup(Box::new(backup))];
+    commands.extend(root.map(Command::Root));
+    commands.extend(history.map(Box::new).map(Command::History));
+    commands.extend(replication_commands().into_iter().map(Box::new).map(Command::Replication));
+    commands
+}
+
+pub fn results() -> Vec<Result<Outcome, Rejection>> {
+    vec![Ok(Outcome::Directory(reservation())), Err(Rejection::BucketTaken(Box::new(reservation())))]
+}
+
+pub fn queries() -> Vec<Query> {
+    let (bucket, limit, from, after) = (BUCKET, 9, ListFrom::AfterKey("a".into()), Some(VersionSelector::Id(VERSION)));
+    let (key, prefix, delimiter) = (|| "k".to_owned(), || "p".to_owned(), || Some("/".to_owned()));
+    let history = [
+        HistoryQuery::Activity { bucket, from_s: 1, to_s: 2, bins: 3 },
+        HistoryQuery::DeletedKeys { bucket, prefix: prefix(), delimiter: delimiter(), start: key(), limit },
+        HistoryQuery::Previous { bucket, key: key() },
+        HistoryQuery::LastTags { bucket, key: key(), point: Point::Time(5) },
+        HistoryQuery::DeletedBuckets { after: bucket, limit: 9 },
+        HistoryQuery::DeletedBucket { bucket },
+    ];
+    let replication = [
+        ReplicationQuery::Audits,
+        ReplicationQuery::LabeledVersions { bucket, prefix: prefix(), delimiter: delimiter(), from, after, limit },
+        ReplicationQuery::FindCopy { bucket, key: key(), lineage: lineage(Provenance::Written) },
+    ];
+
+    let mut queries = vec![Query::BackupDestinations];
+    queries.extend(history.map(Box::new).map(Query::History));
+    queries.extend(replication.map(Box::new).map(Query::Replication));
+    queries
+}
+
+pub fn answers() -> Vec<Answer> {
+    let (settings, object) = (Some(3), Some(Summary { size: 1, etag: ETAG, modified_ms: 2 }));
+    let bins = vec![Bin { writes: 5, deletes: 6, first_delete_s: Some(7) }];
+    let activity = Activity { from_s: 1, to_s: 2, step_s: 4, bins, counted_from_s: Some(8) };
+    let state = PastState { point: Point::Time(5), object, ended_s: Some(6) };
+    let page =
+        DeletedKeys { keys: vec![("k".into(), state.clone())], prefixes: vec!["p".into()], next: Some("n".into()) };
+    let deleted = DeletedBucket {
+        record: bucket(),
+        incarnation: 1,
+        deleted_ms: 2,
+        expires_ms: 3,
+        emptied_ms: Some(4),
+        later_writes: 5,
+        objects: 6,
+        bytes: 7,
+    };
+    let history = [
+        HistoryAnswer::Activity { settings, activity },
+        HistoryAnswer::DeletedKeys { settings, page },
+        HistoryAnswer::Previous { settings, current: object, previous: Some(state) },
+        HistoryAnswer::LastTags { settings, labels: vec![Some(OLD), None] },
+        HistoryAnswer::DeletedBuckets(vec![deleted.clone()]),
+        HistoryAnswer::DeletedBucket(Some((deleted, vec![(Setting::Keys, OLD)]))),
+    ];
+    let audit = Audit {
+        bucket: BUCKET,
+        destination: destination(),
+        skipped: 1,
+        refused: 2,
+        skips: 3,
+        disabled: true,
+        paused: false,
+        restored: true,
+        has_sent: false,
+        target_site: Some(SITE),
+        target_replaced: true,
+        verified: Some(Verification { at_ms: 4, differences: 5 }),
+    };
+    let repository = backup::Destination { location: [0xab; 32], name: "n".into(), time_ms: 3, lost_chunks: 4 };
+
+    let mut answers = vec![Answer::BackupDestinations(vec![repository])];
+    answers.extend(history.map(Box::new).map(Answer::History));
+    answers.push(Answer::Replication(Box::new(ReplicationAnswer::Audits(vec![audit]))));
+    answers
+}
