@@ -23,7 +23,6 @@ mod overlay;
 mod queries;
 mod read;
 mod replication;
-mod schema;
 mod snapshot;
 mod store;
 mod stored;
@@ -32,6 +31,8 @@ pub mod synthetic;
 mod testing;
 mod versions;
 mod view;
+
+use cairn_storage_schema as schema;
 
 pub use error::MetaError;
 pub use schema::column_families;

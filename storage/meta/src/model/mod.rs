@@ -191,7 +191,9 @@ impl Model {
             }
             Command::PurgeBucket { bucket, .. } => match self.buckets.get(&bucket) {
                 None => Err(Rejection::UnknownBucket),
-                Some(record) if !record.sealed || self.deletions.retained.contains_key(&bucket) => Err(Rejection::Invalid),
+                Some(record) if !record.sealed || self.deletions.retained.contains_key(&bucket) => {
+                    Err(Rejection::Invalid)
+                }
                 Some(_) => {
                     // The tests purge with a limit that is never reached.
                     self.buckets.remove(&bucket);

@@ -1,4 +1,4 @@
-//! The RocksDB layout: column families and key encoding. `stored` encodes the values.
+//! The RocksDB layout of metadata: column families and key encoding. `cairn-storage-meta` encodes the values.
 //!
 //! Every key begins with the Raft group's id and a generation, four big-endian bytes each. Generation 0 holds only the
 //! pointer to the active generation; an installed snapshot becomes a new generation. An object key needs no escaping as
@@ -6,12 +6,12 @@
 //! ensures that no key is a prefix of another.
 
 mod annotations;
-pub(crate) mod backup;
+pub mod backup;
 mod events;
-pub(crate) mod history;
+pub mod history;
 mod identities;
 mod parts;
-pub(crate) mod replication;
+pub mod replication;
 mod tables;
 mod undelete;
 mod usage;
@@ -22,27 +22,27 @@ use cairn_storage_api::meta::record::Setting;
 use cairn_storage_base::types::{BucketId, GroupId, ManifestId, OperationId, UnixMillis, UploadId, UserId, VersionId};
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Options};
 
-pub(crate) use events::target_of;
-pub(crate) use identities::{HolderId, user_in};
-pub(crate) use parts::{
+pub use events::target_of;
+pub use identities::{HolderId, user_in};
+pub use parts::{
     bucket_in_setting_key, name_after, page_place, referenced_hash, referring_manifest, sealed_id, setting_in,
 };
 
-pub(crate) use tables::Table;
+pub use tables::Table;
 
 /// The schema that this release writes, and the newest that it reads.
-pub(crate) const SCHEMA: u32 = 1;
+pub const SCHEMA: u32 = 1;
 
 /// The length of the prefix of every key, in bytes: the Raft group's id and the generation.
-pub(crate) const PREFIX_LEN: usize = 8;
+pub const PREFIX_LEN: usize = 8;
 
 /// The generation that a new group starts with.
-pub(crate) const FIRST_GENERATION: u32 = 1;
+pub const FIRST_GENERATION: u32 = 1;
 
 /// A column family. Snapshots contain the discriminants: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub(crate) enum Cf {
+pub enum Cf {
     /// Maps bucket and object key to the current version. Object listings scan only this family.
     Current = 0,
     /// Maps bucket, escaped object key and version id (bits flipped, so newest first) to a noncurrent version.
@@ -60,10 +60,10 @@ pub(crate) enum Cf {
 }
 
 impl Cf {
-    pub(crate) const ALL: [Cf; 7] =
+    pub const ALL: [Cf; 7] =
         [Cf::Current, Cf::Versions, Cf::Inline, Cf::Manifests, Cf::References, Cf::Operations, Cf::General];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Cf::Current => "meta_current",
             Cf::Versions => "meta_versions",
@@ -75,13 +75,13 @@ impl Cf {
         }
     }
 
-    pub(crate) fn from_tag(tag: u8) -> Option<Self> {
+    pub fn from_tag(tag: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|cf| *cf as u8 == tag)
     }
 }
 
 /// The column families of the state machine and how to open them; `cache` is shared by all databases of the process.
-/// Every database that holds a [`crate::GroupStore`] is opened with all of them.
+/// Every database that holds a metadata group is opened with all of them.
 pub fn column_families(cache: &Cache) -> Vec<(&'static str, Options)> {
     Cf::ALL.into_iter().map(|cf| (cf.name(), options(cf, cache))).collect()
 }
@@ -127,14 +127,14 @@ fn options(cf: Cf, cache: &Cache) -> Options {
 
 /// A key and the column family that it is in.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub struct Key {
     pub cf: Cf,
     pub bytes: Vec<u8>,
 }
 
 /// The keys of one family from `from`, inclusive, to `to`, exclusive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KeyRange {
+pub struct KeyRange {
     pub cf: Cf,
     pub from: Vec<u8>,
     pub to: Vec<u8>,
@@ -142,13 +142,13 @@ pub(crate) struct KeyRange {
 
 impl KeyRange {
     /// All keys that start with `prefix`.
-    pub(crate) fn starting_with(cf: Cf, prefix: Vec<u8>) -> Self {
+    pub fn starting_with(cf: Cf, prefix: Vec<u8>) -> Self {
         let to = successor(&prefix);
         Self { cf, from: prefix, to }
     }
 
     /// The part of the range at and after `from`.
-    pub(crate) fn starting_at(mut self, from: Vec<u8>) -> Self {
+    pub fn starting_at(mut self, from: Vec<u8>) -> Self {
         if from > self.from {
             self.from = from;
         }
@@ -158,7 +158,7 @@ impl KeyRange {
 
 /// Returns the smallest byte string greater than all strings that start with `prefix`. An all-`ff` prefix has none, so
 /// the longest possible key is returned instead.
-pub(crate) fn successor(prefix: &[u8]) -> Vec<u8> {
+pub fn successor(prefix: &[u8]) -> Vec<u8> {
     let mut out = prefix.to_vec();
     while let Some(last) = out.pop() {
         if last < 0xff {
@@ -171,24 +171,24 @@ pub(crate) fn successor(prefix: &[u8]) -> Vec<u8> {
 
 /// Where a page of a manifest starts: its first byte, and its first entry (parts may be empty, and share an offset).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct PagePlace {
+pub struct PagePlace {
     pub offset: u64,
     pub entry: u32,
 }
 
 /// Builds the database keys of one generation of a Raft group's state. Each installed snapshot starts a new one.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Keys {
+pub struct Keys {
     prefix: [u8; PREFIX_LEN],
 }
 
 /// The database key whose value names the active generation of `group`.
-pub(crate) fn pointer(group: GroupId) -> Key {
+pub fn pointer(group: GroupId) -> Key {
     Keys::new(group, 0).general(Table::Pointer, &[])
 }
 
 impl Keys {
-    pub(crate) fn new(group: GroupId, generation: u32) -> Self {
+    pub fn new(group: GroupId, generation: u32) -> Self {
         let mut prefix = [0; PREFIX_LEN];
         prefix[..4].copy_from_slice(&group.0.to_be_bytes());
         prefix[4..].copy_from_slice(&generation.to_be_bytes());
@@ -221,193 +221,193 @@ impl Keys {
     }
 
     /// The range of all keys of this generation in one column family.
-    pub(crate) fn all(&self, cf: Cf) -> KeyRange {
+    pub fn all(&self, cf: Cf) -> KeyRange {
         KeyRange::starting_with(cf, self.prefix.to_vec())
     }
 
     /// Returns the full key for `suffix`, a key as it appears in a snapshot.
-    pub(crate) fn with_suffix(&self, cf: Cf, suffix: &[u8]) -> Key {
+    pub fn with_suffix(&self, cf: Cf, suffix: &[u8]) -> Key {
         self.key(cf, &[suffix])
     }
 
-    pub(crate) fn state(&self) -> Key {
+    pub fn state(&self) -> Key {
         self.general(Table::State, &[])
     }
 
-    pub(crate) fn marker(&self) -> Key {
+    pub fn marker(&self) -> Key {
         self.general(Table::Marker, &[])
     }
 
-    pub(crate) fn bucket(&self, bucket: BucketId) -> Key {
+    pub fn bucket(&self, bucket: BucketId) -> Key {
         self.general(Table::Bucket, &[&bucket.0.to_be_bytes()])
     }
 
-    pub(crate) fn sealed_bucket(&self, bucket: BucketId) -> Key {
+    pub fn sealed_bucket(&self, bucket: BucketId) -> Key {
         self.general(Table::SealedBucket, &[&bucket.0.to_be_bytes()])
     }
 
-    pub(crate) fn sealed_buckets(&self) -> KeyRange {
+    pub fn sealed_buckets(&self) -> KeyRange {
         self.table(Table::SealedBucket, &[])
     }
 
-    pub(crate) fn setting(&self, bucket: BucketId, setting: Setting) -> Key {
+    pub fn setting(&self, bucket: BucketId, setting: Setting) -> Key {
         self.general(Table::Setting, &[&bucket.0.to_be_bytes(), &[setting.tag()]])
     }
 
-    pub(crate) fn settings_of(&self, bucket: BucketId) -> KeyRange {
+    pub fn settings_of(&self, bucket: BucketId) -> KeyRange {
         self.table(Table::Setting, &[&bucket.0.to_be_bytes()])
     }
 
-    pub(crate) fn all_settings(&self) -> KeyRange {
+    pub fn all_settings(&self) -> KeyRange {
         self.table(Table::Setting, &[])
     }
 
-    pub(crate) fn current(&self, bucket: BucketId, key: &[u8]) -> Key {
+    pub fn current(&self, bucket: BucketId, key: &[u8]) -> Key {
         self.key(Cf::Current, &[&bucket.0.to_be_bytes(), key])
     }
 
     /// The key range of a bucket's current versions whose object keys start with `prefix`.
-    pub(crate) fn current_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    pub fn current_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         KeyRange::starting_with(Cf::Current, self.current(bucket, prefix).bytes)
     }
 
     /// The database key of a noncurrent version or a delete marker.
-    pub(crate) fn version(&self, bucket: BucketId, key: &[u8], version: VersionId) -> Key {
+    pub fn version(&self, bucket: BucketId, key: &[u8], version: VersionId) -> Key {
         let (index, position) = ((!version.log_index).to_be_bytes(), (!version.position).to_be_bytes());
         self.key(Cf::Versions, &[&bucket.0.to_be_bytes(), &escaped(key), &KEY_END, &index, &position])
     }
 
     /// The key range of a bucket's noncurrent versions and delete markers whose object keys start with `prefix`.
-    pub(crate) fn versions_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    pub fn versions_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         KeyRange::starting_with(Cf::Versions, self.bytes(&[&bucket.0.to_be_bytes(), &escaped(prefix)]))
     }
 
     /// The key range of the noncurrent versions and delete markers of one object key, newest first.
-    pub(crate) fn versions_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
+    pub fn versions_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
         KeyRange::starting_with(Cf::Versions, self.bytes(&[&bucket.0.to_be_bytes(), &escaped(key), &KEY_END]))
     }
 
     /// The database key that holds the id of an object's null version, if that is noncurrent or a delete marker.
-    pub(crate) fn null_version(&self, bucket: BucketId, key: &[u8]) -> Key {
+    pub fn null_version(&self, bucket: BucketId, key: &[u8]) -> Key {
         self.general(Table::NullVersion, &[&bucket.0.to_be_bytes(), key])
     }
 
-    pub(crate) fn inline(&self, id: ManifestId) -> Key {
+    pub fn inline(&self, id: ManifestId) -> Key {
         self.key(Cf::Inline, &[&id.0])
     }
 
-    pub(crate) fn manifest(&self, id: ManifestId) -> Key {
+    pub fn manifest(&self, id: ManifestId) -> Key {
         self.key(Cf::Manifests, &[&id.0])
     }
 
-    pub(crate) fn page(&self, id: ManifestId, place: PagePlace) -> Key {
+    pub fn page(&self, id: ManifestId, place: PagePlace) -> Key {
         self.key(Cf::Manifests, &[&id.0, &place.offset.to_be_bytes(), &place.entry.to_be_bytes()])
     }
 
     /// The key range of the pages of a manifest, without its header.
-    pub(crate) fn pages(&self, id: ManifestId) -> KeyRange {
+    pub fn pages(&self, id: ManifestId) -> KeyRange {
         let range = KeyRange::starting_with(Cf::Manifests, self.bytes(&[&id.0]));
         range.starting_at(self.page(id, PagePlace { offset: 0, entry: 0 }).bytes)
     }
 
-    pub(crate) fn reference(&self, hash: &[u8; 32], manifest: ManifestId) -> Key {
+    pub fn reference(&self, hash: &[u8; 32], manifest: ManifestId) -> Key {
         self.key(Cf::References, &[hash, &manifest.0])
     }
 
-    pub(crate) fn references_to(&self, hash: &[u8; 32]) -> KeyRange {
+    pub fn references_to(&self, hash: &[u8; 32]) -> KeyRange {
         KeyRange::starting_with(Cf::References, self.bytes(&[hash]))
     }
 
-    pub(crate) fn operation(&self, id: OperationId) -> Key {
+    pub fn operation(&self, id: OperationId) -> Key {
         self.key(Cf::Operations, &[&id.issued_ms.to_be_bytes(), &id.random.to_be_bytes()])
     }
 
     /// The key range of the results, stored to answer retries, of operations issued in `from..to`.
-    pub(crate) fn operations(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
+    pub fn operations(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
         let at = |time: UnixMillis| self.bytes(&[&time.to_be_bytes()]);
         KeyRange { cf: Cf::Operations, from: at(from), to: at(to) }
     }
 
     /// The database key that holds an upload's initiation time, which is needed to build the key of its record.
-    pub(crate) fn upload_handle(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> Key {
+    pub fn upload_handle(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> Key {
         self.general(Table::UploadHandle, &[&bucket.0.to_be_bytes(), &escaped(key), &KEY_END, &upload.0])
     }
 
     /// The database key of an upload's record. These keys sort in listing order.
-    pub(crate) fn upload(&self, bucket: BucketId, key: &[u8], initiated: UnixMillis, upload: UploadId) -> Key {
+    pub fn upload(&self, bucket: BucketId, key: &[u8], initiated: UnixMillis, upload: UploadId) -> Key {
         let bucket = bucket.0.to_be_bytes();
         self.general(Table::Upload, &[&bucket, &escaped(key), &KEY_END, &initiated.to_be_bytes(), &upload.0])
     }
 
     /// The key range of a bucket's uploads whose object keys start with `prefix`.
-    pub(crate) fn uploads_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    pub fn uploads_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         self.table(Table::Upload, &[&bucket.0.to_be_bytes(), &escaped(prefix)])
     }
 
     /// The database key that holds the number of open uploads in a bucket.
-    pub(crate) fn upload_count(&self, bucket: BucketId) -> Key {
+    pub fn upload_count(&self, bucket: BucketId) -> Key {
         self.general(Table::UploadCount, &[&bucket.0.to_be_bytes()])
     }
 
     /// The database key that holds the user against whom an open upload counts.
-    pub(crate) fn upload_user(&self, upload: UploadId) -> Key {
+    pub fn upload_user(&self, upload: UploadId) -> Key {
         self.general(Table::UploadUser, &[&upload.0])
     }
 
-    pub(crate) fn user_upload_count(&self, user: UserId) -> Key {
+    pub fn user_upload_count(&self, user: UserId) -> Key {
         self.general(Table::UserUploadCount, &[&user.0])
     }
 
     /// The key range of the open uploads of one object key.
-    pub(crate) fn uploads_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
+    pub fn uploads_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
         self.table(Table::Upload, &[&bucket.0.to_be_bytes(), &escaped(key), &KEY_END])
     }
 
-    pub(crate) fn part(&self, upload: UploadId, number: u16) -> Key {
+    pub fn part(&self, upload: UploadId, number: u16) -> Key {
         self.general(Table::Part, &[&upload.0, &number.to_be_bytes()])
     }
 
     /// The key range of an upload's parts with numbers above `after`.
-    pub(crate) fn parts_of(&self, upload: UploadId, after: u16) -> KeyRange {
+    pub fn parts_of(&self, upload: UploadId, after: u16) -> KeyRange {
         let range = self.table(Table::Part, &[&upload.0]);
         let to = range.to.clone();
         range.starting_at(after.checked_add(1).map_or(to, |number| self.part(upload, number).bytes))
     }
 
-    pub(crate) fn completed(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> Key {
+    pub fn completed(&self, bucket: BucketId, key: &[u8], upload: UploadId) -> Key {
         self.general(Table::Completed, &[&bucket.0.to_be_bytes(), &escaped(key), &KEY_END, &upload.0])
     }
 
-    pub(crate) fn completed_of(&self, bucket: BucketId) -> KeyRange {
+    pub fn completed_of(&self, bucket: BucketId) -> KeyRange {
         self.table(Table::Completed, &[&bucket.0.to_be_bytes()])
     }
 
     /// Indexes completed uploads by time, for expiry. The value is the record's key.
-    pub(crate) fn completed_order(&self, time: UnixMillis, upload: UploadId) -> Key {
+    pub fn completed_order(&self, time: UnixMillis, upload: UploadId) -> Key {
         self.general(Table::CompletedOrder, &[&time.to_be_bytes(), &upload.0])
     }
 
-    pub(crate) fn completed_before(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
+    pub fn completed_before(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
         self.times(Table::CompletedOrder, from, to)
     }
 
-    pub(crate) fn garbage(&self, since: UnixMillis, manifest: ManifestId) -> Key {
+    pub fn garbage(&self, since: UnixMillis, manifest: ManifestId) -> Key {
         self.general(Table::Garbage, &[&since.to_be_bytes(), &manifest.0])
     }
 
-    pub(crate) fn garbage_before(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
+    pub fn garbage_before(&self, from: UnixMillis, to: UnixMillis) -> KeyRange {
         self.times(Table::Garbage, from, to)
     }
 
-    pub(crate) fn repair(&self, hash: &[u8; 32]) -> Key {
+    pub fn repair(&self, hash: &[u8; 32]) -> Key {
         self.general(Table::Repair, &[hash])
     }
 
-    pub(crate) fn repair_order(&self, queued: UnixMillis, hash: &[u8; 32]) -> Key {
+    pub fn repair_order(&self, queued: UnixMillis, hash: &[u8; 32]) -> Key {
         self.general(Table::RepairOrder, &[&queued.to_be_bytes(), hash])
     }
 
-    pub(crate) fn repairs(&self) -> KeyRange {
+    pub fn repairs(&self) -> KeyRange {
         self.table(Table::RepairOrder, &[])
     }
 
@@ -416,60 +416,60 @@ impl Keys {
         KeyRange { cf: Cf::General, from: at(from), to: at(to) }
     }
 
-    pub(crate) fn level(&self) -> Key {
+    pub fn level(&self) -> Key {
         self.general(Table::Level, &[])
     }
 
-    pub(crate) fn map(&self) -> Key {
+    pub fn map(&self) -> Key {
         self.general(Table::Map, &[])
     }
 
-    pub(crate) fn user(&self, id: UserId) -> Key {
+    pub fn user(&self, id: UserId) -> Key {
         self.general(Table::User, &[&id.0])
     }
 
-    pub(crate) fn user_by_name(&self, name: &str) -> Key {
+    pub fn user_by_name(&self, name: &str) -> Key {
         self.general(Table::UserByName, &[name.as_bytes()])
     }
 
-    pub(crate) fn users_by_name(&self) -> KeyRange {
+    pub fn users_by_name(&self) -> KeyRange {
         self.table(Table::UserByName, &[])
     }
 
-    pub(crate) fn user_by_access_key(&self, access_key: &str) -> Key {
+    pub fn user_by_access_key(&self, access_key: &str) -> Key {
         self.general(Table::UserByAccessKey, &[access_key.as_bytes()])
     }
 
-    pub(crate) fn root_user(&self) -> Key {
+    pub fn root_user(&self) -> Key {
         self.general(Table::RootUser, &[])
     }
 
     /// The database key that holds the epoch of the last change to any user. Absent until the first change.
-    pub(crate) fn user_epoch(&self) -> Key {
+    pub fn user_epoch(&self) -> Key {
         self.general(Table::UserEpoch, &[])
     }
 
-    pub(crate) fn directory(&self, name: &str) -> Key {
+    pub fn directory(&self, name: &str) -> Key {
         self.general(Table::Directory, &[name.as_bytes()])
     }
 
-    pub(crate) fn directory_from(&self, prefix: &str) -> KeyRange {
+    pub fn directory_from(&self, prefix: &str) -> KeyRange {
         self.table(Table::Directory, &[prefix.as_bytes()])
     }
 
-    pub(crate) fn directory_by_owner(&self, owner: UserId, name: &str) -> Key {
+    pub fn directory_by_owner(&self, owner: UserId, name: &str) -> Key {
         self.general(Table::DirectoryByOwner, &[&owner.0, name.as_bytes()])
     }
 
-    pub(crate) fn directory_of(&self, owner: UserId, prefix: &str) -> KeyRange {
+    pub fn directory_of(&self, owner: UserId, prefix: &str) -> KeyRange {
         self.table(Table::DirectoryByOwner, &[&owner.0, prefix.as_bytes()])
     }
 
-    pub(crate) fn directory_unfinished(&self, name: &str) -> Key {
+    pub fn directory_unfinished(&self, name: &str) -> Key {
         self.general(Table::DirectoryUnfinished, &[name.as_bytes()])
     }
 
-    pub(crate) fn all_directory_unfinished(&self) -> KeyRange {
+    pub fn all_directory_unfinished(&self) -> KeyRange {
         self.table(Table::DirectoryUnfinished, &[])
     }
 }
@@ -478,7 +478,7 @@ impl Keys {
 const KEY_END: [u8; 2] = [0x00, 0x01];
 
 /// Escapes the zero bytes in `key`. Adds no terminator, so the result is still a prefix of longer keys.
-pub(crate) fn escaped(key: &[u8]) -> Cow<'_, [u8]> {
+pub fn escaped(key: &[u8]) -> Cow<'_, [u8]> {
     if !key.contains(&0) {
         return Cow::Borrowed(key);
     }
@@ -517,22 +517,22 @@ fn unescaped(bytes: &[u8]) -> Option<Cow<'_, [u8]>> {
 }
 
 /// Extracts the object key from a database key of [`Cf::Current`].
-pub(crate) fn current_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub fn current_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
     raw.get(PREFIX_LEN + 8..).map(Cow::Borrowed)
 }
 
 /// Extracts the object key from a database key of [`Cf::Versions`].
-pub(crate) fn versioned_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub fn versioned_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
     unescaped(raw.get(PREFIX_LEN + 8..)?)
 }
 
 /// Extracts the object key from a database key of the `Upload` table.
-pub(crate) fn upload_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub fn upload_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
     unescaped(raw.get(PREFIX_LEN + 1 + 8..)?)
 }
 
 /// Extracts the time and the `N`-byte id from a database key of a table that is ordered by time.
-pub(crate) fn timed<const N: usize>(raw: &[u8]) -> Option<(UnixMillis, [u8; N])> {
+pub fn timed<const N: usize>(raw: &[u8]) -> Option<(UnixMillis, [u8; N])> {
     let (time, id) = raw.get(PREFIX_LEN + 1..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*time), id.try_into().ok()?))
 }

@@ -19,7 +19,7 @@ const HEAD_LEN: usize = PREFIX_LEN + 1 + 8 + VERSION_LEN + 1 + 1;
 
 /// Identifies the queue of one bucket and destination. Never reused, even if the destination is removed and added again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct QueueId {
+pub struct QueueId {
     pub bucket: BucketId,
     /// The log position of the command that created the queue.
     pub created: VersionId,
@@ -28,63 +28,63 @@ pub(crate) struct QueueId {
 }
 
 /// An entry's place in a queue's age index: when it was queued, and a number that no other entry of the queue has.
-pub(crate) type Age = (UnixMillis, u64);
+pub type Age = (UnixMillis, u64);
 
 fn version_bytes(version: VersionId) -> Vec<u8> {
     [&version.log_index.to_be_bytes()[..], &version.position.to_be_bytes()].concat()
 }
 
 impl Keys {
-    pub(crate) fn replicated(&self, bucket: BucketId) -> Key {
+    pub fn replicated(&self, bucket: BucketId) -> Key {
         self.general(Table::Replicated, &[&bucket.0.to_be_bytes()])
     }
 
-    pub(crate) fn all_replicated(&self) -> KeyRange {
+    pub fn all_replicated(&self) -> KeyRange {
         self.table(Table::Replicated, &[])
     }
 
     /// The key range of the records of all queues of a bucket.
-    pub(crate) fn replication_records(&self, bucket: BucketId) -> KeyRange {
+    pub fn replication_records(&self, bucket: BucketId) -> KeyRange {
         self.table(Table::ReplicationRecords, &[&bucket.0.to_be_bytes()])
     }
 
     /// The key range of all records of a queue.
-    pub(crate) fn queue_records(&self, queue: QueueId) -> KeyRange {
+    pub fn queue_records(&self, queue: QueueId) -> KeyRange {
         self.in_queue_range(queue, &[])
     }
 
     /// The database key of an entry. These keys sort by object key, and then oldest version first.
-    pub(crate) fn queue_entry(&self, queue: QueueId, generation: u64, key: &str, version: VersionId) -> Key {
+    pub fn queue_entry(&self, queue: QueueId, generation: u64, key: &str, version: VersionId) -> Key {
         let (generation, key) = (generation.to_be_bytes(), escaped(key.as_bytes()));
         self.in_queue(queue, &[&[ENTRY], &generation, &key, &KEY_END, &version_bytes(version)])
     }
 
-    pub(crate) fn queue_entries(&self, queue: QueueId, generation: u64) -> KeyRange {
+    pub fn queue_entries(&self, queue: QueueId, generation: u64) -> KeyRange {
         self.in_queue_range(queue, &[&[ENTRY], &generation.to_be_bytes()])
     }
 
-    pub(crate) fn queue_age(&self, queue: QueueId, (queued_ms, number): Age) -> Key {
+    pub fn queue_age(&self, queue: QueueId, (queued_ms, number): Age) -> Key {
         self.in_queue(queue, &[&[AGE], &queued_ms.to_be_bytes(), &number.to_be_bytes()])
     }
 
-    pub(crate) fn queue_ages(&self, queue: QueueId) -> KeyRange {
+    pub fn queue_ages(&self, queue: QueueId) -> KeyRange {
         self.in_queue_range(queue, &[&[AGE]])
     }
 
     /// The database key that records that the queue's destination has received a version.
-    pub(crate) fn sent_version(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
+    pub fn sent_version(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
         self.in_queue(queue, &[&[SENT], &escaped(key.as_bytes()), &KEY_END, &version_bytes(version)])
     }
 
-    pub(crate) fn queue_audit(&self, queue: QueueId) -> Key {
+    pub fn queue_audit(&self, queue: QueueId) -> Key {
         self.in_queue(queue, &[&[AUDIT]])
     }
 
-    pub(crate) fn omission(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
+    pub fn omission(&self, queue: QueueId, key: &str, version: VersionId) -> Key {
         self.in_queue(queue, &[&[OMISSION], &escaped(key.as_bytes()), &KEY_END, &version_bytes(version)])
     }
 
-    pub(crate) fn omissions(&self, queue: QueueId) -> KeyRange {
+    pub fn omissions(&self, queue: QueueId) -> KeyRange {
         self.in_queue_range(queue, &[&[OMISSION]])
     }
 
@@ -99,7 +99,7 @@ impl Keys {
 }
 
 /// Extracts the object key and the version id from the database key of an entry.
-pub(crate) fn entry_in(raw: &[u8]) -> Option<(String, VersionId)> {
+pub fn entry_in(raw: &[u8]) -> Option<(String, VersionId)> {
     let (key, version) = raw.get(HEAD_LEN + 8..)?.split_last_chunk::<VERSION_LEN>()?;
     let (index, position) = version.split_first_chunk::<8>()?;
     let version =
@@ -108,7 +108,7 @@ pub(crate) fn entry_in(raw: &[u8]) -> Option<(String, VersionId)> {
 }
 
 /// Extracts the age from a database key of the age index.
-pub(crate) fn age_in(raw: &[u8]) -> Option<Age> {
+pub fn age_in(raw: &[u8]) -> Option<Age> {
     let (time, number) = raw.get(HEAD_LEN..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*time), u64::from_be_bytes(number.try_into().ok()?)))
 }

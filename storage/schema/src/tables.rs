@@ -3,7 +3,7 @@
 /// The tables of `Cf::General`. Never reuse a tag.
 #[derive(Debug, Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Table {
+pub enum Table {
     Pointer = 0x01,
     State = 0x02,
     Marker = 0x03,

@@ -25,7 +25,7 @@ const LOCAL: [Table; 15] = [
 ];
 
 /// Whether a record belongs in a backup. `suffix` is its key without the group and generation prefix.
-pub(crate) fn is_portable(cf: Cf, suffix: &[u8]) -> bool {
+pub fn is_portable(cf: Cf, suffix: &[u8]) -> bool {
     match (cf, suffix) {
         (Cf::Operations, _) | (_, []) => false,
         // Only the expiry of a feed would remove this setting.
@@ -36,23 +36,23 @@ pub(crate) fn is_portable(cf: Cf, suffix: &[u8]) -> bool {
 }
 
 impl Keys {
-    pub(crate) fn backup_holds(&self) -> Key {
+    pub fn backup_holds(&self) -> Key {
         self.general(Table::BackupHold, &[])
     }
 
-    pub(crate) fn loading(&self) -> Key {
+    pub fn loading(&self) -> Key {
         self.general(Table::Loading, &[])
     }
 
-    pub(crate) fn version_base(&self) -> Key {
+    pub fn version_base(&self) -> Key {
         self.general(Table::VersionBase, &[])
     }
 
-    pub(crate) fn backup_destinations(&self) -> Key {
+    pub fn backup_destinations(&self) -> Key {
         self.general(Table::Backup, &[&[1]])
     }
 
-    pub(crate) fn last_backup(&self) -> Key {
+    pub fn last_backup(&self) -> Key {
         self.general(Table::Backup, &[&[0]])
     }
 }

@@ -1,10 +1,13 @@
-use crate::testing::nasty_key;
-
 use proptest::prelude::*;
 
 use super::*;
 
 const KEYS: Keys = Keys { prefix: [0, 0, 0, 5, 0, 0, 0, 1] };
+
+/// Short keys, so that many are prefixes of each other, with the bytes of the escape sequence.
+fn nasty_key() -> impl Strategy<Value = String> {
+    r"[ab/:\x00\x01\x7fÿ\u{ffff}\u{10ffff}]{1,5}"
+}
 
 proptest! {
     #[test]

@@ -10,7 +10,7 @@ use super::{Cf, KEY_END, Key, KeyRange, Keys, PREFIX_LEN, Table, escaped, unesca
 
 /// A moment in a bucket's history. Later moments compare greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// A second on the bucket's own clock, which never goes back.
     pub tick: u64,
     /// Zero for the start of that second. A snapshot taken within it has the bucket's next serial number.
@@ -20,20 +20,20 @@ pub(crate) struct Mark {
 const MARK_LEN: usize = 16;
 
 impl Mark {
-    pub(crate) fn start_of(tick: u64) -> Self {
+    pub fn start_of(tick: u64) -> Self {
         Self { tick, serial: 0 }
     }
 
     /// The smallest greater mark.
-    pub(crate) fn next(self) -> Self {
+    pub fn next(self) -> Self {
         Self::from_number(self.number().saturating_add(1))
     }
 
-    pub(crate) fn number(self) -> u128 {
+    pub fn number(self) -> u128 {
         u128::from(self.tick) << 64 | u128::from(self.serial)
     }
 
-    pub(crate) fn from_number(number: u128) -> Self {
+    pub fn from_number(number: u128) -> Self {
         Self { tick: (number >> 64) as u64, serial: number as u64 }
     }
 }
@@ -65,7 +65,7 @@ enum Records {
 }
 
 /// The first bytes of a row's key, after the group and generation.
-pub(crate) const ROW_TAG: [u8; 2] = [Table::HistoryRecords as u8, Records::Row as u8];
+pub const ROW_TAG: [u8; 2] = [Table::HistoryRecords as u8, Records::Row as u8];
 
 /// Where the part of a key in `Table::HistoryRecords` that follows the bucket's id starts.
 const AFTER_BUCKET: usize = PREFIX_LEN + 2 + 8;
@@ -84,133 +84,133 @@ impl Keys {
         Key { cf: Cf::General, bytes }
     }
 
-    pub(crate) fn history(&self, bucket: BucketId) -> Key {
+    pub fn history(&self, bucket: BucketId) -> Key {
         self.general(Table::History, &[&bucket.0.to_be_bytes()])
     }
 
-    pub(crate) fn all_histories(&self) -> KeyRange {
+    pub fn all_histories(&self) -> KeyRange {
         self.table(Table::History, &[])
     }
 
-    pub(crate) fn default_window(&self) -> Key {
+    pub fn default_window(&self) -> Key {
         self.general(Table::DefaultWindow, &[])
     }
 
     /// The database key that holds the number of shared inline bodies and annotation sets, if there are any. It is in
     /// this table because the overlay caches it.
-    pub(crate) fn shared_count(&self) -> Key {
+    pub fn shared_count(&self) -> Key {
         self.general(Table::DefaultWindow, &[&[1]])
     }
 
     /// The database key that holds the position of a garbage collection pass that spans several commands.
-    pub(crate) fn history_pass(&self) -> Key {
+    pub fn history_pass(&self) -> Key {
         self.general(Table::HistoryWork, &[])
     }
 
-    pub(crate) fn row(&self, bucket: BucketId, key: &[u8], mark: Mark) -> Key {
+    pub fn row(&self, bucket: BucketId, key: &[u8], mark: Mark) -> Key {
         self.of_bucket(Records::Row, bucket, &[&escaped(key), &KEY_END, &mark.number().to_be_bytes()])
     }
 
     /// The key range of one object key's rows, oldest first.
-    pub(crate) fn rows_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
+    pub fn rows_to(&self, bucket: BucketId, key: &[u8]) -> KeyRange {
         starting_with(self.of_bucket(Records::Row, bucket, &[&escaped(key), &KEY_END]))
     }
 
     /// The key range of a bucket's rows whose object keys start with `prefix`.
-    pub(crate) fn rows_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    pub fn rows_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         starting_with(self.of_bucket(Records::Row, bucket, &[&escaped(prefix)]))
     }
 
-    pub(crate) fn gap(&self, bucket: BucketId, anchor: &[u8], mark: Mark) -> Key {
+    pub fn gap(&self, bucket: BucketId, anchor: &[u8], mark: Mark) -> Key {
         self.of_bucket(Records::Gap, bucket, &[&escaped(anchor), &KEY_END, &mark.number().to_be_bytes()])
     }
 
     /// The key range of a bucket's gaps whose anchors start with `prefix`.
-    pub(crate) fn gaps_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    pub fn gaps_of(&self, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         starting_with(self.of_bucket(Records::Gap, bucket, &[&escaped(prefix)]))
     }
 
-    pub(crate) fn changes(&self, bucket: BucketId, tick: u64) -> Key {
+    pub fn changes(&self, bucket: BucketId, tick: u64) -> Key {
         self.of_bucket(Records::Changes, bucket, &[&tick.to_be_bytes()])
     }
 
-    pub(crate) fn changes_in(&self, bucket: BucketId, ticks: Range<u64>) -> KeyRange {
+    pub fn changes_in(&self, bucket: BucketId, ticks: Range<u64>) -> KeyRange {
         let [from, to] = [ticks.start, ticks.end].map(|tick| self.changes(bucket, tick).bytes);
         KeyRange { cf: Cf::General, from, to }
     }
 
-    pub(crate) fn last_tags(&self, bucket: BucketId, key: &[u8], mark: Mark) -> Key {
+    pub fn last_tags(&self, bucket: BucketId, key: &[u8], mark: Mark) -> Key {
         self.of_bucket(Records::LastTags, bucket, &[&escaped(key), &KEY_END, &mark.number().to_be_bytes()])
     }
 
     /// The key range of one object key's last tags from `mark` on, oldest first.
-    pub(crate) fn last_tags_from(&self, bucket: BucketId, key: &[u8], mark: Mark) -> KeyRange {
+    pub fn last_tags_from(&self, bucket: BucketId, key: &[u8], mark: Mark) -> KeyRange {
         let all = starting_with(self.of_bucket(Records::LastTags, bucket, &[&escaped(key), &KEY_END]));
         all.starting_at(self.last_tags(bucket, key, mark).bytes)
     }
 
-    pub(crate) fn row_index(&self, bucket: BucketId, mark: Mark, key: &[u8]) -> Key {
+    pub fn row_index(&self, bucket: BucketId, mark: Mark, key: &[u8]) -> Key {
         self.of_bucket(Records::Index, bucket, &[&mark.number().to_be_bytes(), key])
     }
 
-    pub(crate) fn row_index_of(&self, bucket: BucketId) -> KeyRange {
+    pub fn row_index_of(&self, bucket: BucketId) -> KeyRange {
         starting_with(self.of_bucket(Records::Index, bucket, &[]))
     }
 
-    pub(crate) fn snapshot(&self, bucket: BucketId, name: &str) -> Key {
+    pub fn snapshot(&self, bucket: BucketId, name: &str) -> Key {
         self.of_bucket(Records::Snapshot, bucket, &[name.as_bytes()])
     }
 
-    pub(crate) fn snapshots_of(&self, bucket: BucketId) -> KeyRange {
+    pub fn snapshots_of(&self, bucket: BucketId) -> KeyRange {
         starting_with(self.snapshot(bucket, ""))
     }
 
-    pub(crate) fn snapshot_order(&self, bucket: BucketId, mark: Mark, name: &str) -> Key {
+    pub fn snapshot_order(&self, bucket: BucketId, mark: Mark, name: &str) -> Key {
         self.of_bucket(Records::SnapshotOrder, bucket, &[&(!mark.number()).to_be_bytes(), name.as_bytes()])
     }
 
     /// The key range of a bucket's snapshots at or before `mark`, newest first.
-    pub(crate) fn snapshots_until(&self, bucket: BucketId, mark: Mark) -> KeyRange {
+    pub fn snapshots_until(&self, bucket: BucketId, mark: Mark) -> KeyRange {
         let all = starting_with(self.of_bucket(Records::SnapshotOrder, bucket, &[]));
         all.starting_at(self.snapshot_order(bucket, mark, "").bytes)
     }
 
-    pub(crate) fn schedules(&self, bucket: BucketId) -> Key {
+    pub fn schedules(&self, bucket: BucketId) -> Key {
         self.of_bucket(Records::Schedules, bucket, &[])
     }
 
-    pub(crate) fn shared_body(&self, id: ManifestId) -> Key {
+    pub fn shared_body(&self, id: ManifestId) -> Key {
         self.general(Table::HistoryRecords, &[&[Records::SharedBody as u8], &id.0])
     }
 
-    pub(crate) fn shared_set(&self, set: VersionId) -> Key {
+    pub fn shared_set(&self, set: VersionId) -> Key {
         let (index, position) = (set.log_index.to_be_bytes(), set.position.to_be_bytes());
         self.general(Table::HistoryRecords, &[&[Records::SharedSet as u8], &index, &position])
     }
 }
 
 /// Extracts the object key from the database key of a row or a gap.
-pub(crate) fn row_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub fn row_key(raw: &[u8]) -> Option<Cow<'_, [u8]>> {
     unescaped(raw.get(AFTER_BUCKET..)?)
 }
 
 /// Extracts the mark from the database key of a row.
-pub(crate) fn row_mark(raw: &[u8]) -> Option<Mark> {
+pub fn row_mark(raw: &[u8]) -> Option<Mark> {
     Some(Mark::from_number(u128::from_be_bytes(*raw.last_chunk::<MARK_LEN>()?)))
 }
 
 /// Extracts the tick from a database key that [`Keys::changes`] built.
-pub(crate) fn changes_tick(raw: &[u8]) -> Option<u64> {
+pub fn changes_tick(raw: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(raw.get(AFTER_BUCKET..)?.try_into().ok()?))
 }
 
 /// Extracts the mark and the object key from a database key of the row index.
-pub(crate) fn indexed(raw: &[u8]) -> Option<(Mark, &str)> {
+pub fn indexed(raw: &[u8]) -> Option<(Mark, &str)> {
     let (mark, key) = raw.get(AFTER_BUCKET..)?.split_first_chunk::<MARK_LEN>()?;
     Some((Mark::from_number(u128::from_be_bytes(*mark)), std::str::from_utf8(key).ok()?))
 }
 
 /// Extracts the mark from a database key that [`Keys::snapshot_order`] built.
-pub(crate) fn ordered_mark(raw: &[u8]) -> Option<Mark> {
+pub fn ordered_mark(raw: &[u8]) -> Option<Mark> {
     Some(Mark::from_number(!u128::from_be_bytes(*raw.get(AFTER_BUCKET..)?.first_chunk::<MARK_LEN>()?)))
 }
