@@ -70,6 +70,8 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
         "Restore one bucket under another name",
         "cairn restore /mnt/backup --bucket photos --as old --key-file backup.key",
     ),
+    ("List a folder of the newest backup", "cairn backup ls /mnt/backup photos/2025 --key-file backup.key"),
+    ("Put one object back", "cairn restore /mnt/backup --bucket photos --key cat.jpg --key-file backup.key"),
     ("Put back the data that fsck reports as lost", "cairn restore /mnt/backup --damaged --key-file backup.key"),
     ("Create a user and print their keys", "cairn user add alice"),
     ("Let a user read and write all buckets", "cairn user attach alice --policy readwrite"),

@@ -185,7 +185,9 @@ def test_a_stuck_resync_names_the_cause_and_queued_versions_are_not_recorded(nea
     replicate(near.s3, bucket, rule("mock", bucket))
     put(near.s3, bucket, "key")
     eventually(lambda: near.backlog(bucket)["last_error"])
-    assert re.search("stuck.*Read-only", command(near, "resync", bucket, "--stall-timeout", "100ms", code=1).stderr)
+    resync = [BINARY, "replication", "resync", bucket, "--stall-timeout", "100ms", "--endpoint", near.url]
+    stalled = run(*resync, env=os.environ | near.environment, ok=False)
+    assert stalled.returncode == 1 and re.search("stuck.*Read-only", stalled.stderr)
     assert differences(near, "verify", bucket) == [("missing", "key")]
     assert near.backlog(bucket)["differences"] == 0
 

@@ -12,7 +12,10 @@ use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 
 use crate::redundancy::{self, Confirmation};
-use crate::{report, storage_rules};
+use crate::report;
+
+/// The cluster-wide settings that make up the default storage rule.
+pub const STORAGE_RULE_SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
 
 /// Subcommands shared by `cairn node` and `cairn disk`.
 #[derive(Debug, Subcommand)]
@@ -215,7 +218,7 @@ async fn set_config_with_unboxed(
     let call = routes::set_config(name);
     let call = if name == "gc-pressure" {
         call.with("percent", value.strip_suffix('%').unwrap_or(value))
-    } else if storage_rules::SETTINGS.contains(&name) {
+    } else if STORAGE_RULE_SETTINGS.contains(&name) {
         call.with("value", value)
     } else {
         let time =

@@ -8,10 +8,8 @@ use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compressi
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
 
+pub use crate::cluster::STORAGE_RULE_SETTINGS as SETTINGS;
 use crate::history::deleted_buckets;
-
-/// The cluster-wide settings that make up the default rule.
-pub const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
 
 #[derive(Debug, Subcommand)]
 pub enum Bucket {

@@ -2,8 +2,8 @@
 //! signed like the admin API, and authorized against the bucket (`gate/history`).
 //! A restore, a fork and a purge each do about a second of work per request, and the client repeats the request.
 
-mod changes;
 mod attempts;
+mod changes;
 mod deleted_buckets;
 mod diff;
 mod fork;

@@ -24,7 +24,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Delays before the retries of a page while the cluster is busy or elects a leader.
 const RETRY_DELAYS_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
 
-/// What a pass over the buckets does besides comparing them.
+/// The work of a pass over the buckets, besides comparing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pass {
     Verify,

@@ -36,12 +36,7 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
     let moves = verb == Verb::Move;
     ensure!(!moves || paths.iter().all(|path| path != "-"), "mv cannot verify data in a pipe; use `cairn cp`");
     ensure!(!moves || version_id.is_none(), "a version cannot be moved; use `cairn cp` and `cairn rm`");
-    let query = Query {
-        deep: recursive,
-        filter: Filter::new(&patterns)?,
-        version: version_id,
-        ..Query::default()
-    };
+    let query = Query { deep: recursive, filter: Filter::new(&patterns)?, version: version_id, ..Query::default() };
     if target == "-" {
         return print(session, sources, &query, &writing).await;
     }

@@ -1,7 +1,7 @@
 //! Finds out whether a removal can be undone, and builds the command that undoes it.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -9,6 +9,7 @@ use cairn_cli_common::confirm::quoted;
 use cairn_gateway_admin_types::history::Overview;
 use cairn_gateway_admin_types::routes;
 use cairn_storage_base::durable;
+use cairn_storage_base::text_file::TextFile;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -124,7 +125,7 @@ impl Attempt {
         let name = json!([path.store.endpoint, path.bucket, path.stored_key().ok()?]).to_string();
         let file = directory.join(blake3::hash(name.as_bytes()).to_string());
         let mut record = local::open_locked(&file, durable::PRIVATE).ok()?;
-        let text = std::io::read_to_string((&record).take(64)).unwrap_or_default();
+        let text = TextFile::open(&file, 64).and_then(|file| file.text()).unwrap_or_default();
         let earlier = text.strip_prefix("v1 ").and_then(|time| humantime::parse_rfc3339(time.trim_end()).ok());
         if let Some(began) = earlier.filter(|began| now.duration_since(*began).is_ok_and(|age| age < RETRY_PERIOD)) {
             return Some(Self { file, began });
