@@ -7,10 +7,10 @@
 
 mod annotations;
 pub mod backup;
+mod components;
 mod events;
 pub mod history;
 mod identities;
-mod parts;
 pub mod replication;
 mod tables;
 mod undelete;
@@ -22,11 +22,11 @@ use cairn_storage_api::meta::record::Setting;
 use cairn_storage_base::types::{BucketId, GroupId, ManifestId, OperationId, UnixMillis, UploadId, UserId, VersionId};
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Options};
 
-pub use events::target_of;
-pub use identities::{HolderId, user_in};
-pub use parts::{
+pub use components::{
     bucket_in_setting_key, name_after, page_place, referenced_hash, referring_manifest, sealed_id, setting_in,
 };
+pub use events::target_of;
+pub use identities::{HolderId, user_in};
 
 pub use tables::Table;
 
