@@ -1,7 +1,6 @@
 //! `cairn backup ls`: lists the buckets or objects in a backup. With `--json`, each line is one JSON object.
 
 use std::io::{self, ErrorKind, Write};
-use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
@@ -9,16 +8,13 @@ use cairn_cli_common::errln;
 use cairn_cli_common::scope::{folder_prefix, is_folder};
 use cairn_cli_common::terminal::printable;
 use cairn_storage_api::meta::query::VersionEntry;
-use cairn_storage_base::types::{ROOT_GROUP, UnixMillis};
+use cairn_storage_base::types::ROOT_GROUP;
 use serde_json::{Value, json};
 
 use super::locked;
 use crate::arguments::Ls;
 use crate::contents::{Damage, Group, version_name};
-use crate::repository::{Depth, Index, Purpose, Repository};
-
-/// The last time that RFC 3339 can express.
-const MAX_TIME_MS: UnixMillis = 253_402_300_799_999;
+use crate::repository::{Depth, Index, Purpose, Repository, format_time};
 
 pub(super) async fn run(arguments: &Ls) -> Result<()> {
     let destination = &arguments.destination;
@@ -40,7 +36,7 @@ async fn list(repository: &Repository, arguments: &Ls) -> Result<()> {
     let root = Group::unpack(repository, &index, ROOT_GROUP).await?;
     let Some(location) = &arguments.path else {
         return root.buckets()?.iter().try_for_each(|bucket| {
-            let (name, created) = (&bucket.name, time(bucket.created_ms));
+            let (name, created) = (&bucket.name, format_time(bucket.created_ms));
             print(arguments, &json!({ "bucket": name, "created": created }), &format!("{created}  {name}"))
         });
     };
@@ -92,7 +88,8 @@ fn print_entry(arguments: &Ls, entry: &VersionEntry) -> Result<()> {
         }
         VersionEntry::Version { key, record, is_latest } => (key, record, is_latest),
     };
-    let (modified, version, is_marker) = (time(record.modified_ms), version_name(record), record.is_delete_marker());
+    let (modified, version, is_marker) =
+        (format_time(record.modified_ms), version_name(record), record.is_delete_marker());
     let value = json!({
         "key": key,
         "size": record.size,
@@ -111,8 +108,4 @@ fn print_entry(arguments: &Ls, entry: &VersionEntry) -> Result<()> {
 fn print(arguments: &Ls, value: &Value, text: &str) -> Result<()> {
     let line = if arguments.destination.json { printable(&value.to_string()) } else { printable(text) };
     Ok(writeln!(io::stdout(), "{line}")?)
-}
-
-fn time(time_ms: UnixMillis) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS))).to_string()
 }

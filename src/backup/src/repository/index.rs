@@ -93,7 +93,7 @@ impl Index {
     }
 }
 
-pub(super) fn format_time(time_ms: UnixMillis) -> String {
+pub(crate) fn format_time(time_ms: UnixMillis) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS))).to_string()
 }
 

@@ -81,15 +81,15 @@ impl Run {
         })
     }
 
-    fn ask_history(&self, query: HistoryQuery) -> HistoryAnswer {
+    fn query_history(&self, query: HistoryQuery) -> HistoryAnswer {
         match self.store.query(&Query::History(Box::new(query))).unwrap() {
-            Reply::History(answer) => *answer,
+            Reply::History(response) => *response,
             other => panic!("{other:?}"),
         }
     }
 
     fn overview(&self, bucket: BucketId) -> Overview {
-        match self.ask_history(HistoryQuery::Overview { bucket }) {
+        match self.query_history(HistoryQuery::Overview { bucket }) {
             HistoryAnswer::Overview { overview, .. } => overview,
             other => panic!("{other:?}"),
         }
@@ -130,9 +130,9 @@ impl Run {
         let ask = |query: Query| {
             let mut query = query.at(point.clone()).unwrap();
             loop {
-                let answer = self.store.query(&query).unwrap();
-                if !query.resume(&answer) {
-                    return answer;
+                let response = self.store.query(&query).unwrap();
+                if !query.resume(&response) {
+                    return response;
                 }
             }
         };
@@ -196,8 +196,8 @@ impl Run {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let (from, to, prefix) = (from.0.cloned(), to.0.clone(), prefix.to_owned());
-            let answer = self.ask_history(HistoryQuery::Diff { bucket, from, to, prefix, after, limit });
-            let HistoryAnswer::Diff { entries, next, .. } = answer else { panic!("{answer:?}") };
+            let response = self.query_history(HistoryQuery::Diff { bucket, from, to, prefix, after, limit });
+            let HistoryAnswer::Diff { entries, next, .. } = response else { panic!("{response:?}") };
             assert!(entries.len() <= limit as usize);
             let version = |record: Option<Box<VersionRecord>>| record.map(|record| record.version);
             found.extend(entries.into_iter().map(|entry| (entry.key, version(entry.from), version(entry.to))));

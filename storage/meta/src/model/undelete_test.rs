@@ -26,8 +26,8 @@ impl Run {
     }
 
     fn compare_retained(&self) {
-        let answer = self.ask_history(HistoryQuery::DeletedBuckets { after: BucketId(0), limit: 9 });
-        let HistoryAnswer::DeletedBuckets(listed) = answer else { panic!("{answer:?}") };
+        let response = self.query_history(HistoryQuery::DeletedBuckets { after: BucketId(0), limit: 9 });
+        let HistoryAnswer::DeletedBuckets(listed) = response else { panic!("{response:?}") };
         let listed: BTreeMap<_, _> = listed.iter().map(|bucket| (bucket.record.id, bucket.expires_ms)).collect();
         assert_eq!(listed, self.model.deletions.retained);
         check(&self.store);
