@@ -54,6 +54,7 @@ def save(page, values):
     press(page, "Save")
 
 
+@pytest.mark.full
 def test_an_owner_chooses_among_the_targets_of_the_bucket(sites, page, s3, name):
     go(page, "settings", bucket=name, of="replication")
     assert page.locator("main option").all_text_contents() == ["–", "north", "south"]

@@ -133,6 +133,7 @@ def test_a_restore_shows_totals_beyond_its_first_page_and_can_be_undone(site, pa
     assert keys(s3, name) == new
 
 
+@pytest.mark.full
 def test_a_restore_of_a_folder_spares_its_siblings_and_an_ambiguous_name_is_refused(page, s3, name, cairn):
     cairn("snapshot", "create", name, "monday")
     put_many(s3, name, ["user1/new", "user10", "user10/new"])
