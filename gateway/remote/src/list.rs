@@ -3,11 +3,14 @@
 use std::collections::VecDeque;
 
 use anyhow::{Result, ensure};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::xml::Reader;
 use http::{HeaderValue, Method};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::errors::is_transient;
 use crate::response::{code_of, elements};
 use crate::store::{S3Request, Store};
 
@@ -28,6 +31,16 @@ pub struct Version {
     pub lineage: Option<String>,
     /// The retention as `MODE UNTIL_MS`. Only Cairn lists it, to callers who may read it.
     pub retention: Option<String>,
+    /// Present only after [`Lister::with_metadata`], and only if the store lists it for this version.
+    pub metadata: Option<Box<ListedMetadata>>,
+}
+
+/// The fields that MinIO's `metadata=true` parameter adds to a listing entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ListedMetadata {
+    pub headers: Vec<(String, String)>,
+    /// The tags, in the form of an `x-amz-tagging` header.
+    pub tags: String,
 }
 
 /// A key and its versions, oldest first.
@@ -43,6 +56,7 @@ pub struct Lister<'a> {
     prefix: String,
     /// Whether to list versions. False if only current objects are wanted, or the store cannot list versions.
     has_versions: bool,
+    with_metadata: bool,
     ready: VecDeque<(String, Version)>,
     folders: Vec<String>,
     /// The query parameters that request the next page; `None` after the last page.
@@ -57,6 +71,7 @@ impl<'a> Lister<'a> {
             bucket,
             prefix: String::new(),
             has_versions: true,
+            with_metadata: false,
             ready: VecDeque::new(),
             folders: Vec::new(),
             next: Some(Vec::new()),
@@ -81,14 +96,19 @@ impl<'a> Lister<'a> {
         Self { prefix, next: Some(query), ..self }
     }
 
+    /// Also requests each version's metadata and tags, which MinIO and Cairn can list.
+    pub fn with_metadata(self, with_metadata: bool) -> Self {
+        Self { with_metadata, ..self }
+    }
+
+    /// Whether this lists versions. Becomes false with the first page if the store cannot.
+    pub fn has_versions(&self) -> bool {
+        self.has_versions
+    }
+
     /// Whether the listing is known to have no more entries.
     pub fn is_finished(&self) -> bool {
         self.ready.is_empty() && self.next.is_none()
-    }
-
-    /// Lists nothing and sends no request, for a bucket that does not exist.
-    pub fn empty(self) -> Self {
-        Self { next: None, ..self }
     }
 
     /// Returns one page of a folder and whether more pages follow. The page starts after the object key and version ID
@@ -136,6 +156,20 @@ impl<'a> Lister<'a> {
 
     async fn page(&mut self) -> Result<()> {
         let Some(from) = self.next.take() else { return Ok(()) };
+        if self.with_metadata {
+            let lengths = (self.ready.len(), self.folders.len());
+            match self.fetch(from.clone(), true).await {
+                Err(error) if !is_transient(&error) => {}
+                result => return result,
+            }
+            // MinIO uses metadata names as element names, even those that make the page invalid XML.
+            self.ready.truncate(lengths.0);
+            self.folders.truncate(lengths.1);
+        }
+        self.fetch(from, false).await
+    }
+
+    async fn fetch(&mut self, from: Vec<(&'static str, String)>, with_metadata: bool) -> Result<()> {
         let (kind, root) = match self.has_versions {
             true => (("versions", String::new()), "ListVersionsResult"),
             false => (("list-type", "2".to_owned()), "ListBucketResult"),
@@ -143,6 +177,9 @@ impl<'a> Lister<'a> {
         let mut query = [from.clone(), vec![kind, ("encoding-type", "url".to_owned())]].concat();
         if !self.prefix.is_empty() {
             query.push(("prefix", self.prefix.clone()));
+        }
+        if with_metadata {
+            query.push(("metadata", "true".to_owned()));
         }
         query.sort_unstable();
         let mut request = S3Request { method: Method::GET, bucket: self.bucket, query, ..S3Request::default() };
@@ -160,6 +197,7 @@ impl<'a> Lister<'a> {
         let is_encoded = text.windows(14).any(|part| part == b"<EncodingType>");
         let decoded = |text: String| if is_encoded { decoded(&text) } else { text };
         let (mut more, mut next) = (false, Vec::new());
+        let is_cairn = self.store.is_cairn();
         let (ready, folders) = (&mut self.ready, &mut self.folders);
         elements(&text, root, |name, reader| {
             match name {
@@ -173,21 +211,8 @@ impl<'a> Lister<'a> {
                     }
                 }
                 "Version" | "DeleteMarker" | "Contents" => {
-                    let mut version = Version { is_marker: name == "DeleteMarker", ..Version::default() };
-                    let mut key = String::new();
-                    while let Some(name) = reader.child()? {
-                        match name.as_str() {
-                            "Key" => key = decoded(reader.text()?),
-                            "VersionId" => version.id = reader.text()?,
-                            "ETag" => version.etag = reader.text()?.trim_matches('"').to_owned(),
-                            "Size" => version.size = reader.text()?.parse().unwrap_or(u64::MAX),
-                            "LastModified" => (version.modified, version.modified_ms) = unix_time(&reader.text()?),
-                            "CairnLineage" => version.lineage = Some(reader.text()?),
-                            "CairnRetention" => version.retention = Some(reader.text()?),
-                            _ => reader.skip()?,
-                        }
-                    }
-                    ready.push_back((key, version));
+                    let (key, version) = read_entry(reader, with_metadata, is_cairn)?;
+                    ready.push_back((decoded(key), Version { is_marker: name == "DeleteMarker", ..version }));
                 }
                 _ => reader.skip()?,
             }
@@ -203,41 +228,36 @@ impl<'a> Lister<'a> {
     }
 }
 
-/// Cross-checks a source's version listing with its object listing, because some stores silently skip keys between two
-/// pages of versions.
-pub struct Checked<'a> {
-    versions: Lister<'a>,
-    current: Lister<'a>,
-    /// The entry read ahead from each listing.
-    held: (Option<Listed>, Option<Listed>),
-}
-
-impl<'a> Checked<'a> {
-    pub fn new(store: &'a Store, bucket: &'a str) -> Self {
-        let current = Lister::of_current(store, bucket);
-        Self { versions: Lister::new(store, bucket), current, held: (None, None) }
-    }
-
-    /// Like [`Lister::next`], but also returns the keys that only the object listing shows.
-    pub async fn next(&mut self) -> Result<Option<Listed>> {
-        let (of_versions, of_current) = &mut self.held;
-        if of_versions.is_none() {
-            *of_versions = self.versions.next().await?;
-        }
-        if of_current.is_none() && self.versions.has_versions {
-            *of_current = self.current.next().await?;
-        }
-        let listed = of_versions.as_ref().map(|(key, _)| key);
-        match of_current.take_if(|(key, _)| listed.is_none_or(|listed| *key <= *listed)) {
-            // The version listing skipped this key, or the key was created after that page was fetched.
-            Some((key, current)) if listed != Some(&key) => {
-                let mut alone = Lister::below(self.versions.store, self.versions.bucket, key.clone());
-                let found = alone.next().await?.filter(|(first, _)| *first == key);
-                Ok(found.or(Some((key, current))))
+/// Reads one entry of a listing. The key may still be URL-encoded.
+fn read_entry(reader: &mut Reader<'_>, with_metadata: bool, is_cairn: bool) -> Result<(String, Version), S3Error> {
+    let (mut key, mut version) = (String::new(), Version::default());
+    let (mut headers, mut tags, mut lists_tags) = (None, String::new(), is_cairn);
+    while let Some(name) = reader.child()? {
+        match name.as_str() {
+            "Key" => key = reader.text()?,
+            "VersionId" => version.id = reader.text()?,
+            "ETag" => version.etag = reader.text()?.trim_matches('"').to_owned(),
+            "Size" => version.size = reader.text()?.parse().unwrap_or(u64::MAX),
+            "LastModified" => (version.modified, version.modified_ms) = unix_time(&reader.text()?),
+            "CairnLineage" => version.lineage = Some(reader.text()?),
+            "CairnRetention" => version.retention = Some(reader.text()?),
+            "UserMetadata" if with_metadata => {
+                let headers = headers.insert(Vec::new());
+                while let Some(name) = reader.child()? {
+                    headers.push((name, reader.text()?));
+                }
             }
-            _ => Ok(of_versions.take()),
+            "UserTags" if with_metadata => tags = reader.text()?,
+            // A missing `UserTags` proves nothing in a MinIO release that predates it. `Internal` was added later.
+            "Internal" => {
+                lists_tags = true;
+                reader.skip()?;
+            }
+            _ => reader.skip()?,
         }
     }
+    version.metadata = headers.filter(|_| lists_tags).map(|headers| Box::new(ListedMetadata { headers, tags }));
+    Ok((key, version))
 }
 
 /// Merges two listings by key: takes the lower of the keys that were read ahead, with its versions on each side.

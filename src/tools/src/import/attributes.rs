@@ -26,6 +26,23 @@ const COPIED_HEADERS: &[&str] = &[
 
 type Tags = BTreeMap<String, String>;
 
+/// Selects the metadata that a copy gets from the headers of a version.
+pub fn copied_metadata(headers: &HeaderMap) -> HeaderMap {
+    let is_kept = |name: &str| COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-");
+    let kept = headers.iter().filter(|(name, _)| is_kept(name.as_str()));
+    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Returns whether `copy` is the `original` metadata, either verbatim or as Cairn normalizes it.
+pub fn is_same_metadata(original: &HeaderMap, copy: &HeaderMap) -> bool {
+    original == copy
+        || from_headers(original).is_ok_and(|stored| {
+            let mut normalized = HeaderMap::new();
+            to_headers(&stored, &mut normalized);
+            normalized == *copy
+        })
+}
+
 pub struct Attributes {
     metadata: HeaderMap,
     tags: Tags,
@@ -60,14 +77,8 @@ impl Attributes {
         Ok(headers)
     }
 
-    /// Returns whether `copy` has this metadata, either verbatim or as Cairn normalizes it.
     pub fn has_metadata_of(&self, copy: &Self) -> bool {
-        self.metadata == copy.metadata
-            || from_headers(&self.metadata).is_ok_and(|stored| {
-                let mut spelled = HeaderMap::new();
-                to_headers(&stored, &mut spelled);
-                spelled == copy.metadata
-            })
+        is_same_metadata(&self.metadata, &copy.metadata)
     }
 
     /// Describes the first attribute in which `copy` differs, if any.
@@ -121,9 +132,7 @@ impl<'a> VersionRef<'a> {
     /// `counts_tags` is set and the response has no `x-amz-tagging-count`. Set `counts_tags` only for the target,
     /// because S3 omits that header if the caller may not read tags, and not all stores send it for a HEAD.
     pub async fn attributes(self, response: &HeaderMap, counts_tags: bool) -> Result<Attributes> {
-        let is_kept = |name: &str| COPIED_HEADERS.contains(&name) || name.starts_with("x-amz-meta-");
-        let kept = response.iter().filter(|(name, _)| is_kept(name.as_str()));
-        let metadata = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let metadata = copied_metadata(response);
         let may_have_tags = !counts_tags || response.contains_key("x-amz-tagging-count");
         let tags = async { if may_have_tags { self.tags().await } else { Ok(Tags::new()) } };
         let (retention, legal_hold, tags) =

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use cairn_gateway_remote::is_transport_error;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use md5::{Digest, Md5};
@@ -34,7 +35,7 @@ const MIN_PART_LEN: u64 = 5 << 20;
 /// a GOVERNANCE retention of this length, which is then removed, or expires if the run is interrupted.
 const PLACEHOLDER: Duration = Duration::HOUR;
 
-const ENCRYPTION: &str = "x-amz-server-side-encryption";
+pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// A conditional header that prevents overwriting anything written since the target was listed.
 pub struct Guard(HeaderName, HeaderValue);
@@ -105,6 +106,21 @@ impl BucketPair {
 
     pub fn in_target<'a>(&'a self, key: &'a str, version_id: &'a str) -> VersionRef<'a> {
         VersionRef { store: &self.target, bucket: &self.bucket, key, version_id, may_hide_locks: false }
+    }
+
+    /// # Errors
+    /// One of the stores sends no response, even after retries.
+    pub async fn check_reachable(&self) -> Result<()> {
+        for store in [&self.source, &self.target] {
+            if let Err(error) = store.probe(&self.bucket).await
+                && is_transport_error(&error)
+            {
+                return Err(
+                    error.context(format!("{} is unreachable; repeat the import when it is back", store.name()))
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Copies a version, or deletes the key if the version is a delete marker. Returns the guard for the next write.

@@ -5,6 +5,7 @@ mod arguments;
 mod attributes;
 mod consent;
 mod copy;
+mod counts;
 mod dry_run;
 mod export;
 mod extras;
@@ -22,11 +23,12 @@ mod settings;
 mod sort;
 mod summary;
 mod treatment;
+mod unchanged;
 
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -39,104 +41,34 @@ use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode, header};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
-use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
 pub use self::arguments::Import;
 use self::arguments::{Kind, Options};
 use self::copy::{BucketPair, Guard};
+use self::counts::Counts;
 use self::dry_run::{Action, Planned};
-use self::list::{Version, list_both};
-use self::omissions::Omissions;
+use self::list::{Scan, Version, list_both};
 use self::preserve::{Preservation, on_top};
 use self::repair::Damage;
 use self::report::Report;
 use self::settings::Settings;
 use crate::store::{Product, S3Request, Store, code_of, is_throttled, status_of};
 
-/// Maximum number of problems that are reported individually.
-const MAX_REPORTED: usize = 100;
-
 /// Maximum attempts to copy a version that fails, or is replaced while it is read.
 const ATTEMPTS: u32 = 4;
+
+/// After this many failures, a scan checks that both stores still respond. Otherwise every key that is already listed
+/// would use up its retries against a store that is down.
+const FAILURES_PER_PROBE: u64 = 16;
 
 /// Describes, for the summary, what no import copies: S3 offers no way to write it, or the import does not read it.
 const NEVER_COPIED: &str = "the owners of buckets, and the version ids, owners, ACLs and annotations of objects";
 
 const HIDDEN_BY_MINIO: &str = "any objects that MinIO hides from listings: while an object `data` exists, it does not list \
-                               `data/part-1`; see docs/migrate/minio.md";
-
-#[derive(Default)]
-struct Counts {
-    buckets: AtomicU64,
-    keys: AtomicU64,
-    same: AtomicU64,
-    copied: AtomicU64,
-    bytes: AtomicU64,
-    updated: AtomicU64,
-    repaired: AtomicU64,
-    identities: AtomicU64,
-    newer: AtomicU64,
-    deleted: AtomicU64,
-    failed: AtomicU64,
-    /// Number of problems counted against [`MAX_REPORTED`].
-    capped: AtomicUsize,
-    problems: Mutex<Vec<String>>,
-    omissions: Arc<Omissions>,
-    /// The changes that were skipped; `None` unless this is a dry run.
-    planned: Option<Planned>,
-}
-
-impl Counts {
-    /// In a dry run, records a change and returns true: the caller must then skip it.
-    fn plan(&self, action: Action, subject: impl FnOnce() -> String) -> bool {
-        self.planned.as_ref().map(|planned| planned.add(action, subject())).is_some()
-    }
-
-    fn problem(&self, what: String) {
-        let mut problems = self.problems.lock();
-        match self.capped.fetch_add(1, Relaxed) {
-            ..MAX_REPORTED => problems.push(what),
-            MAX_REPORTED => problems.push("and more problems, which are not listed".to_owned()),
-            _ => {}
-        }
-    }
-
-    /// Records a failure. Failures have their own limit, so that lesser problems cannot crowd them out.
-    fn failed(&self, what: String) {
-        match self.failed.fetch_add(1, Relaxed) < MAX_REPORTED as u64 {
-            true => self.problems.lock().push(what),
-            false => self.problem(what),
-        }
-    }
-
-    /// Records an identity or setting that only the target has. Always reported, because it may grant access that the
-    /// source has revoked.
-    fn leftover(&self, what: String, fails: bool) {
-        self.failed.fetch_add(u64::from(fails), Relaxed);
-        self.problems.lock().push(what);
-    }
-
-    fn to_json(&self) -> Value {
-        json!({
-            "buckets": self.buckets.load(Relaxed),
-            "keys": self.keys.load(Relaxed),
-            "there_already": self.same.load(Relaxed),
-            "versions_copied": self.copied.load(Relaxed),
-            "bytes_copied": self.bytes.load(Relaxed),
-            "versions_updated": self.updated.load(Relaxed),
-            "versions_repaired": self.repaired.load(Relaxed),
-            "identities_copied": self.identities.load(Relaxed),
-            "newer_in_target": self.newer.load(Relaxed),
-            "deleted": self.deleted.load(Relaxed),
-            "failed": self.failed.load(Relaxed),
-            "problems": *self.problems.lock(),
-            "not_copied": self.omissions.lines(),
-        })
-    }
-}
+                               `data/part-1`; see docs/guide/migration.md";
 
 /// Runs `cairn import`.
 ///
@@ -185,6 +117,9 @@ async fn run_unboxed(args: Import) -> Result<()> {
         consent::ask(&preview, &target.name(), options.overwrite)?;
     }
     let (ways, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
+    if is_minio || counts.is_from_minio.load(Relaxed) {
+        counts.omissions.add_minio_defaults(&target).await;
+    }
     let mut compared = None;
     if let Some(mut report) = report {
         for way in &ways {
@@ -274,6 +209,7 @@ async fn import(
     let product = if is_minio { Product::Minio } else { product };
     if product == Product::Minio {
         counts.omissions.add(HIDDEN_BY_MINIO);
+        counts.is_from_minio.store(true, Relaxed);
     }
     let mut settings = Settings::new(source, target, bucket, overwrite, is_minio);
     settings.planned = counts.planned.as_ref();
@@ -315,7 +251,8 @@ async fn import(
     };
     let is_hidden = settings::hides_etags(source, bucket).await? || settings::hides_etags(configured, bucket).await?;
     let turns = Arc::new(Semaphore::new(workers.into()));
-    let run = Run { way, counts: counts.clone(), overwrite, delete, quick, repair, is_hidden, turns };
+    let scan = if is_minio { unchanged::scan_of_minio(&way, quick).await } else { Scan::default() };
+    let run = Run { way, scan, counts: counts.clone(), overwrite, delete, quick, repair, is_hidden, turns };
     let copied = run.objects(bar).await;
     if !without_settings {
         settings.end().await;
@@ -336,6 +273,7 @@ async fn import(
 #[derive(Clone)]
 struct Run {
     way: BucketPair,
+    scan: Scan,
     counts: Arc<Counts>,
     overwrite: bool,
     delete: bool,
@@ -372,14 +310,25 @@ impl Run {
     async fn walk(&self, bar: &ProgressBar, under_way: &mut JoinSet<()>) -> Result<()> {
         let bucket = &self.way.bucket;
         bar.set_message(format!("{bucket}: listing"));
-        let mut listed = pin!(list_both(&self.way).await?);
+        let mut listed = pin!(list_both(&self.way, self.scan).await?);
+        let mut failed_at_probe = self.counts.failed.load(Relaxed);
         while let Some((key, versions, known)) = listed.try_next().await? {
-            let turn = self.turns.clone().acquire_owned().await?;
-            let run = self.clone();
-            under_way.spawn(async move {
-                Box::pin(run.key(&key, &versions, &known)).await;
-                drop(turn);
-            });
+            let failed = self.counts.failed.load(Relaxed);
+            if failed >= failed_at_probe + FAILURES_PER_PROBE {
+                self.way.check_reachable().await?;
+                failed_at_probe = failed;
+            }
+            if !self.repair && unchanged::is_key_unchanged(&versions, &known, self.quick) {
+                self.counts.keys.fetch_add(1, Relaxed);
+                self.counts.same.fetch_add(1, Relaxed);
+            } else {
+                let turn = self.turns.clone().acquire_owned().await?;
+                let run = self.clone();
+                under_way.spawn(async move {
+                    Box::pin(run.key(&key, &versions, &known)).await;
+                    drop(turn);
+                });
+            }
             while let Some(ended) = under_way.try_join_next() {
                 self.note(ended);
             }
@@ -424,6 +373,7 @@ impl Run {
         for (number, (version, copy)) in (1..=first).zip(here_already.iter().zip(copies(here_already, compared))) {
             if let Some(copy) = copy.filter(|copy| !version.is_marker && is_same(version, copy))
                 && let Some(copy) = listed.get(&copy.id)
+                && !unchanged::is_unchanged(version, copy)
                 && let Err(error) = self.update(key, version, copy, number == versions.len()).await
             {
                 counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));

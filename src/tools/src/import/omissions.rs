@@ -14,6 +14,9 @@ use crate::store::{Product, S3Request, Store, code_of};
 /// Maximum number of (bucket, attribute) pairs that are counted separately. The rest count as "further attributes".
 const MAX_ATTRIBUTES: usize = 10_000;
 
+const MINIO_DEFAULTS: &str = "MinIO's defaults, which allow browser requests from every origin and ignore ACLs such as \
+                              public-read; if your applications rely on them, run `cairn config set minio-defaults on`";
+
 #[derive(Default)]
 pub struct Omissions {
     lines: Mutex<Vec<String>>,
@@ -80,6 +83,16 @@ impl Omissions {
         unreadable.dedup();
         if !unreadable.is_empty() {
             self.add(format!("{bucket}: any settings that the source refuses to show: {}", unreadable.join(", ")));
+        }
+    }
+
+    /// Recommends the setting for MinIO's defaults, unless the target reports that it is on.
+    pub async fn add_minio_defaults(&self, target: &Store) {
+        let request =
+            S3Request { method: Method::GET, bucket: "_cairn", key: "admin/v1/config", ..S3Request::default() };
+        let config = target.document(&request).await.ok().and_then(|body| serde_json::from_slice::<Value>(&body).ok());
+        if config.and_then(|config| config["minio_defaults"].as_bool()) != Some(true) {
+            self.add(MINIO_DEFAULTS);
         }
     }
 

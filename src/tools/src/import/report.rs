@@ -24,7 +24,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use super::Counts;
 use super::attributes::VersionRef;
 use super::copy::BucketPair;
-use super::list::{Version, list_both};
+use super::list::{Scan, Version, list_both};
 
 #[derive(Default, Serialize)]
 pub struct Totals {
@@ -90,7 +90,7 @@ impl Report {
         bar: &ProgressBar,
     ) -> Result<()> {
         let read_all = self.read_all;
-        let keys = list_both(way).await?;
+        let keys = list_both(way, Scan::default()).await?;
         // Spawn tasks, so that hashing uses all cores.
         let keys = keys.map_ok(|(key, versions, known)| {
             let way = way.clone();

@@ -1,0 +1,85 @@
+//! The totals and problems of one run of an import.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use super::dry_run::{Action, Planned};
+use super::omissions::Omissions;
+
+/// Maximum number of problems that are reported individually.
+const MAX_REPORTED: usize = 100;
+
+#[derive(Default)]
+pub struct Counts {
+    pub buckets: AtomicU64,
+    pub keys: AtomicU64,
+    pub same: AtomicU64,
+    pub copied: AtomicU64,
+    pub bytes: AtomicU64,
+    pub updated: AtomicU64,
+    pub repaired: AtomicU64,
+    pub identities: AtomicU64,
+    pub newer: AtomicU64,
+    pub deleted: AtomicU64,
+    pub failed: AtomicU64,
+    /// Number of problems counted against [`MAX_REPORTED`].
+    pub capped: AtomicUsize,
+    pub problems: Mutex<Vec<String>>,
+    /// Whether the source has turned out to be MinIO.
+    pub is_from_minio: AtomicBool,
+    pub omissions: Arc<Omissions>,
+    /// The changes that were skipped; `None` unless this is a dry run.
+    pub planned: Option<Planned>,
+}
+
+impl Counts {
+    /// In a dry run, records a change and returns true: the caller must then skip it.
+    pub fn plan(&self, action: Action, subject: impl FnOnce() -> String) -> bool {
+        self.planned.as_ref().map(|planned| planned.add(action, subject())).is_some()
+    }
+
+    pub fn problem(&self, what: String) {
+        let mut problems = self.problems.lock();
+        match self.capped.fetch_add(1, Relaxed) {
+            ..MAX_REPORTED => problems.push(what),
+            MAX_REPORTED => problems.push("and more problems, which are not listed".to_owned()),
+            _ => {}
+        }
+    }
+
+    /// Records a failure. Failures have their own limit, so that lesser problems cannot crowd them out.
+    pub fn failed(&self, what: String) {
+        match self.failed.fetch_add(1, Relaxed) < MAX_REPORTED as u64 {
+            true => self.problems.lock().push(what),
+            false => self.problem(what),
+        }
+    }
+
+    /// Records an identity or setting that only the target has. Always reported, because it may grant access that the
+    /// source has revoked.
+    pub fn leftover(&self, what: String, fails: bool) {
+        self.failed.fetch_add(u64::from(fails), Relaxed);
+        self.problems.lock().push(what);
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({
+            "buckets": self.buckets.load(Relaxed),
+            "keys": self.keys.load(Relaxed),
+            "there_already": self.same.load(Relaxed),
+            "versions_copied": self.copied.load(Relaxed),
+            "bytes_copied": self.bytes.load(Relaxed),
+            "versions_updated": self.updated.load(Relaxed),
+            "versions_repaired": self.repaired.load(Relaxed),
+            "identities_copied": self.identities.load(Relaxed),
+            "newer_in_target": self.newer.load(Relaxed),
+            "deleted": self.deleted.load(Relaxed),
+            "failed": self.failed.load(Relaxed),
+            "problems": *self.problems.lock(),
+            "not_copied": self.omissions.lines(),
+        })
+    }
+}

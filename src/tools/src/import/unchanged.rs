@@ -1,0 +1,111 @@
+//! Determines from the listings alone that a copy is up to date, which saves three requests per version. Writers are
+//! stopped during the last run of an import, so these requests would be most of the downtime.
+
+use std::collections::BTreeSet;
+
+use cairn_gateway_protocol::tags::Tags;
+use cairn_gateway_remote::list::ListedMetadata;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use super::attributes::{copied_metadata, is_same_metadata};
+use super::copy::{BucketPair, ENCRYPTION};
+use super::extras::Extras;
+use super::list::{Scan, Version};
+use super::settings;
+
+/// Chooses the listings for `cairn import minio`. Only that command is known to have root's keys; for others, a listing
+/// may omit tags without any sign.
+pub async fn scan_of_minio(pair: &BucketPair, quick: bool) -> Scan {
+    Scan {
+        // Cairn does not list legal holds.
+        with_metadata: !quick && !pair.has_locks && !pair.source_has_locks,
+        only_current: matches!(settings::read(&pair.source, &pair.bucket, ("versioning", "<Status>")).await, Ok(None)),
+    }
+}
+
+/// Returns whether both stores list the same history for a key, and no version needs a request to compare it.
+pub fn is_key_unchanged(versions: &[Version], copies: &[Version], quick: bool) -> bool {
+    versions.len() == copies.len()
+        && versions.iter().zip(copies).all(|(version, copy)| match quick || version.is_marker {
+            true => is_same_entry(version, copy),
+            false => is_unchanged(version, copy),
+        })
+}
+
+/// Returns whether the listed metadata shows that `copy` needs no update and lacks nothing. False means unknown.
+///
+/// MinIO does not list `Expires`, but changing it also changes the modification time.
+pub fn is_unchanged(version: &Version, copy: &Version) -> bool {
+    let parsed = |version: &Version| parse(version.metadata.as_deref()?);
+    let Some(((headers, tags), (copy_headers, copy_tags))) = parsed(version).zip(parsed(copy)) else { return false };
+    // Only a HEAD shows whether the copy has kept a multipart checksum, a storage class or a KMS key.
+    let may_lack_extras = version.etag.contains('-')
+        || Extras::of(&headers).storage_class.is_some()
+        || headers.get(ENCRYPTION).is_some_and(|kind| kind != "AES256");
+    is_same_entry(version, copy)
+        && !may_lack_extras
+        && BTreeSet::from_iter(tags.iter()) == BTreeSet::from_iter(copy_tags.iter())
+        && is_same_metadata(&copied_metadata(&headers), &copy_headers)
+}
+
+fn is_same_entry(version: &Version, copy: &Version) -> bool {
+    (version.is_marker, version.modified) == (copy.is_marker, copy.modified)
+        && (version.is_marker || (version.size, &version.etag) == (copy.size, &copy.etag))
+}
+
+fn parse(listed: &ListedMetadata) -> Option<(HeaderMap, Tags)> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in &listed.headers {
+        // Both stores list bytes that are not UTF-8 as this character, so different values would compare equal.
+        if value.contains(char::REPLACEMENT_CHARACTER) {
+            return None;
+        }
+        headers.try_append(HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?).ok()?;
+    }
+    if listed.tags.is_empty() {
+        return Some((headers, Tags::default()));
+    }
+    let tagging = (HeaderName::from_static("x-amz-tagging"), HeaderValue::try_from(&listed.tags).ok()?);
+    Some((headers, Tags::from_headers(&HeaderMap::from_iter([tagging])).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(headers: &[(&str, &str)], tags: &str) -> Version {
+        let headers = headers.iter().chain(&[("content-type", "text/plain")]);
+        let headers = headers.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Version { metadata: Some(Box::new(ListedMetadata { headers, tags: tags.to_owned() })), ..Version::default() }
+    }
+
+    #[test]
+    fn the_spelling_of_metadata_and_tags_is_not_a_change() {
+        let version = listed(&[("X-Amz-Meta-City", "Köln"), (ENCRYPTION, "AES256")], "b=1+2&a=%2B");
+        assert!(is_unchanged(&version, &listed(&[("x-amz-meta-city", "=?UTF-8?B?S8O2bG4=?=")], "a=%2B&b=1%202")));
+    }
+
+    #[test]
+    fn a_difference_on_either_side_needs_requests() {
+        let plain = listed(&[], "");
+        for other in [
+            listed(&[], "a=1"),
+            listed(&[("cache-control", "no-store")], ""),
+            listed(&[("x-amz-storage-class", "REDUCED_REDUNDANCY")], ""),
+            listed(&[(ENCRYPTION, "aws:kms")], ""),
+            Version { modified: 1, ..plain.clone() },
+            Version { size: 1, ..plain.clone() },
+            Version { etag: "other".to_owned(), ..plain.clone() },
+        ] {
+            assert!(!is_unchanged(&plain, &other) && !is_unchanged(&other, &plain), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn equal_entries_that_may_hide_a_difference_need_requests() {
+        let multipart = Version { etag: "0-2".to_owned(), ..listed(&[], "") };
+        for version in [Version::default(), multipart, listed(&[("x-amz-meta-a", "\u{fffd}")], "")] {
+            assert!(!is_unchanged(&version, &version), "{version:?}");
+        }
+    }
+}
