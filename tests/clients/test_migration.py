@@ -1,4 +1,4 @@
-"""`cairn import` from a real MinIO, while it is written to, and from a real Garage, by the commands of docs/migrate."""
+"""`cairn import` from a real MinIO, while it is written to, and from a real Garage, by the commands of docs/guide/migration.md."""
 
 import concurrent.futures
 import datetime
@@ -92,7 +92,8 @@ def take_over(old, new, *flags, kind="minio", ok=True):
 
 
 def switch(old, new, directory, kind="minio"):
-    follow(section("migrate/index.md", "Switch").replace("import minio", f"import {kind}"), directory, variables(old, new))
+    steps = section("guide/migration.md", "Switch") + section("guide/migration.md", "Get a signed report")
+    follow(steps.replace("import minio", f"import {kind}"), directory, variables(old, new))
 
 
 def fill(s3, bucket, **more):
