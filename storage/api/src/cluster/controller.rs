@@ -10,6 +10,7 @@
 //!
 //! A healthy voter moves only if that spreads its group further, or else evens out the number of voters on the nodes,
 //! or else on the racks. Each move lowers a sum of squares without raising an earlier one, so the moves come to an end.
+//! Within a node, voters spread over the devices that hold the metadata, since several disks may share one.
 //! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit.
 
 use std::cmp::Reverse;
@@ -159,7 +160,7 @@ struct Disks<'a> {
 
 impl<'a> Disks<'a> {
     fn new(map: &'a ClusterMap, observed: &impl Observed, spaces: &'a Spaces) -> Self {
-        let topology = Topology::of(map);
+        let topology = Topology::of(map).with_devices(spaces);
         let mut candidates = topology.select(DiskEntry::accepts_chunks);
         let voters = match domain_sizes(&candidates, |site| site.node)[..] {
             _ if map.layout.failures < 2 => MIN_VOTERS,
@@ -168,7 +169,7 @@ impl<'a> Disks<'a> {
             _ => candidates.len().clamp(MIN_VOTERS, MAX_VOTERS),
         };
         candidates.retain(|site| observed.is_up(topology.entry(*site).id));
-        let has_space = |disk: DiskId| !observed.is_full(disk) && !spaces.is_nearly_full(disk);
+        let has_space = |disk: DiskId| !observed.is_full(disk) && !spaces.is_tight_for_voters(disk);
         let with_space = candidates.iter().copied().filter(|site| has_space(topology.entry(*site).id)).collect();
         let zeros = || vec![0; map.disks.len()];
         Self {
@@ -202,13 +203,14 @@ impl<'a> Disks<'a> {
     fn cost(&self, site: Site, others: &[Site], vacated: Option<Site>) -> Cost {
         let on_node = others.iter().filter(|other| other.node == site.node).count();
         let in_rack = others.iter().filter(|other| other.rack == site.rack).count();
+        let on_device = others.iter().filter(|other| other.device == site.device).count();
         let node_load = self.node_load[site.node] - i32::from(vacated.is_some_and(|from| from.node == site.node));
         let rack_load = self.rack_load[site.rack] - i32::from(vacated.is_some_and(|from| from.rack == site.rack));
-        Cost { crowding: (on_node, in_rack), load: (node_load, rack_load) }
+        Cost { crowding: (on_node, in_rack, on_device), load: (node_load, rack_load) }
     }
 
     fn is_nearly_full(&self, site: Site) -> bool {
-        self.spaces.is_nearly_full(self.topology.entry(site).id)
+        self.spaces.is_tight_for_voters(self.topology.entry(site).id)
     }
 
     /// Returns the disks that are not known to lack the space for a voter that is on `from`.
@@ -227,11 +229,11 @@ impl<'a> Disks<'a> {
     }
 }
 
-/// The cost of a voter's place. Each pair counts other voters on the same node, then in the same rack.
+/// The cost of a voter's place. Each field counts other voters on the same node, then in the same rack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
-    /// Counts the voters of the same group.
-    crowding: (usize, usize),
+    /// Counts the voters of the same group, and last those on the same device.
+    crowding: (usize, usize, usize),
     /// Counts the voters of all groups.
     load: (i32, i32),
 }
@@ -355,7 +357,8 @@ impl<O: Observed> Planner<'_, O> {
             let cost = |site| self.disks.cost(site, &others, Some(from));
             let is_elsewhere = |site: &Site| site.node != from.node && !others.contains(site);
             let spread = || {
-                let to = self.disks.cheapest(self.disks.candidates.iter().copied().filter(is_elsewhere), cost)?;
+                let free = self.disks.candidates.iter().copied().filter(|to| !others.contains(to));
+                let to = self.disks.cheapest(free, cost)?;
                 (cost(to).crowding < now.crowding).then_some(to)
             };
             let find_space = || {
@@ -367,7 +370,7 @@ impl<O: Observed> Planner<'_, O> {
                 let to = self.disks.cheapest(self.disks.with_space_for(from).filter(is_elsewhere), cost)?;
                 (cost(to) < now).then_some(to)
             };
-            let to = (now.crowding > (0, 0))
+            let to = (now.crowding > (0, 0, 0))
                 .then(spread)
                 .flatten()
                 .or_else(|| (all_run && self.disks.is_nearly_full(from)).then(find_space).flatten())

@@ -455,3 +455,22 @@ fn a_voter_leaves_a_nearly_full_disk_only_for_one_on_which_it_fits() {
     assert_eq!(joining([500, 10, 500, 1000]), Some(vec![disk(4)]));
     assert_eq!(joining([500, 10, 500, 200]), None);
 }
+
+#[test]
+fn voters_spread_over_the_metadata_devices_of_a_node() {
+    use crate::cluster::space::DiskSpace;
+
+    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
+    map.disks.extend([active(4, 1), active(5, 1)]);
+    let planned = |devices: [u64; 5]| {
+        let space =
+            |(number, file_system)| (disk(number), DiskSpace { file_system, free: 1 << 40, ..DiskSpace::default() });
+        let spaces = Spaces::default().with_metadata((1..).zip(devices).map(space));
+        let joining = plan_with_space(&map, &Seen::default(), &spaces)?.groups[0].joining[0];
+        Some((map.groups[0].replicas.iter().find(|voter| Some(voter.0) == joining.replaces).unwrap().1, joining.disk))
+    };
+    let (from, to) = planned([1, 1, 2, 2, 3]).unwrap();
+    assert!(from != disk(3) && to == disk(5), "from {from} to {to}");
+    assert_eq!(planned([1, 2, 3, 1, 2]), None);
+    assert_eq!(planned([1, 1, 2, 2, 2]), None);
+}

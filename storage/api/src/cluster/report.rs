@@ -19,6 +19,9 @@ pub const MAX_NAMED_CHUNKS: u64 = 32;
 pub const OLD_COPY: &str = "it is an older copy of a disk that others have seen since; it neither votes nor takes data. \
     Empty the directory and start again: it comes back as a new disk";
 
+/// The start of every message about a separate metadata directory that cannot be used.
+pub const METADATA_DIRECTORY: &str = "the metadata directory";
+
 /// One node's diagnostic report for `cairn status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -75,6 +78,18 @@ pub struct DiskReport {
     /// `None` if the disk is not open, or its node runs an older release.
     pub space: Option<DiskSpace>,
     pub work: DiskWork,
+    /// `None` if the disk is not open, or keeps its metadata in its data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<MetadataReport>,
+}
+
+/// A disk's separate metadata directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MetadataReport {
+    pub path: String,
+    /// The space of its file system, with the reserves of all disks that share it.
+    pub space: DiskSpace,
 }
 
 impl DiskReport {

@@ -70,15 +70,37 @@ pub struct Spaces {
     /// The bytes of chunks that each disk can hold within the limit for moves. Moving chunks does not change it. Disks
     /// that share a file system each get an equal part.
     usable: HashMap<DiskId, u64>,
+    /// The space of the separate metadata directories.
+    metadata: HashMap<DiskId, DiskSpace>,
 }
 
 impl Spaces {
     pub fn new(overview: &Overview, reports: &[NodeReport]) -> Self {
         let is_up = |node: NodeId| overview.nodes.iter().any(|news| news.id == node && news.up);
-        Self::of_disks(reports.iter().filter(|report| is_up(report.node)).flat_map(|report| {
+        let reports = reports.iter().filter(|report| is_up(report.node));
+        let disks = reports.clone().flat_map(|report| &report.disks);
+        let metadata = disks.filter_map(|disk| Some((disk.disk?, disk.metadata.as_ref()?.space)));
+        Self::of_disks(reports.flat_map(|report| {
             let up = report.disks.iter().filter(|disk| disk.down.is_none());
             up.filter_map(|disk| Some((report.node, disk.disk?, disk.space?)))
         }))
+        .with_metadata(metadata)
+    }
+
+    /// Adds the space of the disks' separate metadata directories.
+    #[must_use]
+    pub fn with_metadata(self, metadata: impl IntoIterator<Item = (DiskId, DiskSpace)>) -> Self {
+        Self { metadata: metadata.into_iter().collect(), ..self }
+    }
+
+    /// Returns the space of the disk's metadata directory, if that is a separate one.
+    pub fn of_metadata(&self, disk: DiskId) -> Option<&DiskSpace> {
+        self.metadata.get(&disk)
+    }
+
+    /// Whether the disk or its metadata directory is nearly full. A voter stops growing when either is full.
+    pub fn is_tight_for_voters(&self, disk: DiskId) -> bool {
+        self.is_nearly_full(disk) || self.of_metadata(disk).is_some_and(DiskSpace::is_nearly_full)
     }
 
     pub fn of_disks(disks: impl IntoIterator<Item = (NodeId, DiskId, DiskSpace)>) -> Self {
@@ -108,7 +130,7 @@ impl Spaces {
     /// Whether `to` has space for a voter that is on `from` now. Raft groups do not report their size, so this requires
     /// space for all the metadata of `from`. `None` if either disk does not report its space.
     pub fn fits_voter(&self, from: DiskId, to: DiskId) -> Option<bool> {
-        let (from, to) = (self.of(from)?, self.of(to)?);
+        let (from, to) = (self.of(from)?, self.of_metadata(to).or(self.of(to))?);
         Some(to.spare() >= i128::from(from.metadata_bytes) + MAX_CHUNK_LEN as i128)
     }
 

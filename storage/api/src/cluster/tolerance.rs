@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId, DiskState, Form, GroupId, ReplicaId, Row};
 
+use super::space::Spaces;
 use super::topology::{Site, Topology, domain_sizes, survived};
 
 /// The failures that a cluster survives now, which may be fewer than the operator chose.
@@ -37,7 +38,7 @@ pub struct Evidence {
 /// Returns the weakest tolerance of all groups' voters and of all chunks' pieces, counting only disks that are up.
 /// Assumes that every chunk is complete; [`super::diagnosis::Facts::tolerance_given`] does not.
 pub fn reached(map: &ClusterMap, is_up: impl Fn(DiskId) -> bool) -> Reached {
-    reached_with_voters(map, is_up, |_, _| true, &Evidence::default())
+    reached_with_voters(map, is_up, |_, _| true, &Evidence::default(), &Spaces::default())
 }
 
 /// Whether every complete chunk can be read from the disks that `holds` selects.
@@ -66,14 +67,16 @@ pub(super) fn has_unreadable_range(map: &ClusterMap, is_up: impl Fn(DiskId) -> b
     })
 }
 
-/// Like [`reached`], but counts a voter only if `runs` confirms it, and chunks as `evidence` shows them.
+/// Like [`reached`], but counts a voter only if `runs` confirms it, and chunks as `evidence` shows them. Disks whose
+/// metadata and chunk indexes are on one device, according to `spaces`, count as one disk.
 pub(super) fn reached_with_voters(
     map: &ClusterMap,
     is_up: impl Fn(DiskId) -> bool,
     runs: impl Fn(GroupId, ReplicaId) -> bool,
     evidence: &Evidence,
+    spaces: &Spaces,
 ) -> Reached {
-    let cluster = Cluster::new(map, &is_up);
+    let cluster = Cluster::new(map, &is_up).with_devices(spaces);
     let voters = |needed: fn(usize) -> usize| {
         weakest(map.groups.iter().map(|group| {
             let running = group.replicas.iter().filter(|(replica, _)| runs(group.id, *replica));
@@ -81,8 +84,10 @@ pub(super) fn reached_with_voters(
             survived(&sites, needed(group.replicas.len()))
         }))
     };
-    let complete = Cluster::new(map, |disk| is_up(disk) && !evidence.with_gaps.contains(&disk)).chunks();
-    let chunks = weakest([complete].into_iter().chain(evidence.weakest_chunk.map(Some)));
+    let complete =
+        Cluster::new(map, |disk| is_up(disk) && !evidence.with_gaps.contains(&disk)).with_devices(spaces).chunks();
+    let chunks =
+        weakest([complete].into_iter().chain(evidence.weakest_chunk.map(|chunk| Some(cluster.by_device(chunk)))));
     let tolerance = voters(|all| all / 2 + 1).weakest(chunks);
     let mut text = match losses(tolerance) {
         Some(losses) => format!("survives the loss of {losses}"),
@@ -136,6 +141,16 @@ impl<'a> Cluster<'a> {
         Self { map, topology: Topology::of(map), up }
     }
 
+    fn with_devices(self, spaces: &Spaces) -> Self {
+        Self { topology: self.topology.with_devices(spaces), ..self }
+    }
+
+    /// Lowers a tolerance that takes all disks to be independent to one that holds whichever of them share a device.
+    fn by_device(&self, tolerance: Tolerance) -> Tolerance {
+        let disks = (tolerance.disks / self.topology.most_on_one_device()).max(tolerance.nodes).min(tolerance.disks);
+        Tolerance { disks, ..tolerance }
+    }
+
     fn site_if_up(&self, disk: DiskId) -> Option<Site> {
         self.topology.site(disk).filter(|site| self.up[site.disk])
     }
@@ -144,7 +159,7 @@ impl<'a> Cluster<'a> {
     fn chunks(&self) -> Option<Tolerance> {
         let layout = &self.map.layout;
         if !layout.uses_ranges() {
-            return self.by_rendezvous();
+            return self.by_rendezvous().map(|tolerance| self.by_device(tolerance));
         }
         let rows = layout.tables().flat_map(|(form, table)| {
             table.rows().iter().map(move |row| match form {
@@ -245,6 +260,13 @@ impl<'a> Cluster<'a> {
             let (verb, pronoun) = if down == 1 { ("is", "it") } else { ("are", "them") };
             sentences
                 .push(format!("{} {verb} down: bring {pronoun} back or replace {pronoun}.", counted(down, "disk")));
+        }
+        let sharing = self.topology.most_on_one_device();
+        if noun == "disk" && sharing > 1 {
+            sentences.push(format!(
+                "{sharing} disks keep their metadata on one device and fail with it: add nodes, or spread the metadata \
+                 over more devices with `cairn move-metadata`."
+            ));
         }
         if sentences.is_empty() {
             let is_crowded = |width: usize, parity: usize| {

@@ -87,7 +87,8 @@ fn a_shortfall_names_its_cause_and_the_remedy() {
     }
     assert_eq!(without(&five, &[4]).tolerance.nodes, 1);
     assert_eq!(
-        reached_with_voters(&five, |_| true, |_, replica| replica.0 > 1, &Evidence::default()).tolerance,
+        reached_with_voters(&five, |_| true, |_, replica| replica.0 > 1, &Evidence::default(), &Spaces::default())
+            .tolerance,
         Tolerance::default()
     );
 }
@@ -128,4 +129,22 @@ proptest! {
         prop_assert!(actual.unwrap_or_default().covers(cluster.chunks().unwrap_or_default()));
         prop_assert!(!down.is_empty() || actual == cluster.chunks());
     }
+}
+
+#[test]
+fn disks_that_share_a_metadata_device_count_as_one() {
+    use crate::cluster::space::DiskSpace;
+
+    let with = |map: &ClusterMap, devices: &[u64]| {
+        let space =
+            |(device, number): (&u64, u8)| (disk(number), DiskSpace { file_system: *device, ..DiskSpace::default() });
+        let spaces = Spaces::default().with_metadata(devices.iter().zip(0..).map(space));
+        reached_with_voters(map, |_| true, |_, _| true, &Evidence::default(), &spaces).tolerance.disks
+    };
+    assert_eq!(with(&cluster(&[1; 3], 3, 1), &[1, 2, 3]), 1);
+    assert_eq!(with(&cluster(&[1; 3], 3, 1), &[1, 1, 3]), 0);
+    assert_eq!(with(&cluster(&[1, 2, 3], 3, 1), &[1, 1, 1]), 1, "device numbers are local to a node");
+    let wide = coded(cluster(&[1; 6], 3, 1), 4, row(6));
+    assert_eq!(with(&wide, &[1, 2, 3, 1, 2, 3]), 1);
+    assert_eq!(with(&wide, &[1, 2, 3, 1, 1, 3]), 0, "three shards lose their index together");
 }

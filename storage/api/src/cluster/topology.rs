@@ -5,10 +5,14 @@ use std::collections::HashMap;
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ClusterMap, DiskEntry, DiskId};
 
+use super::space::Spaces;
+
 /// A disk's position in the map's list of disks, with its node and rack numbered from zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Site {
     pub disk: usize,
+    /// The position of one of the disks that fail together with this one, because one device has their metadata.
+    pub device: usize,
     pub node: usize,
     pub rack: usize,
 }
@@ -30,10 +34,29 @@ impl<'a> Topology<'a> {
                 let next_rack = racks.len();
                 (next_node, *racks.entry(rack_names.get(&entry.node).copied()).or_insert(next_rack))
             });
-            Site { disk, node, rack }
+            Site { disk, device: disk, node, rack }
         });
         let sites = sites.collect();
         Self { map, sites, positions: map.disks.iter().map(|disk| disk.id).zip(0..).collect() }
+    }
+
+    /// Gives one device to the disks of a node that depend on the file system of a separate metadata directory.
+    pub fn with_devices(mut self, spaces: &Spaces) -> Self {
+        let mut devices = HashMap::new();
+        for (site, entry) in self.sites.iter().zip(&self.map.disks) {
+            devices.extend(spaces.of_metadata(entry.id).map(|space| ((site.node, space.file_system), site.disk)));
+        }
+        for (site, entry) in self.sites.iter_mut().zip(&self.map.disks) {
+            let space = spaces.of_metadata(entry.id).or(spaces.of(entry.id));
+            site.device =
+                space.and_then(|space| devices.get(&(site.node, space.file_system)).copied()).unwrap_or(site.disk);
+        }
+        self
+    }
+
+    /// Returns the most disks that fail with one device; at least 1.
+    pub fn most_on_one_device(&self) -> usize {
+        domain_sizes(&self.sites, |site| site.device).first().copied().unwrap_or(1)
     }
 
     pub fn site(&self, disk: DiskId) -> Option<Site> {
@@ -59,7 +82,7 @@ pub(super) fn domain_sizes(sites: &[Site], domain: impl Fn(&Site) -> usize) -> V
     sizes
 }
 
-/// Does what [`Tolerance::of`] does, without searching the map for each disk.
+/// Does what [`Tolerance::of`] does, without searching the map for each disk. Disks with one device count as one.
 pub(super) fn survived(sites: &[Site], needed: usize) -> Option<Tolerance> {
     let disks = sites.len().checked_sub(needed)?;
     let losses = |sizes: Vec<usize>| {
@@ -67,5 +90,9 @@ pub(super) fn survived(sites: &[Site], needed: usize) -> Option<Tolerance> {
         sizes.into_iter().map_while(|size| spare.checked_sub(size).map(|left| spare = left)).count()
     };
     let (nodes, racks) = (domain_sizes(sites, |site| site.node), domain_sizes(sites, |site| site.rack));
-    Some(Tolerance { disks, nodes: losses(nodes), racks: losses(racks) })
+    Some(Tolerance {
+        disks: losses(domain_sizes(sites, |site| site.device)),
+        nodes: losses(nodes),
+        racks: losses(racks),
+    })
 }

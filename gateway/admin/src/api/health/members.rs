@@ -26,7 +26,9 @@ impl Observation {
     pub fn lacks_space_for_writes(&self, map: &ClusterMap) -> bool {
         let spaces = Spaces::new(&self.overview, &self.reports);
         let is_member = |disk: DiskId| map.disk(disk).is_some_and(|entry| entry.state != DiskState::Removed);
-        let is_full = |disk: DiskId| is_member(disk) && spaces.of(disk).is_some_and(DiskSpace::is_full);
+        let is_full = |disk: DiskId| {
+            is_member(disk) && spaces.of(disk).into_iter().chain(spaces.of_metadata(disk)).any(DiskSpace::is_full)
+        };
         let has_space = |disk: DiskId| is_member(disk) && self.is_up(disk) && !is_full(disk);
         let is_stuck = |group: &GroupEntry| {
             2 * group.replicas.iter().filter(|(_, disk)| has_space(*disk)).count() <= group.replicas.len()

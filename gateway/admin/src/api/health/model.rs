@@ -86,7 +86,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         () if seen.lacks_space_for_writes(map) => Condition::WritesFail,
         () if reached.unknown.is_some() || findings.has("data-unchecked") => Condition::ToleranceUnknown,
         () if reached.is_exhausted => Condition::NoTolerance,
-        () if seen.members().any(|disk| spaces.is_nearly_full(disk.id)) => Condition::NearlyFull,
+        () if seen.members().any(|disk| spaces.is_tight_for_voters(disk.id)) => Condition::NearlyFull,
         () if findings.0.is_empty() && warnings.is_empty() && reached.shortfall.is_none() => Condition::Good,
         () => Condition::NeedsAttention,
     };

@@ -6,7 +6,7 @@ use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, 
 
 use super::{Facts, Problem, join};
 use crate::cluster::controller::Observed;
-use crate::cluster::report::{DiskReport, LaggingVoter};
+use crate::cluster::report::{DiskReport, LaggingVoter, METADATA_DIRECTORY};
 
 const RESTORE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
 
@@ -147,10 +147,16 @@ fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
         false => "",
     };
     let loss = if may_lose { "This can lose the latest writes." } else { "This loses no acknowledged metadata." };
-    format!("{steps}.{others}{spread} {loss}")
+    let mut reasons = facts.reports.iter().flat_map(|report| &report.disks).filter_map(|disk| disk.down.as_ref());
+    // Recovery would exclude these disks with their intact chunks.
+    let first = match reasons.any(|why| why.starts_with(METADATA_DIRECTORY)) {
+        true => "replace each lost metadata directory with `cairn move-metadata --lost`; then ",
+        false => "",
+    };
+    format!("{first}{steps}.{others}{spread} {loss}")
 }
 
-fn shell_word(path: &str) -> String {
+pub(super) fn shell_word(path: &str) -> String {
     let is_plain = path.chars().all(|char| char.is_alphanumeric() || "/._-+:@".contains(char));
     if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }

@@ -2,8 +2,9 @@
 
 use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry};
 
+use super::groups::shell_word;
 use super::{Facts, Problem, advice_if_lost, join};
-use crate::cluster::report::OLD_COPY;
+use crate::cluster::report::{METADATA_DIRECTORY, OLD_COPY};
 
 /// Returns a problem for each node that is down.
 pub(super) fn nodes(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
@@ -75,6 +76,8 @@ pub(super) fn disks(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
             problems.push(disk_down(facts, disk.id, why, may_remove));
         } else if disk.state == DiskState::Draining {
             problems.push(draining(facts, disk));
+        } else if let Some(problem) = metadata_space(facts, disk.id) {
+            problems.push(problem);
         } else if facts.report(disk.id).is_some_and(|report| report.full) {
             problems.push(Problem::new(
                 "disk-full",
@@ -115,6 +118,22 @@ pub(super) fn disks(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
     problems
 }
 
+/// Returns a problem if the disk's separate metadata directory lacks space, unless the disk itself is worse off.
+fn metadata_space(facts: &Facts<'_>, disk: DiskId) -> Option<Problem> {
+    let report = facts.report(disk)?;
+    let metadata = report.metadata.as_ref()?;
+    let (kind, state) = match metadata.space {
+        space if space.is_full() => ("disk-full", "full, so the disk takes no new data"),
+        space if space.is_nearly_full() && !report.full => ("disk-nearly-full", "nearly full"),
+        _ => return None,
+    };
+    Some(Problem::new(
+        kind,
+        format!("The metadata directory {} of disk {} is {state}.", metadata.path, facts.describe(disk)),
+        "Free space on its file system, delete objects, or stop the node and run `cairn move-metadata`.",
+    ))
+}
+
 fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Problem {
     let cause = format!("Disk {} is down: {why}.", facts.describe(disk));
     let advice_if_lost = advice_if_lost(may_remove, &format!("cairn disk remove {disk} --force"));
@@ -130,6 +149,12 @@ fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Pr
         "Its metadata is rebuilt automatically once every group has a majority without it.".to_owned()
     } else if report.is_some_and(|report| report.is_being_repaired()) {
         "It returns when the repair is done. No action needed.".to_owned()
+    } else if let Some(report) = report.filter(|_| why.starts_with(METADATA_DIRECTORY)) {
+        format!(
+            "Mount that volume, or check its device and restart the node. If it is lost for good, stop the node and run \
+             `cairn move-metadata {} --to NEW_DIRECTORY --lost`, which keeps the disk's chunks.",
+            shell_word(&report.path)
+        )
     } else if why == OLD_COPY {
         advice_if_lost.trim_start().to_owned()
     } else if why.starts_with("it is full") || cairn_storage_base::ballast::is_out_of_space(why) {

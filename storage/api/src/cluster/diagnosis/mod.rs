@@ -106,7 +106,8 @@ impl<'a> Facts<'a> {
             self.standing(group, replica) == Standing::Runs
                 && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
         };
-        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence)
+        let spaces = Spaces::new(self.overview, self.reports);
+        tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence, &spaces)
     }
 
     /// Whether some ranges of chunks cannot be read from the disks that are up.
