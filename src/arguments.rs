@@ -157,14 +157,21 @@ pub enum Command {
     Clock(Clock),
     /// Query a health endpoint and exit with 0 if it is healthy, for container health checks.
     Health {
-        /// Health endpoint to query.
-        #[arg(value_name = "URL", default_value = "http://127.0.0.1:9000/_cairn/health/ready")]
-        url: String,
+        /// Health endpoint to query [default: http://127.0.0.1:9000/_cairn/health/ready; in the image, its server's]
+        #[arg(value_name = "URL")]
+        url: Option<String>,
+        /// Retry for this long until the endpoint is healthy.
+        #[arg(long, value_name = "TIME", default_value = "0s")]
+        wait: humantime::Duration,
         #[command(flatten)]
         connection: ConnectOptions,
     },
     /// Rebuild a disk's chunk index from its segments. The disk must not be in use.
     RebuildIndex(RebuildIndex),
+    /// Move the metadata and chunk indexes of disks to another device. The node must be stopped.
+    ///
+    /// An interrupted move loses nothing; repeat the command to finish it.
+    MoveMetadata(MoveMetadata),
     /// Recover a cluster from one surviving node after a majority is permanently lost.
     ///
     /// Also salvages metadata that does not open. Shows what will be lost and asks for confirmation.
@@ -175,7 +182,7 @@ pub enum Command {
 pub struct Server {
     /// Data directories, one per disk. One directory stores one copy of the data; three store a copy each.
     ///
-    /// `data{1...4}` stands for `data1` to `data4`.
+    /// `data{1...4}` stands for `data1` to `data4`. Without a directory, `MINIO_VOLUMES` supplies them.
     #[arg(required_unless_present = "ephemeral", value_name = "DIR")]
     pub directories: Vec<PathBuf>,
 
@@ -189,6 +196,14 @@ pub struct Server {
     /// Keep the data in a temporary directory, and remove it at exit (server only)
     #[arg(long, conflicts_with = "directories", help_heading = section::STARTUP)]
     pub ephemeral: bool,
+
+    /// Do not print the startup banner, which shows keys (server only)
+    #[arg(long, visible_alias = "anonymous", overrides_with = "quiet", help_heading = section::STARTUP)]
+    pub quiet: bool,
+
+    /// Short for `--quiet --log-format json` (server only)
+    #[arg(long, help_heading = section::STARTUP)]
+    pub json: bool,
 }
 
 #[derive(Debug, Args)]
@@ -225,6 +240,25 @@ pub struct RebuildIndex {
 }
 
 #[derive(Debug, Args)]
+pub struct MoveMetadata {
+    /// Data directories of the disks.
+    #[arg(required = true, value_name = "DIR")]
+    pub directories: Vec<PathBuf>,
+
+    /// Existing directory in which each disk gets its metadata directory.
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
+
+    /// Replace metadata directories that are lost for good with empty ones. The disks keep their chunks.
+    #[arg(long)]
+    pub lost: bool,
+
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct Recover {
     /// All surviving data directories of the node. The node must be stopped.
     #[arg(required = true, value_name = "DIR")]
@@ -252,13 +286,13 @@ pub enum Config {
     /// A change that moves data first prints how much will move, and on a terminal asks for confirmation.
     Set {
         /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,
-        /// `out-after`, `dedup`, `average-chunk` or `compression`.
+        /// `out-after`, `dedup`, `average-chunk`, `compression` or `minio-defaults`.
         #[arg(value_name = "NAME")]
         name: String,
         /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
         /// `gc-pressure`, a disk usage threshold such as 90%, or off. For `dedup`, `average-chunk` and `compression`, a
         /// value as for `cairn bucket set`; encrypted objects are neither deduplicated nor compressed. Otherwise a
-        /// duration such as 12h; `history-window` may also be off.
+        /// duration such as 12h; `history-window` may also be off. `minio-defaults` is on or off.
         value: String,
         #[command(flatten)]
         confirmation: Confirmation,

@@ -1,15 +1,18 @@
-//! Offline commands on data directories: `cairn rebuild-index`, `cairn recover` and `cairn restore`.
+//! Offline commands on data directories: `cairn rebuild-index`, `cairn move-metadata`, `cairn recover` and `cairn restore`.
 
 use std::io::IsTerminal;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use bytesize::ByteSize;
 use cairn_cli_common::{confirm::confirm, outln};
 use cairn_cli_restore::{NewNode, OperatorKeys, Restore};
-use cairn_storage::node::{Plan, Recovering, Salvage, Salvaging};
+use cairn_storage::node::{MetadataMove, MoveKind, Plan, Recovering, Salvage, Salvaging};
 use cairn_storage::types::{UnixMillis, now_ms};
 
+use crate::arguments::MoveMetadata;
 use crate::{credentials, directories, kms, logging, master_key};
 
 /// Runs `cairn restore`. A new cluster takes its secrets from the environment, as a server does.
@@ -54,6 +57,46 @@ pub fn rebuild_index(directory: &Path) -> Result<()> {
     for segment in &report.unreadable_segments {
         outln!("segment {segment} cannot be read: its header is damaged, so its chunks are lost");
     }
+    Ok(())
+}
+
+/// Moves the metadata of a stopped node's disks, or replaces their lost metadata directories after a confirmation.
+///
+/// # Errors
+/// See [`MetadataMove::plan`] and [`MetadataMove::run`].
+pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
+    let directories = directories::expand(&arguments.directories)?;
+    for directory in &directories {
+        let identity = directory.join(cairn_storage::cluster::identity::FILE);
+        ensure!(
+            !identity.metadata().is_ok_and(|file| file.uid() != rustix::process::geteuid().as_raw()),
+            "{} belongs to another user, who could not read the moved files; run this command as that user",
+            directory.display()
+        );
+    }
+    let moves = MetadataMove::plan(&directories, &arguments.to, arguments.lost)?;
+    for planned in &moves {
+        let directory = planned.directory().display();
+        match planned.kind() {
+            MoveKind::Copy { bytes } => outln!("{directory}: {} to move", ByteSize(*bytes)),
+            MoveKind::Adopt => outln!("{directory}: nothing to copy"),
+            MoveKind::Replace { why } => outln!("{directory}: {why}"),
+        }
+    }
+    if moves.iter().any(|planned| matches!(planned.kind(), MoveKind::Replace { .. })) {
+        outln!(
+            "These metadata directories will never be used again. The disks keep their chunks, rebuild their indexes, and\n\
+             get their metadata from the other voters. A group that is left without a majority needs `cairn recover`."
+        );
+        confirm_or_abort(arguments.yes)?;
+    }
+    for planned in moves {
+        let directory = planned.directory().display().to_string();
+        let path =
+            planned.run().with_context(|| format!("the move of {directory} is unfinished, and can be repeated"))?;
+        outln!("{directory}: its metadata directory is {}", path.display());
+    }
+    outln!("Done. Start the node, and run `cairn status`.");
     Ok(())
 }
 

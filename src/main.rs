@@ -10,12 +10,16 @@ mod credentials;
 mod directories;
 mod disks;
 mod events;
+mod first_start;
 mod help;
+mod image;
+mod invocation;
 mod kms;
 mod listeners;
 mod logging;
 mod manual;
 mod master_key;
+mod memory;
 mod metrics;
 mod options;
 mod provision;
@@ -23,6 +27,7 @@ mod readiness;
 mod ready_file;
 mod self_signed;
 mod serve;
+mod survey;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,7 +35,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, upgrade};
 use cairn_cli_common::error::format_error_chain;
-use cairn_cli_common::{endpoint, errln, outln, shutdown};
+use cairn_cli_common::{errln, outln, shutdown};
 use cairn_cli_tools::{bench, import};
 use cairn_storage::types::Level;
 use futures::TryFutureExt;
@@ -43,7 +48,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
 use crate::arguments::{Arguments, Command, Server};
-use crate::options::{Role, SettingArgs, Settings, fallback};
+use crate::options::{LogFormat, Role, SettingArgs, Settings, fallback};
 
 /// How long to wait at exit for blocked runtime threads.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,6 +76,7 @@ fn raise_file_limit() {
 
 /// Runs the command and returns its exit status.
 fn run(arguments: Arguments) -> Result<u8> {
+    image::privileges::drop_for(&arguments.command)?;
     raise_file_limit();
     // Some dependencies enable a second crypto provider, and rustls then does not pick a default.
     drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
@@ -91,13 +97,15 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Server(server) if server.ephemeral => erase(ephemeral_server(server)),
         Command::Server(server) => {
             let directories = directories::expand(&server.directories)?;
-            erase(serve::server(directories, start(server.settings, server.config, Role::Server)?, false))
+            erase(serve::server(directories, start_server(server, Role::Server)?, false))
         }
         Command::Storage(node) => {
             let directories = directories::expand(&node.directories)?;
-            erase(serve::storage(directories, start(node.settings, node.config, Role::Storage)?))
+            erase(serve::storage(directories, start(node.settings, node.config, Role::Storage, &[])?))
         }
-        Command::Gateway(gateway) => erase(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway)?)),
+        Command::Gateway(gateway) => {
+            erase(serve::gateway(start(gateway.settings, gateway.config, Role::Gateway, &[])?))
+        }
         Command::Version => {
             outln!("cairn {} (cluster level {})", env!("CARGO_PKG_VERSION"), Level::NEWEST);
             return Ok(0);
@@ -128,7 +136,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Quota(quota) => erase(cluster::quota(quota)),
         Command::Bucket(bucket) => erase(storage_rules::run(bucket)),
         Command::Clock(clock) => erase(cluster::clock(clock)),
-        Command::Health { url, connection } => erase(async move { endpoint::health(&url, &connection).await }),
+        Command::Health { url, wait, connection } => erase(image::health::run(url, wait.into(), connection)),
         Command::User(user) => erase(identities::user(user)),
         Command::Group(group) => erase(identities::group(group)),
         Command::Policy(policy) => erase(identities::policy(policy)),
@@ -141,6 +149,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Backup(arguments) => erase(backup_command::run(*arguments)),
         Command::Restore(arguments) => erase(disks::restore(*arguments)),
         Command::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
+        Command::MoveMetadata(arguments) => return disks::move_metadata(&arguments).map(|()| 0),
         Command::Recover(recover) => erase(disks::recover(directories::expand(&recover.directories)?, recover.yes)),
     };
     runtime.block_on(work)
@@ -151,20 +160,39 @@ fn erase(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFuture<'st
     Box::pin(work.map_ok(|()| 0))
 }
 
-/// Loads the settings of a server process and starts its log.
-fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role) -> Result<Settings> {
+/// Loads the settings of a server process and starts its log. `handled` names `MINIO_*` variables not to warn about.
+fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role, handled: &[&str]) -> Result<Settings> {
     let (settings, fallbacks) = arguments.load(file.as_deref(), role)?;
     logging::start(settings.log_format);
-    fallback::log(&fallbacks, credentials::ignored_minio_variables());
+    fallback::log(&fallbacks, credentials::ignored_minio_variables(), handled);
+    Ok(settings)
+}
+
+/// Like [`start`], with the flags and variables that only `cairn server` has.
+fn start_server(mut server: Server, role: Role) -> Result<Settings> {
+    if server.json {
+        server.settings.log_format = Some(LogFormat::Json);
+    }
+    let mut handled = if image::is_active() { credentials::DEPRECATED.to_vec() } else { Vec::new() };
+    if server.directories == invocation::volumes() {
+        handled.push(invocation::VOLUMES);
+    }
+    let mut settings = start(server.settings, server.config, role, &handled)?;
+    settings.startup.quiet = server.quiet || server.json;
+    settings.compatibility.invoked_as_minio = invocation::is_minio();
     Ok(settings)
 }
 
 /// Runs a server in a temporary directory, and removes the directory when the server stops or fails to start.
 async fn ephemeral_server(server: Server) -> Result<()> {
-    let settings = start(server.settings, server.config, Role::EphemeralServer)?;
+    let settings = start_server(server, Role::EphemeralServer)?;
     ensure!(
         settings.join.is_empty(),
         "--ephemeral cannot be combined with join: the cluster would lose a disk at exit"
+    );
+    ensure!(
+        settings.metadata_directories.is_empty(),
+        "--ephemeral cannot be combined with metadata_dir: the metadata would remain after the exit"
     );
     let directory = tempfile::Builder::new().prefix("cairn-").tempdir();
     let directory = directory.context("--ephemeral: cannot create a temporary directory; set TMPDIR")?;

@@ -19,6 +19,7 @@ use cairn_gateway::server::{Hooks, Limits};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
+use cairn_storage::memory::{self, Part};
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::ClusterSettings;
@@ -28,6 +29,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::banner::{Endpoints, SecretKey};
 use crate::credentials::{self, Root};
+use crate::first_start::FirstStart;
+use crate::memory::Process;
 use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::provision::Provisioning;
 use crate::ready_file::ReadyFile;
@@ -60,12 +63,16 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
 pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral: bool) -> Result<()> {
     let shutdown = Shutdown::listen()?;
-    let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
+    let Some(first_start) = shutdown.unless(FirstStart::prepare(&directories, &settings)).await else { return Ok(()) };
+    let first_start = first_start?;
+    let buckets: Vec<_> = settings.startup.buckets.iter().cloned().chain(first_start.buckets()).collect();
+    let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &buckets)?;
     if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
-        let root = credentials::root()?.map(|root| root.credentials);
+        let root = credentials::root()?.map(|root| root.credentials).or(first_start.root.clone());
         provisioning.check_first_start(&directories, root.as_ref()).await?;
     }
     let recorded = metrics::record()?;
+    crate::memory::start(&settings.memory, Process { serves_s3: true, disks: directories.len() })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
@@ -74,8 +81,10 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     let (named_keys, links) = (settings.kms.load()?, settings.replication.load()?);
     let own_directories = directories.clone();
     let Some(options) = shutdown.unless(node_options(directories.clone(), &settings)).await else { return Ok(()) };
+    let options = options.map(|options| NodeOptions { root: first_start.root.clone().or(options.root), ..options });
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
+    first_start.save_keys(&directories, node.root_credentials().0)?;
     match directories.len() {
         _ if is_ephemeral => tracing::info!("the data is temporary, and is removed at exit"),
         _ if !settings.join.is_empty() => {}
@@ -124,7 +133,13 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         shutdown.unless(logs.refresh_users()).await;
     }
     let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
+    // MinIO's users wait for the liveness check and then expect their buckets, so a first start serves only once they
+    // exist. Dropping `hold` releases the server.
+    let (hold, released) = tokio::sync::oneshot::channel::<()>();
+    let hold = first_start.is_new.then_some(hold);
+    let serving = released.then(|_| serving).boxed();
     let started = async {
+        let _hold = hold;
         if !was_ready {
             readiness::wait_for_node(&node).await;
             logs.refresh_users().await;
@@ -134,7 +149,13 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         if let Some(provisioning) = &provisioning {
             provisioning.apply(&logs, root).await?;
         }
-        print_banner(&endpoints, &node, &directories);
+        settings.compatibility.log(logs.has_minio_defaults());
+        first_start.finish()?;
+        if settings.startup.quiet {
+            log_ready(&endpoints, &node);
+        } else {
+            print_banner(&endpoints, &node, &directories);
+        }
         announced.store(true, Ordering::Release);
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root))
     };
@@ -162,6 +183,13 @@ async fn serve_after(
     started
 }
 
+fn log_ready(endpoints: &Endpoints, node: &Node) {
+    if node.root_credentials().1 {
+        tracing::info!("generated the root user's keys, and saved them in root-credentials in the first directory");
+    }
+    tracing::info!(endpoint = endpoints.s3, "the server is ready");
+}
+
 fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
     let (root, is_generated) = node.root_credentials();
     let from_environment = credentials::root().ok().flatten();
@@ -182,9 +210,11 @@ fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
 pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()> {
     let shutdown = Shutdown::listen()?;
     metrics::serve(settings.metrics, metrics::record()?).await?;
+    crate::memory::start(&settings.memory, Process { serves_s3: false, disks: directories.len() })?;
     let Some(options) = shutdown.unless(node_options(directories, &settings)).await else { return Ok(()) };
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
+    crate::image::health::record("http", node.rpc_address(), "/v1/health");
     if shutdown.unless(readiness::wait_for_node(&node)).await.is_some() {
         outln!("Cairn's storage node is ready. Its internal address is {}.", node.rpc_address());
     }
@@ -211,6 +241,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let root = if provisioning.is_some() { credentials::root()? } else { credentials::root().ok().flatten() };
     let root = root.map(|root| root.credentials);
     let recorded = metrics::record()?;
+    crate::memory::start(&settings.memory, Process { serves_s3: true, disks: 0 })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let tls = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
@@ -242,6 +273,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
         gateway.set_status_credentials(root)?;
     }
     shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.refresh_users())).await;
+    settings.compatibility.log(gateway.has_minio_defaults());
     match gateway.master_key_problem() {
         Some(problem) => outln!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
         None => outln!("Cairn's gateway serves S3 at {}.", endpoints.s3),
@@ -277,6 +309,7 @@ pub async fn check(settings: &Settings) -> Result<()> {
         configured_certificates(settings).await?;
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
+    settings.memory.plan(Process { serves_s3: true, disks: 1 }, 0)?;
     settings.events.load()?;
     settings.replication.load()?;
     settings.kms.load()?;
@@ -314,10 +347,10 @@ fn build_gateway(
 ) -> Result<(Gateway, Sender)> {
     let data = DataSettings {
         chunk_size: settings.chunk_size,
-        pool_bytes: settings.body_pool / 2,
-        read_pool_bytes: settings.body_pool / 2,
-        recent_bytes: settings.recent_chunks,
-        background_bytes: (settings.body_pool / 8).max(8 << 20),
+        pool_bytes: memory::limit(Part::Uploads),
+        read_pool_bytes: memory::limit(Part::Responses),
+        recent_bytes: memory::limit(Part::ChunkCache),
+        background_bytes: (memory::limit(Part::Uploads) / 4).max(8 << 20),
         // The HTTP server enforces shorter timeouts.
         idle: settings.limits.bounds.body_timeout.max(DataSettings::default().idle),
         ..DataSettings::default()
@@ -331,6 +364,7 @@ fn build_gateway(
         website_domains: settings.website_domains.clone(),
         storage_classes: settings.storage_classes.clone(),
         trusted_proxies: settings.trusted_proxies.clone(),
+        cors_origins: settings.compatibility.cors_origins.clone(),
         object_ownership: settings.object_ownership,
         keyring,
         named_keys,
@@ -394,7 +428,7 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
 
 fn limits(settings: &Settings) -> Limits {
     Limits {
-        connections: settings.connections,
+        connections: crate::memory::max_connections(&settings.memory),
         connections_per_address: settings.connections_per_address,
         min_rate: settings.min_rate,
         ..settings.limits.server
@@ -415,6 +449,7 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         },
         failures: settings.failures,
         redundancy: settings.redundancy,
+        minio_defaults: settings.compatibility.initial_minio_defaults(),
         metadata_groups: settings.metadata_groups,
         protocol: settings.calls.protocol,
         certificates: settings.calls.certificates.clone(),
@@ -423,10 +458,15 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         root: credentials::root()?.map(|root| root.credentials),
         master_keys: settings.master_keys.load().await?,
         reserve_bytes: settings.reserve,
-        cache_bytes: settings.cache,
+        metadata_directories: settings.metadata_directories.clone(),
+        cache_bytes: memory::limit(Part::BlockCache) + memory::limit(Part::WriteBuffers),
+        write_buffer_bytes: memory::limit(Part::WriteBuffers),
         ..NodeOptions::default()
     };
+    options.raft.queued_bytes = memory::scaled(options.raft.queued_bytes, 4 << 20);
     options.raft.leases = settings.reads.leases;
+    options.raft.election_min_ms = settings.reads.election_timeout_ms;
+    options.raft.election_max_ms = settings.reads.election_timeout_ms * 3 / 2;
     options.repair.rate = settings.repair_rate;
     options.repair.lifecycle_day = settings.lifecycle_day;
     Ok(options)

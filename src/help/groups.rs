@@ -13,7 +13,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Access commands", &["user", "group", "policy", "key", "grant", "revoke", "grants", "quota"]),
     ("Provisioning and testing commands", &["apply", "export", "fault"]),
     ("Cluster commands", &["status", "health", "node", "disk", "config", "upgrade", "gc", "clock"]),
-    ("Diagnostic and repair commands", &["explain", "fsck", "scrub", "bench", "rebuild-index", "recover"]),
+    (
+        "Diagnostic and repair commands",
+        &["explain", "fsck", "scrub", "bench", "rebuild-index", "move-metadata", "recover"],
+    ),
     ("Other commands", &["alias", "completions", "man", "version", "help"]),
 ];
 

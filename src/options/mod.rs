@@ -6,6 +6,7 @@
 //! test checks it against the code unless it contains a space. Keep each paragraph to one line: clap does not wrap.
 
 mod address;
+mod compatibility;
 mod console;
 pub mod fallback;
 mod https;
@@ -40,6 +41,13 @@ pub struct SettingArgs {
     /// Format of the log on standard error [default: human]
     #[arg(long, env = "CAIRN_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
+
+    /// Resident memory that the process aims to stay under [default: 3/4 of the cgroup's limit, or half of the RAM up to 4GiB]
+    ///
+    /// Sizes the pools, queues and caches. Too small a value is refused with the minimum.
+    #[arg(long, env = "CAIRN_MEMORY", value_name = "SIZE")]
+    #[serde(deserialize_with = "text")]
+    pub memory: Option<ByteSize>,
 
     /// Serve Prometheus metrics at `/metrics` on this address, without authentication
     #[arg(long, env = "CAIRN_METRICS", value_name = "ADDR")]
@@ -109,6 +117,10 @@ pub struct SettingArgs {
     /// Any of `STANDARD_IA`, `INTELLIGENT_TIERING`, `ONEZONE_IA` and `GLACIER_IR`. All are stored the same way.
     #[arg(long, env = "CAIRN_STORAGE_CLASS", value_name = "CLASS", value_delimiter = ',', help_heading = section::S3)]
     pub storage_class: Option<Vec<String>>,
+
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub compatibility: compatibility::CompatibilityArgs,
 
     #[command(flatten)]
     #[serde(flatten)]
@@ -243,12 +255,18 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "text")]
     pub out_after: Option<humantime::Duration>,
 
-    /// Memory for RocksDB's block cache and write buffers, at least 8MiB [default: 256MiB]
+    /// Memory for RocksDB's block cache and write buffers, at least 8MiB [default: a share of --memory]
     ///
-    /// All disks of the process share it. Write buffers may take 128MiB even if this is smaller.
+    /// All disks of the process share it. Write buffers take half, up to 128MiB, but at least 4MiB for each disk.
     #[arg(long, env = "CAIRN_CACHE", value_name = "SIZE", help_heading = section::STORAGE)]
     #[serde(deserialize_with = "text")]
     pub cache: Option<ByteSize>,
+
+    /// Directories for the metadata and chunk indexes of new disks, such as one on each SSD [default: the data directory]
+    ///
+    /// They must exist. `cairn move-metadata` moves the metadata of an existing disk.
+    #[arg(long, env = "CAIRN_METADATA_DIR", value_name = "DIR,...", value_delimiter = ',', help_heading = section::STORAGE)]
+    pub metadata_dir: Option<Vec<PathBuf>>,
 
     /// Free space to keep on each disk [default: 1GiB]
     ///
@@ -280,19 +298,19 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "text")]
     pub chunk_size: Option<ByteSize>,
 
-    /// Memory for request and response bodies in flight, at least 32MiB [default: 512MiB]
+    /// Memory for request and response bodies in flight, at least 32MiB [default: a share of --memory]
     ///
     /// Half is for uploads, and half for responses and copies.
     #[arg(long, env = "CAIRN_BODY_POOL", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     pub body_pool: Option<ByteSize>,
 
-    /// Memory for chunks that this gateway has just written or reads repeatedly, to serve them without a disk read [default: 0]
+    /// Memory for chunks that this gateway has just written or reads repeatedly; 0 disables the cache [default: a share of --memory without disks, otherwise 0]
     #[arg(long, env = "CAIRN_RECENT_CHUNKS", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     pub recent_chunks: Option<ByteSize>,
 
-    /// Maximum concurrent connections to the S3 port, at least 1 [default: 4096]
+    /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 4096]
     ///
     /// HTTP/2 streams count as connections. Above the limit, all requests but health checks get `SlowDown`.
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]

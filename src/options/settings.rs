@@ -18,6 +18,7 @@ use super::read::{bytes, certificates, directory, domains, networks, object_owne
 use super::{ConsolePort, SettingArgs, fallback};
 use crate::events;
 use crate::master_key::Source;
+use crate::memory::MemorySettings;
 
 /// The default port for requests between nodes.
 const INTERNAL_PORT: u16 = 9001;
@@ -76,7 +77,6 @@ pub struct Settings {
     pub join: Vec<String>,
     pub tls: TlsCertificates,
     pub tls_options: TlsOptions,
-    pub connections: usize,
     pub connections_per_address: usize,
     pub trusted_proxies: Vec<Network>,
     /// Minimum bytes per second that a client must send or receive; 0 disables the check.
@@ -116,14 +116,10 @@ pub struct Settings {
     pub directory: Option<Directory>,
     /// Maximum size of a chunk, in bytes.
     pub chunk_size: usize,
-    /// Memory for request and response bodies in flight, in bytes.
-    pub body_pool: usize,
-    /// Memory for caching the chunks that this gateway wrote last, in bytes.
-    pub recent_chunks: usize,
-    /// Memory for RocksDB's block cache and write buffers, in bytes.
-    pub cache: usize,
+    pub memory: MemorySettings,
     /// Free space to keep on each disk, in bytes.
     pub reserve: u64,
+    pub metadata_directories: Vec<PathBuf>,
     /// Maximum bytes per second that this node copies for repair and rebalancing.
     pub repair_rate: u64,
     pub lifecycle_day: Duration,
@@ -137,6 +133,7 @@ pub struct Settings {
     pub encrypt: bool,
     pub access_log_every: Duration,
     pub log_format: LogFormat,
+    pub compatibility: super::compatibility::Compatibility,
     pub startup: super::startup::Startup,
 }
 
@@ -210,9 +207,11 @@ impl SettingArgs {
             ldap_group_base: self.ldap_group_base.or(other.ldap_group_base),
             ldap_group_filter: self.ldap_group_filter.or(other.ldap_group_filter),
             chunk_size: self.chunk_size.or(other.chunk_size),
+            memory: self.memory.or(other.memory),
             body_pool: self.body_pool.or(other.body_pool),
             recent_chunks: self.recent_chunks.or(other.recent_chunks),
             cache: self.cache.or(other.cache),
+            metadata_dir: self.metadata_dir.or(other.metadata_dir),
             reserve: self.reserve.or(other.reserve),
             repair_rate: self.repair_rate.or(other.repair_rate),
             lifecycle_day: self.lifecycle_day.or(other.lifecycle_day),
@@ -227,6 +226,7 @@ impl SettingArgs {
             encrypt: self.encrypt.or(other.encrypt),
             access_log_every: self.access_log_every.or(other.access_log_every),
             log_format: self.log_format.or(other.log_format),
+            compatibility: self.compatibility.or(other.compatibility),
             startup: self.startup.or(other.startup),
         }
     }
@@ -271,6 +271,8 @@ impl SettingArgs {
         let calls = self.calls()?;
         let tls = certificates(self.tls_certificate, self.tls_key, self.tls_self_signed.unwrap_or(false))?;
         let (tls, tls_options) = self.https.resolve(tls)?;
+        let reads = self.reads.resolve()?;
+        let optional_bytes = |size: Option<_>| size.map(|size| bytes(Some(size), 0)).transpose();
         let settings = Settings {
             listen: self.listen.map_or(SocketAddr::from(([127, 0, 0, 1], 9000)), Into::into),
             rpc: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], INTERNAL_PORT)), Into::into),
@@ -279,7 +281,6 @@ impl SettingArgs {
             join: self.join.unwrap_or_default(),
             tls,
             tls_options,
-            connections: self.connections.unwrap_or(4_096),
             connections_per_address: self.connections_per_address.unwrap_or(1_024),
             trusted_proxies: networks("trusted_proxy", &self.trusted_proxy.unwrap_or_default())?,
             min_rate: self.min_rate.map_or(4 << 10, |size| size.as_u64()),
@@ -287,7 +288,7 @@ impl SettingArgs {
             open_uploads: self.open_uploads.unwrap_or(100_000),
             max_object_size: self.max_object_size.map_or(5 << 40, |size| size.as_u64()),
             limits: self.limits.resolve()?,
-            reads: self.reads.resolve()?,
+            reads,
             audit: Destinations {
                 file: self.audit_file,
                 max_file_len: self.audit_max_size.map_or(100 << 20, |size| size.as_u64()),
@@ -325,9 +326,15 @@ impl SettingArgs {
                 (self.ldap_group_base, self.ldap_group_filter),
             )?,
             chunk_size: bytes(self.chunk_size, 8 << 20)?,
-            body_pool: bytes(self.body_pool, 512 << 20)?,
-            recent_chunks: bytes(self.recent_chunks, 0)?,
-            cache: bytes(self.cache, 256 << 20)?,
+            memory: MemorySettings {
+                total: optional_bytes(self.memory)?,
+                body_pool: optional_bytes(self.body_pool)?,
+                recent_chunks: optional_bytes(self.recent_chunks)?,
+                cache: optional_bytes(self.cache)?,
+                read_cache: reads.cache_bytes,
+                connections: self.connections,
+            },
+            metadata_directories: self.metadata_dir.unwrap_or_default(),
             reserve: self.reserve.map_or(1 << 30, |size| size.as_u64()),
             repair_rate: self.repair_rate.map_or(256 << 20, |size| size.as_u64()),
             lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
@@ -347,6 +354,7 @@ impl SettingArgs {
             encrypt: self.encrypt == Some(Switch::On),
             access_log_every: self.access_log_every.map_or(Duration::from_secs(300), Into::into),
             log_format: self.log_format.unwrap_or_default(),
+            compatibility: self.compatibility.resolve(),
             startup: self.startup.resolve(),
         };
         settings.validate()?;

@@ -172,7 +172,7 @@ impl Observed for Inner {
     }
 
     fn is_full(&self, disk: DiskId) -> bool {
-        let free = self.open_disk(disk).map(|own| own.store.usage().free).or_else(|| self.peers.lock().free(disk));
+        let free = self.open_disk(disk).map(|own| own.writable_bytes()).or_else(|| self.peers.lock().free(disk));
         free.is_some_and(|free| free < self.options.reserve_bytes)
     }
 

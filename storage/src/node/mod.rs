@@ -10,6 +10,8 @@ mod identity_file;
 mod inner;
 mod join;
 mod level;
+mod lost_index;
+mod metadata_dir;
 mod offline;
 mod options;
 mod recover;
@@ -50,6 +52,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+pub use metadata_dir::{MetadataMove, MoveKind};
 pub use offline::{OfflineError, rebuild_index};
 pub use options::NodeOptions;
 pub use recover::{Plan, Recovering, Salvage, Salvaging, SoleVoter, Survivor};
@@ -103,8 +106,12 @@ impl Node {
     async fn start_unboxed(mut options: NodeOptions) -> Result<Self, StartError> {
         options.validate()?;
         let checked = options.clone();
-        blocking(move || restoring::refuse_unfinished(&checked).and_then(|()| form::check_redundancy(&checked)))
-            .await??;
+        blocking(move || {
+            restoring::refuse_unfinished(&checked)?;
+            metadata_dir::check_settings(&checked)?;
+            form::check_redundancy(&checked)
+        })
+        .await??;
         let sockets = Sockets::bind(&options.rpc, options.protocol).await?;
         let address = sockets.address;
         let reached_at = match &options.advertise {
@@ -122,7 +129,8 @@ impl Node {
         let claim = move || {
             // A restore may have begun while the node waited for its cluster.
             restoring::refuse_unfinished(&claimed)?;
-            claim_for_failures(&claimed.directories, founding, claimed.layout().failures)
+            let claim = claim_for_failures(&claimed.directories, founding, claimed.layout().failures)?;
+            metadata_dir::assign(&claim.present, &claimed.metadata_directories).map(|()| claim)
         };
         let Claim { present, absent, forming } = blocking(claim).await??;
         for absent in &absent {
@@ -133,19 +141,21 @@ impl Node {
         options.master_keys = keyring.map_err(|error| StartError::Settings(error.to_string()))?;
         let memory = Memory::new(&options);
         let unopened = present.first().map(|directory| directory.identity.clone());
+        let (present, deferred) = blocking(move || lost_index::defer(present)).await?;
         // Deriving the internal CA's key is slow by design, so open the disks meanwhile.
         let (secret, certificates) = (secrets.cluster.clone(), options.certificates.clone());
         let deriving = blocking(move || Credentials::new(&secret, certificates.as_ref()));
         let (credentials, opened) = tokio::join!(deriving, open_disks(present, &options, &memory));
         let (credentials, (disks, failed)) = (credentials??, opened?);
         // Start even if no disk opened, as long as one of the damaged disks can be repaired.
-        let unopened = unopened.filter(|_| failed.iter().any(|(_, why)| is_repairable(why, &options)));
+        let unopened =
+            unopened.filter(|_| !deferred.is_empty() || failed.iter().any(|(_, why)| is_repairable(why, &options)));
         let is_damaged = failed.iter().any(|(_, why)| matches!(why, Unusable::MetadataLost(_)));
         let failed: Vec<_> = failed.into_iter().map(|(path, why)| (path, why.to_string())).collect();
         let Some(identity) = disks.first().map(|disk| disk.identity().clone()).or(unopened) else {
             let causes = failed.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
             let advice = if is_damaged { ". Run `cairn recover` on the data directories to salvage it" } else { "" };
-            return Err(StartError::NoDisk(causes + advice));
+            return Err(StartError::NoDisk(metadata_dir::with_advice(causes) + advice));
         };
         if let Some((path, message)) = failed.first().filter(|_| forming) {
             return Err(StartError::Directory { path: path.clone(), message: message.clone() });
@@ -155,6 +165,9 @@ impl Node {
         let view = wire(&identity, entry, known, options, memory, credentials.clone())?;
         for absent in absent {
             view.inner.set_absent(absent.path, absent.reason);
+        }
+        for path in deferred {
+            view.inner.set_absent(path, lost_index::REASON.to_owned());
         }
         for (path, why) in failed {
             view.inner.set_absent(path, why);
@@ -378,7 +391,14 @@ async fn introduce(options: &NodeOptions, sockets: &Sockets) -> Result<(Founding
     let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
     match known {
         Some(cluster) => join::check_cluster(options, &credentials, cluster).await.map(|()| (alone, None)),
-        None => join::found(options, &credentials, sockets).await,
+        None => {
+            let (founding, view) = join::found(options, &credentials, sockets).await?;
+            if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
+                let remote = Remote::new(credentials, "joining", options.protocol);
+                metadata_dir::check_cluster_level(&remote, &view.map).await?;
+            }
+            Ok((founding, view))
+        }
     }
 }
 

@@ -7,6 +7,8 @@ use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkError, Report};
 use cairn_storage_net::cluster::identity::{self, Found};
 
+use super::metadata_dir::{MetadataDir, with_advice};
+
 /// Why an offline operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
@@ -24,7 +26,13 @@ pub enum OfflineError {
 /// The directory is in use, is not a Cairn disk (it is then left untouched), or cannot be read or written.
 pub fn rebuild_index(directory: &Path) -> Result<Report, OfflineError> {
     match identity::inspect(directory)? {
-        Found::Disk(_) => Ok(chunk::rebuild_index(directory, chunk::Options::default())?),
+        Found::Disk(_) => {
+            let metadata = MetadataDir::locate(directory).map_err(|error| StartError::Directory {
+                path: directory.to_owned(),
+                message: with_advice(error.to_string()),
+            })?;
+            Ok(chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default())?)
+        }
         Found::Missing | Found::Empty | Found::Unreadable(_) => {
             Err(OfflineError::NotADisk(directory.display().to_string()))
         }

@@ -17,6 +17,8 @@ use cairn_storage_repair as repair;
 pub struct NodeOptions {
     /// The data directories, one for each disk, in the order of the command line.
     pub directories: Vec<PathBuf>,
+    /// Existing directories over which the metadata of new disks is spread. If empty, it stays in their data directories.
+    pub metadata_directories: Vec<PathBuf>,
     /// The `host:port` on which the internal HTTP server listens. Port 0 selects any free port.
     pub rpc: String,
     /// The address that other processes use, if it differs from `rpc`. Port 0 stands for the port that was bound.
@@ -35,6 +37,8 @@ pub struct NodeOptions {
     pub failures: Option<u8>,
     /// How a new cluster stores its chunks; by default as copies. Treated like `settings`.
     pub redundancy: Option<Form>,
+    /// Whether a new cluster starts with the setting `minio-defaults` on.
+    pub minio_defaults: bool,
     /// The protocol of outgoing internal requests. Callers choose the protocol of incoming ones.
     pub protocol: Protocol,
     /// The operator's certificate files for internal TLS. By default, certificates are derived from the cluster secret.
@@ -70,6 +74,7 @@ impl Default for NodeOptions {
         let chunk::Options { segment_len, reserve_bytes, .. } = chunk::Options::default();
         Self {
             directories: Vec::new(),
+            metadata_directories: Vec::new(),
             rpc: "127.0.0.1:9001".to_owned(),
             advertise: None,
             join: Vec::new(),
@@ -78,6 +83,7 @@ impl Default for NodeOptions {
             settings: ClusterSettings::default(),
             failures: None,
             redundancy: None,
+            minio_defaults: false,
             protocol: Protocol::default(),
             certificates: None,
             rack: String::new(),

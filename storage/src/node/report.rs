@@ -79,6 +79,12 @@ impl Reports {
     }
 }
 
+/// Whether any disk of the cluster is known to have a separate metadata directory.
+pub fn has_metadata_directories(inner: &Inner) -> bool {
+    inner.local_disks().iter().any(|disk| disk.metadata_volume.is_some())
+        || inner.reports.cache.lock().values().flat_map(|(_, report)| &report.disks).any(|disk| disk.metadata.is_some())
+}
+
 /// Builds this node's diagnostic report.
 pub fn own(inner: &Inner) -> NodeReport {
     let (disks, conflict) = (disks(inner), inner.reports.conflict());
@@ -101,8 +107,10 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
         let down = (!disk.is_up()).then(|| disk.store.failure().unwrap_or("the disk does not respond").to_owned());
         let space = disk.space(inner.options.reserve_bytes);
         let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
+        let metadata = disk.metadata_report();
         disks.push(DiskReport {
-            full: space.is_full(),
+            full: space.is_full() || metadata.as_ref().is_some_and(|metadata| metadata.space.is_full()),
+            metadata,
             space: Some(space),
             work,
             ..entry(Some(disk.id()), reports.resolved(disk.path()), down)

@@ -90,7 +90,11 @@ impl Leader {
         let is_level_5 = view.client.level() >= Level::V5;
         let mut planned = controller::plan(map, inner);
         let mut shares = None;
-        if planned.as_ref().is_some_and(|new| new.groups != map.groups) || ClusterSpace::is_tight(inner, &overview) {
+        // Only the reports show which disks share a metadata device, and how full it is.
+        if planned.as_ref().is_some_and(|new| new.groups != map.groups)
+            || super::report::has_metadata_directories(inner)
+            || ClusterSpace::is_tight(inner, &overview)
+        {
             let spaces = self.space.get(inner, &overview).await;
             planned = controller::plan_with_space(map, inner, spaces);
             shares = spaces.next_shares(map).filter(|_| is_level_5 && map.layout.uses_ranges());

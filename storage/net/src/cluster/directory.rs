@@ -449,7 +449,11 @@ fn found(paths: &[PathBuf], founding: Founding, max_voters: usize) -> Identity {
     }
 }
 
-fn lock(directory: &Path) -> Result<File, StartError> {
+/// Locks a data directory against other processes, until the returned file is closed.
+///
+/// # Errors
+/// [`StartError::Locked`], or the lock file cannot be opened.
+pub fn lock(directory: &Path) -> Result<File, StartError> {
     let path = directory.join(LOCK_FILE);
     let file = OpenOptions::new()
         .read(true)

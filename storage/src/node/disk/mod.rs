@@ -1,8 +1,10 @@
 //! One open disk of this node: its directory, its chunk store and its metadata database.
 
 mod absent;
+mod cache;
 mod metadata;
 mod pieces;
+mod space;
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -15,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
-use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::durable;
@@ -31,13 +32,14 @@ use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{Cache, WriteBufferManager};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
+use self::cache::DatabaseCache;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
+use super::metadata_dir::{META, MetadataDir, MetadataVolume};
 use super::options::NodeOptions;
 
 /// Maximum number of concurrent chunk index lookups per disk.
@@ -48,8 +50,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// State shared by all disks of the process: the memory budget of their databases, and the cluster map.
 #[derive(Clone)]
 pub struct Memory {
-    cache: Cache,
-    write_buffers: WriteBufferManager,
+    cache: Arc<DatabaseCache>,
     reserve: u64,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// The device number of each directory that was opened.
@@ -58,7 +59,7 @@ pub struct Memory {
 
 impl Memory {
     pub fn new(options: &NodeOptions) -> Self {
-        let cache = Cache::new_lru_cache(options.cache_bytes);
+        let cache = DatabaseCache::new(options.cache_bytes, options.write_buffer_bytes);
         // RocksDB's flush and compaction threads are shared by all databases. Each disk has two databases, each using
         // at most one thread of each kind, so with this many a hung disk cannot starve the others.
         let threads = i32::try_from(2 * options.directories.len()).unwrap_or(i32::MAX);
@@ -69,10 +70,7 @@ impl Memory {
             }
             Err(error) => tracing::warn!(%error, "failed to resize RocksDB's thread pools"),
         }
-        // Write buffers count against the cache.
-        let write_buffers =
-            WriteBufferManager::new_write_buffer_manager_with_cache(options.write_buffer_bytes, false, cache.clone());
-        Self { cache, write_buffers, reserve: options.reserve_bytes, map: Arc::default(), file_systems: Arc::default() }
+        Self { cache, reserve: options.reserve_bytes, map: Arc::default(), file_systems: Arc::default() }
     }
 
     /// Opens a disk's metadata database. Blocks the thread.
@@ -81,9 +79,9 @@ impl Memory {
     /// See [`OpenError`].
     pub fn open_db(&self, disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, OpenError> {
         let options = DiskDbOptions {
-            cache: &self.cache,
-            write_buffers: &self.write_buffers,
-            column_families: meta::column_families(&self.cache),
+            cache: &self.cache.blocks,
+            write_buffers: &self.cache.write_buffers,
+            column_families: meta::column_families(&self.cache.blocks),
             reserve: self.reserve,
         };
         DiskDb::open(disk, path, options)
@@ -120,14 +118,13 @@ pub enum Unusable {
     Other(String),
 }
 
-/// The name of a disk's metadata directory.
-const META: &str = "meta";
 /// The name under which an unusable metadata directory is preserved.
 const LOST_META: &str = "meta.lost";
 
 /// Moves a disk's unusable metadata directory to `meta.lost`. If `meta.lost` already exists, deletes the unusable
 /// directory instead, because the older one may reveal more about the cause. Blocks the thread.
 pub fn quarantine_metadata(disk: &Path) -> std::io::Result<()> {
+    let disk = MetadataDir::locate(disk)?.path();
     let (lost, aside, leftover) = (disk.join(META), disk.join(LOST_META), disk.join("meta.old"));
     match std::fs::remove_dir_all(&leftover) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -147,6 +144,10 @@ pub struct LocalDisk {
     pub identity_file: Arc<IdentityFile>,
     pub store: Arc<ChunkStore>,
     pub db: Arc<DiskDb>,
+    /// The directory that holds `db` and its ballast file.
+    pub metadata_path: PathBuf,
+    /// `None` if the metadata is in the data directory.
+    pub metadata_volume: Option<Arc<MetadataVolume>>,
     pub scrub: Arc<Scrub>,
     pub walk: Arc<WalkProgress>,
     pub ranges: Arc<RangeProgress>,
@@ -183,7 +184,8 @@ impl LocalDisk {
     /// See [`Unusable`].
     pub fn open(mut directory: Directory, options: &NodeOptions, memory: &Memory) -> Result<Arc<Self>, Unusable> {
         let other = |error: &dyn std::fmt::Display| Unusable::Other(error.to_string());
-        let has_metadata = directory.path.join(META).try_exists().map_err(|error| other(&error))?;
+        let metadata = MetadataDir::locate(&directory.path).map_err(|error| other(&error))?;
+        let has_metadata = metadata.database().try_exists().map_err(|error| other(&error))?;
         if directory.identity.lives.len() > 1 && !has_metadata {
             directory.begin_anew().map_err(|error| other(&error))?;
         }
@@ -193,18 +195,23 @@ impl LocalDisk {
             segment_len: options.segment_len,
             reserve_bytes: options.reserve_bytes,
             ballast: Some(Arc::new(Ballast::new(&directory.path, options.reserve_bytes))),
-            block_cache: Some(memory.cache.clone()),
-            write_buffer_manager: Some(memory.write_buffers.clone()),
+            block_cache: Some(memory.cache.blocks.clone()),
+            write_buffer_manager: Some(memory.cache.write_buffers.clone()),
             ..chunk::Options::default()
         };
         // If this fails, opening the database reports the cause.
         let _ = ballast::release_if_short(&directory.path, options.reserve_bytes);
-        let db = memory.open_db(identity.disk, &directory.path.join(META)).map_err(|error| match error.is_loss() {
+        let _ = ballast::release_if_short(&metadata.path(), options.reserve_bytes);
+        let db = memory.open_db(identity.disk, &metadata.database()).map_err(|error| match error.is_loss() {
             true => Unusable::MetadataLost(error),
             false => other(&error),
         })?;
         let file_system = memory.file_system(&directory.path).map_err(|error| other(&error))?;
-        let store = ChunkStore::open(&directory.path, chunk_options).map_err(|error| other(&error))?;
+        let (metadata_path, index) = (metadata.path(), metadata.index());
+        let volume =
+            MetadataVolume::open(metadata, identity.disk, options.reserve_bytes).map_err(|error| other(&error))?;
+        let store =
+            ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| other(&error))?;
         let stop = CancellationToken::new();
         let metadata_scans = Arc::new(MetadataScans::new(db.clone(), stop.clone()));
         let scans = metadata_scans.clone();
@@ -224,6 +231,8 @@ impl LocalDisk {
             directory,
             store,
             db,
+            metadata_path,
+            metadata_volume: volume.map(Arc::new),
             down: AtomicBool::new(false),
             stop,
             metadata_bytes,
@@ -267,12 +276,6 @@ impl LocalDisk {
             return (self.ranges.misplaced(), self.ranges.is_settled(map, self.id()));
         }
         (self.misplaced.load(Ordering::Acquire), self.settled.load(Ordering::Acquire) == generation)
-    }
-
-    pub fn space(&self, reserve: u64) -> DiskSpace {
-        let chunk::Usage { capacity, free, bytes: chunk_bytes, .. } = self.store.usage();
-        let metadata_bytes = self.metadata_bytes.load(Ordering::Relaxed);
-        DiskSpace { file_system: self.file_system, capacity, free, reserve, chunk_bytes, metadata_bytes }
     }
 
     pub fn id(&self) -> DiskId {
@@ -331,14 +334,25 @@ impl LocalDisk {
             return Err(DiskFault::Failed((*why).to_owned()));
         }
         self.check_identity()?;
+        self.check_volume(MetadataVolume::check_identity)?;
         self.store.check_index();
         let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
         let metadata = || self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
         match chunks.or_else(metadata) {
             Some(why) if ballast::is_out_of_space(&why) => Err(DiskFault::Full(why)),
             Some(why) => Err(DiskFault::Failed(why)),
-            None => self.probe.run().map_err(|error| DiskFault::Failed(format!("its I/O probe failed: {error}"))),
+            None => {
+                self.check_volume(MetadataVolume::probe)?;
+                self.probe.run().map_err(|error| DiskFault::Failed(format!("its I/O probe failed: {error}")))
+            }
         }
+    }
+
+    fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFault> {
+        self.metadata_volume.as_deref().map_or(Ok(()), check).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => DiskFault::Gone(error.to_string()),
+            _ => DiskFault::Failed(error.to_string()),
+        })
     }
 
     fn check_identity(&self) -> Result<(), DiskFault> {
@@ -436,6 +450,7 @@ pub enum DiskFault {
 impl DiskService for LocalDisk {
     fn put(&self, id: ChunkId, data: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
         match self.serving() {
+            Ok(_) if self.full_volume().is_some() => std::future::ready(Err(DiskError::Full)).boxed(),
             Ok(_) if id.shard().is_some() => self.put_shard(id, data).boxed(),
             Ok(store) => DiskService::put(store, id, data),
             Err(error) => std::future::ready(Err(error)).boxed(),

@@ -41,7 +41,7 @@ impl Inner {
                 synced: disk.db.synced(),
                 up: disk.is_up(),
                 capacity: usage.capacity,
-                free: usage.free,
+                free: disk.writable_bytes(),
                 chunks: usage.chunks,
                 misplaced,
                 settled,

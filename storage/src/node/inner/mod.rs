@@ -269,7 +269,7 @@ impl Inner {
 
     /// Whether background work may store `len` more bytes on a disk.
     fn has_space(&self, id: DiskId, len: u32, purpose: Purpose) -> bool {
-        let own = self.open_disk(id).map(|disk| disk.store.usage()).map(|usage| (usage.capacity, usage.free));
+        let own = self.open_disk(id).map(|disk| (disk.store.usage().capacity, disk.writable_bytes()));
         // If the free space is unknown, let the disk decide. Other nodes are assumed to use the same reserve.
         own.or_else(|| self.peers.lock().capacity_and_free(id)).is_none_or(|(capacity, free)| {
             free >= purpose.limit(capacity, self.options.reserve_bytes).saturating_add(len.into())

@@ -27,6 +27,7 @@ use peers::{Peers, RemoteVoter};
 pub use salvage::{Salvage, Salvaging};
 
 use super::disk::{LocalDisk, Memory, Unusable};
+use super::metadata_dir::with_advice;
 use super::options::NodeOptions;
 use super::{blocking, form, store};
 
@@ -136,7 +137,7 @@ impl Recovering {
                 match LocalDisk::open(directory, &options, &memory) {
                     Ok(disk) => disks.push(disk),
                     Err(Unusable::MetadataLost(why)) => damaged.push((id, why.to_string())),
-                    Err(why) => return Err(StartError::Directory { path, message: why.to_string() }),
+                    Err(why) => return Err(StartError::Directory { path, message: with_advice(why.to_string()) }),
                 }
             }
             Ok((disks, damaged))

@@ -11,6 +11,7 @@ use cairn_storage_raft::{Salvaged, knowledge};
 use futures::future::BoxFuture;
 
 use crate::node::disk::Memory;
+use crate::node::metadata_dir::MetadataDir;
 use crate::node::options::NodeOptions;
 use crate::node::{blocking, store};
 
@@ -95,7 +96,12 @@ fn salvage_all(
 ) -> Vec<(DiskId, PathBuf, String, Salvaged)> {
     let (mut complete, mut partial, mut any_opens) = (Vec::new(), Vec::new(), false);
     for directory in present {
-        let (disk, path) = (directory.identity.disk, directory.path.join("meta"));
+        let Ok(metadata) = MetadataDir::locate(&directory.path) else {
+            // Its volume may return with intact replicas.
+            any_opens = true;
+            continue;
+        };
+        let (disk, path) = (directory.identity.disk, metadata.database());
         if !path.join("db").exists() {
             continue;
         }

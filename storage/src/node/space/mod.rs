@@ -26,6 +26,8 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often free space is checked while no local disk is near its reserve. Matches the heartbeats that report the free
 /// space of remote disks.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// More bytes than a metadata database writes between two slow polls.
+const FAR_FROM_RESERVE: u64 = 1 << 30;
 /// The shortest pause between two passes that reclaim metadata space, unless the earlier pass left work undone.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a long pass that reclaims metadata space, as a multiple of the pass's duration.
@@ -50,12 +52,11 @@ pub async fn watch(inner: Arc<Inner>) {
         let mut rooms = others.clone();
         let (mut any_starved, mut is_far) = (false, true);
         for disk in inner.local_disks() {
-            let free = disk.store.usage().free;
-            let room = SpaceLevel::of(free, reserve);
+            let (room, free) = (SpaceLevel::of(disk.writable_bytes(), reserve), disk.free_for_metadata());
             rooms.insert(disk.id(), room);
-            is_far &= disk.store.is_far_from_full();
+            is_far &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE;
             any_starved |= room == SpaceLevel::Starved;
-            tasks.entry(disk.id()).or_default().maintain(&disk, room, free);
+            tasks.entry(disk.id()).or_default().maintain(&disk, SpaceLevel::of(free, reserve), free);
         }
         inner.replicas.set_rooms(rooms);
         if any_starved {
@@ -88,9 +89,17 @@ struct LastPass {
 
 impl SpaceTask {
     fn maintain(&mut self, disk: &LocalDisk, room: SpaceLevel, free: u64) {
-        if disk.db.may_be_exhausted(free) && self.measuring.as_ref().is_none_or(JoinHandle::is_finished) {
+        let (volume, may_be_exhausted) = (disk.metadata_volume.clone(), disk.db.may_be_exhausted(free));
+        if (may_be_exhausted || volume.is_some()) && self.measuring.as_ref().is_none_or(JoinHandle::is_finished) {
             let db = disk.db.clone();
-            self.measuring = Some(tokio::task::spawn_blocking(move || db.measure_space()));
+            self.measuring = Some(tokio::task::spawn_blocking(move || {
+                if let Some(volume) = volume {
+                    volume.measure();
+                }
+                if may_be_exhausted {
+                    db.measure_space();
+                }
+            }));
         }
         if let Some(work) = &mut self.work {
             let Some(result) = work.now_or_never() else { return };

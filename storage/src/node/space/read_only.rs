@@ -4,6 +4,7 @@
 //! replicas still serve the reads that no other disk can serve. Nothing that failed is retried: when space is available
 //! again, the disk is closed and reopened.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,9 +60,16 @@ fn can_reopen(disk: &LocalDisk, reserve: u64) -> bool {
     // Stop background work; otherwise RocksDB resumes by itself, using the files whose writes failed.
     disk.db.database().cancel_all_background_work(false);
     let needed = ballast::space_to_reopen(reserve).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD);
-    let lacking = needed.saturating_sub(ballast::free(disk.path()).unwrap_or(0));
-    if lacking <= ballast::left_for_deletes(disk.path(), reserve) {
-        ballast::release_for_deletes(disk.path(), reserve, lacking);
+    make_space(&disk.metadata_path, reserve, needed)
+        && (disk.metadata_volume.is_none()
+            || make_space(disk.path(), reserve, ballast::space_to_reopen(reserve).max(OPEN_OVERHEAD)))
+}
+
+/// Whether `needed` bytes are free in `directory`, after releasing ballast if that is enough. Blocks the thread.
+fn make_space(directory: &Path, reserve: u64, needed: u64) -> bool {
+    let lacking = needed.saturating_sub(ballast::free(directory).unwrap_or(0));
+    if lacking <= ballast::left_for_deletes(directory, reserve) {
+        ballast::release_for_deletes(directory, reserve, lacking);
     }
-    ballast::can_allocate(disk.path(), needed)
+    ballast::can_allocate(directory, needed)
 }

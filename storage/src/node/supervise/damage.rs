@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 use super::super::disk::LocalDisk;
 use super::super::inner::Inner;
-use super::super::store;
+use super::super::metadata_dir::MetadataDir;
+use super::super::{lost_index, store};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The initial delay before a repair is attempted again. It doubles with each attempt.
@@ -211,8 +212,8 @@ async fn prepare(inner: &Inner, db: &Arc<DiskDb>, holes: Vec<Hole>) -> Result<Pr
 impl Pending {
     /// Rebuilds the damaged metadata and chunk index in a locked directory. Failures are only logged, because opening
     /// the disk afterwards shows whether it is usable. Blocks the thread.
-    pub fn run(&self, inner: &Inner, disk: DiskId, directory: &Path) {
-        let path = directory.join("meta");
+    pub fn run(&self, inner: &Inner, disk: DiskId, directory: &Path, metadata: &MetadataDir) {
+        let path = metadata.database();
         if self.patch.is_some() || raft::is_marked_damaged(&path) {
             match raft::rebuild(&path, |path| inner.memory.open_db(disk, path), &store::open, self.patch.as_deref()) {
                 Ok(families) if families.is_empty() => {}
@@ -223,8 +224,11 @@ impl Pending {
                 }
             }
         }
+        if self.rebuild_index || chunk::needs_index_rebuild(directory, &metadata.index()) {
+            inner.set_absent(directory.to_owned(), lost_index::REASON.to_owned());
+        }
         if self.rebuild_index {
-            match chunk::rebuild_index(directory, chunk::Options::default()) {
+            match chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default()) {
                 Ok(_) => tracing::warn!(%disk, "the damaged chunk index was rebuilt from the segments"),
                 Err(error) => {
                     tracing::error!(%disk, path = %directory.display(), %error, "failed to rebuild the chunk index")

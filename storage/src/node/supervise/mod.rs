@@ -19,6 +19,7 @@ use cairn_storage_repair::World;
 use self::damage::{Pending, Repair};
 use super::disk::{DiskFault, LocalDisk, Unusable, quarantine_metadata};
 use super::inner::{Inner, View};
+use super::metadata_dir::MetadataDir;
 use super::{form, space};
 
 /// The interval between a disk's health checks. A store failure triggers a check immediately, to see whether the
@@ -243,10 +244,12 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
     let (shared, path) = (inner.clone(), path.to_owned());
     let open = move || {
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
+        let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(error.to_string()))?;
         check_free_space(&path, shared.options.reserve_bytes)?;
+        check_free_space(&metadata.path(), shared.options.reserve_bytes)?;
         let directory = directory::rejoin(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
         let disk = directory.identity.disk;
-        pending.run(&shared, disk, &path);
+        pending.run(&shared, disk, &path, &metadata);
         let disk = LocalDisk::open(directory, &shared.options, &shared.memory).map_err(|why| match why {
             Unusable::MetadataLost(why) => Absent::MetadataLost(disk, why.to_string()),
             Unusable::Other(why) if raft::is_corruption(&why) => Absent::DamagedIndex(why),

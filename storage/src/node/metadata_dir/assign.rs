@@ -1,0 +1,85 @@
+//! `--metadata-dir`: gives each new disk a metadata directory. An existing disk follows its link, whatever the flag says.
+
+use std::path::{Path, PathBuf};
+
+use cairn_storage_api::cluster::StartError;
+use cairn_storage_base::types::{ClusterMap, Level};
+use cairn_storage_net::cluster::directory::resolved;
+use cairn_storage_net::cluster::{Directory, survey};
+use cairn_storage_net::remote::Remote;
+
+use super::link::{self, LINK_FILE, Link};
+use super::{FEATURE, META, MetadataDir, with_advice};
+use crate::node::options::NodeOptions;
+
+/// Checks, without writing, that the node can keep its metadata where the settings say.
+pub fn check_settings(options: &NodeOptions) -> Result<(), StartError> {
+    let roots = &options.metadata_directories;
+    let Some(root) = roots.first() else { return Ok(()) };
+    // A node that has disks starts without a lost volume, and serves from the others.
+    if survey(&options.directories)?.is_none() {
+        return resolve(roots).map(drop);
+    }
+    for path in options.directories.iter().filter(|path| !is_new(path)) {
+        match Link::read(path) {
+            Ok(None) => {
+                let message = format!(
+                    "--metadata-dir is set, but this disk keeps its metadata in its data directory; run \
+                     `cairn move-metadata {} --to {}`, or start without the setting",
+                    path.display(),
+                    root.display()
+                );
+                return Err(StartError::Directory { path: path.clone(), message });
+            }
+            Ok(Some(link)) if !roots.iter().any(|root| link.path.parent() == Some(&*resolved(root))) => tracing::warn!(
+                path = %path.display(), metadata = %link.path.display(),
+                "a disk's metadata is outside --metadata-dir; `cairn move-metadata` moves it"
+            ),
+            // Opening the disk reports an unreadable link.
+            Ok(Some(_)) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the cluster which a new node is about to join allows metadata directories.
+pub async fn check_cluster_level(remote: &Remote, map: &ClusterMap) -> Result<(), StartError> {
+    for node in &map.nodes {
+        if let Ok(report) = remote.level_report(map, node.id, None).await {
+            let level = report.map_or(Level::V1, |report| report.levels.active);
+            return level.require(Level::V5, FEATURE).map_err(|error| StartError::Join(error.to_string()));
+        }
+    }
+    Err(StartError::Join("no node reported the cluster level, which --metadata-dir depends on; start again".to_owned()))
+}
+
+/// Creates a metadata directory for each new disk, in the one of `roots` that serves the fewest disks.
+pub fn assign(present: &[Directory], roots: &[PathBuf]) -> Result<(), StartError> {
+    if roots.is_empty() {
+        return Ok(());
+    }
+    for new in present.iter().filter(|directory| is_new(&directory.path)) {
+        let (roots, mut used) = (resolve(roots)?, Vec::new());
+        for directory in present {
+            // While one is missing, a root may be the bare mount point of its volume.
+            let found = MetadataDir::locate(&directory.path).map_err(|error| StartError::Directory {
+                path: directory.path.clone(),
+                message: with_advice(format!("the node cannot add a disk while {error}")),
+            })?;
+            used.extend(found.link.and_then(|link| link.path.parent().map(Path::to_owned)));
+        }
+        let Some(root) = roots.iter().min_by_key(|root| used.iter().filter(|it| it == root).count()) else { break };
+        let path = link::create(root, new.identity.disk).map_err(|error| StartError::io(root, &error))?;
+        Link::new(&new.path, path).write(&new.path).map_err(|error| StartError::io(&new.path, &error))?;
+    }
+    Ok(())
+}
+
+fn resolve(roots: &[PathBuf]) -> Result<Vec<PathBuf>, StartError> {
+    roots.iter().map(|root| link::resolve_root(root).map_err(|error| StartError::io(root, &error))).collect()
+}
+
+/// Whether a data directory certainly has no database, link or chunk store.
+fn is_new(data: &Path) -> bool {
+    [data.join(META).join(LINK_FILE), data.join("chunks")].iter().all(|path| matches!(path.try_exists(), Ok(false)))
+}

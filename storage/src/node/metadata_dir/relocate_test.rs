@@ -1,0 +1,96 @@
+use cairn_storage_base::types::Levels;
+use cairn_storage_net::cluster::{Founding, claim};
+
+use super::*;
+
+/// Returns a disk with stand-ins for its databases, and two empty destinations.
+fn disk_at(level: Level) -> (tempfile::TempDir, [PathBuf; 3]) {
+    let parent = tempfile::tempdir().unwrap();
+    let paths = ["disk", "a", "b"].map(|name| parent.path().join(name));
+    paths.iter().for_each(|path| fs::create_dir(path).unwrap());
+    let identity = claim(&paths[..1], Founding::Cluster { groups: 1 }).unwrap().present.remove(0).identity;
+    Identity { formed: true, levels: Levels::at(level), ..identity }.write(&paths[0]).unwrap();
+    for file in ["meta/format", "meta/db/table", "chunks/index/table"] {
+        fs::create_dir_all(paths[0].join(file).parent().unwrap()).unwrap();
+        fs::write(paths[0].join(file), file).unwrap();
+    }
+    (parent, paths)
+}
+
+fn plan(disk: &Path, to: &Path) -> Result<MetadataMove, String> {
+    MetadataMove::plan(&[disk.to_owned()], to, false).map(|mut moves| moves.remove(0)).map_err(|it| it.to_string())
+}
+
+fn assert_complete(disk: &Path) {
+    let found = MetadataDir::locate(disk).unwrap();
+    assert_eq!(fs::read(found.database().join("format")).unwrap(), b"meta/format");
+    assert_eq!(fs::read(found.database().join("db/table")).unwrap(), b"meta/db/table");
+    assert_eq!(fs::read(found.index().join("table")).unwrap(), b"chunks/index/table");
+}
+
+#[test]
+fn a_move_that_stops_after_any_step_leaves_complete_metadata_and_a_repeat_cleans_up() {
+    for step in 0..4 {
+        let (_parent, [disk, a, b]) = disk_at(Level::V5);
+        for (to, other) in [(&a, &b), (&b, &a)] {
+            let planned = plan(&disk, to).unwrap();
+            match step {
+                0 => fs::create_dir(link::create(to, planned.identity.disk).unwrap().join(META)).unwrap(),
+                1 => drop(planned.switch().unwrap()),
+                2 => link::write_identity(&planned.switch().unwrap().path(), 1).unwrap(),
+                _ => planned.switch().unwrap().count_opening().unwrap(),
+            }
+            drop(planned);
+            assert_complete(&disk);
+            plan(&disk, to).unwrap().run().unwrap();
+            assert_complete(&disk);
+            let entries = [to, other, &disk.join(META), &disk.join("chunks")].map(|it| it.read_dir().unwrap().count());
+            assert_eq!(entries, [1, 0, 1, 0], "step {step}");
+        }
+    }
+}
+
+#[test]
+fn a_stale_copy_is_refused_and_a_new_mount_point_is_adopted() {
+    let (_parent, [disk, a, b]) = disk_at(Level::V5);
+    let path = plan(&disk, &a).unwrap().run().unwrap();
+    let (image, remounted) = (b.join("image"), b.join(link::name(&path)));
+    copy_tree(&path, &image).unwrap();
+    MetadataDir::locate(&disk).unwrap().count_opening().unwrap();
+    durable::rename(&path, &remounted).unwrap();
+    durable::rename(&image, &path).unwrap();
+    assert!(MetadataDir::locate(&disk).unwrap_err().to_string().ends_with("is a stale copy"));
+    assert_eq!(plan(&disk, &b).unwrap().run().unwrap(), remounted);
+    assert_complete(&disk);
+}
+
+#[test]
+fn a_copy_of_a_disk_cannot_take_the_metadata_of_the_original() {
+    let (parent, [disk, a, b]) = disk_at(Level::V5);
+    plan(&disk, &a).unwrap().run().unwrap();
+    let copy = parent.path().join("copy");
+    copy_tree(&disk, &copy).unwrap();
+    assert!(plan(&copy, &b).err().unwrap().contains("is a copy"));
+    copy_tree(&a, &b).unwrap();
+    plan(&copy, &b).unwrap().run().unwrap();
+    assert_complete(&copy);
+    assert_complete(&disk);
+}
+
+#[test]
+fn metadata_that_was_moved_onto_its_disk_follows_the_disk() {
+    let (_parent, [disk, a, _]) = disk_at(Level::V5);
+    plan(&disk, &disk).unwrap().run().unwrap();
+    durable::rename(&disk, &a).unwrap();
+    assert_complete(&a);
+}
+
+#[test]
+fn a_move_needs_level_5_and_a_destination_outside_the_metadata() {
+    let (_parent, [disk, a, _]) = disk_at(Level::V4);
+    assert!(plan(&disk, &a).err().unwrap().contains("needs cluster level 5"));
+    let (_parent, [disk, a, _]) = disk_at(Level::V5);
+    assert!(plan(&disk, &disk.join("meta/db")).err().unwrap().contains("inside"));
+    let path = plan(&disk, &a).unwrap().run().unwrap();
+    assert!(plan(&disk, &path).err().unwrap().contains("inside"));
+}

@@ -1,0 +1,91 @@
+//! The health and free space of an open disk's separate metadata directory.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cairn_storage_api::cluster::space::DiskSpace;
+use cairn_storage_base::ballast::{self, Ballast};
+use cairn_storage_base::probe::Probe;
+use cairn_storage_base::types::DiskId;
+use cairn_storage_net::cluster::directory;
+use metrics::{Gauge, gauge};
+
+use super::{MetadataDir, link};
+
+/// A separate metadata directory that is in use.
+pub struct MetadataVolume {
+    directory: MetadataDir,
+    probe: Probe,
+    ballast: Ballast,
+    /// The figures that do not change while the disk is open.
+    fixed: DiskSpace,
+    /// How many metadata directories are in this one's parent. Each needs a reserve, because all may compact at once.
+    sharers: u64,
+    free: AtomicU64,
+    free_gauge: Gauge,
+}
+
+impl MetadataVolume {
+    /// Takes the directory into use; `None` if it is not a separate one. The caller must have its database open, whose
+    /// lock keeps other processes out.
+    pub fn open(mut directory: MetadataDir, disk: DiskId, reserve: u64) -> io::Result<Option<Self>> {
+        if directory.link.is_none() {
+            return Ok(None);
+        }
+        directory.count_opening()?;
+        let path = directory.path();
+        let sharers = link::list(path.parent().unwrap_or(&path))?.len().max(1) as u64;
+        let (file_system, capacity) = (std::fs::metadata(&path)?.dev(), directory::capacity(&path).unwrap_or(0));
+        gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
+        let volume = Self {
+            directory,
+            probe: Probe::new(&path),
+            ballast: Ballast::new(&path, reserve),
+            fixed: DiskSpace {
+                file_system,
+                capacity,
+                reserve: reserve.saturating_mul(sharers),
+                ..DiskSpace::default()
+            },
+            sharers,
+            free: AtomicU64::new(0),
+            free_gauge: gauge!("cairn_metadata_directory_free_bytes", "disk" => disk.to_string()),
+        };
+        volume.measure();
+        Ok(Some(volume))
+    }
+
+    /// Fails with `NotFound` if the directory has disappeared, and otherwise if it is unreadable or was replaced.
+    pub fn check_identity(&self) -> io::Result<()> {
+        self.directory.verify()
+    }
+
+    pub fn probe(&self) -> io::Result<()> {
+        self.probe.run().map_err(|error| self.directory.error(error.kind(), &format!("failed its I/O probe: {error}")))
+    }
+
+    /// Measures the free space, and adjusts the ballast to it. The health check reports a missing directory.
+    pub fn measure(&self) {
+        if let Ok(free) = ballast::free(&self.directory.path()) {
+            let free = self.ballast.keep(free);
+            self.free.store(free, Ordering::Relaxed);
+            self.free_gauge.set(free as f64);
+        }
+    }
+
+    /// Returns the file system's space at the last measurement. Does not block.
+    pub fn space(&self) -> DiskSpace {
+        DiskSpace { free: self.free.load(Ordering::Relaxed), ..self.fixed }
+    }
+
+    /// Returns this disk's part of the free bytes. Does not block.
+    pub fn free_share(&self) -> u64 {
+        self.space().free / self.sharers
+    }
+
+    /// Whether less than the reserve is free. Does not block.
+    pub fn is_short(&self) -> bool {
+        self.space().free < self.fixed.reserve
+    }
+}
