@@ -13,7 +13,7 @@ PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
 BIN := $(patsubst ~/%,$(HOME)/%,$(PREFIX)/bin)
 INSTALL ?= install
 
-.PHONY: run build install floor dev profiling test test-full test-rust test-clients fuzz deb dist book lint
+.PHONY: run build install floor dev profiling test test-full test-rust test-clients fuzz deb wheel dist book lint
 .PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full old-release
 
 run: build
@@ -94,7 +94,11 @@ fuzz: deps-build
 deb: build
 	scripts/make-deb $(CAIRN)
 
-# An archive, the Debian package and their checksums, in ./dist.
+# A Python wheel with the binary and a pytest plugin, in ./dist.
+wheel: build
+	scripts/make-wheel $(CAIRN) dist
+
+# An archive, the Debian package, the wheel and their checksums, in ./dist.
 dist: build
 	scripts/make-dist $(CAIRN) dist
 

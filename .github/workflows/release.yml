@@ -1,5 +1,5 @@
-# Builds the archive, the Debian package and the image for amd64 and arm64. A tag such as v0.3.0 also creates a draft
-# release with these files; a manual run only keeps them as artifacts. docs/install.md describes the optional settings.
+# Builds the archive, the Debian package, the wheel and the image for amd64 and arm64. A tag such as v0.3.0 also creates
+# a draft release with these files; a manual run only keeps them as artifacts. docs/reference/packages.md has the settings.
 name: Release
 
 on:
@@ -43,11 +43,21 @@ jobs:
         run: |
           # The runner's user owns the clone, and the scripts read the last commit as root.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          scripts/apt-install python3-venv
           make dist
       - name: Check the Debian package
         run: |
           scripts/apt-install lintian
           lintian --fail-on error dist/*.deb
+      - name: Check the wheel
+        run: |
+          python3 -m venv /tmp/wheel
+          /tmp/wheel/bin/pip install --no-index dist/*manylinux*.whl
+          /tmp/wheel/bin/python - <<'PYTHON'
+          import cairn_s3
+          with cairn_s3.serve() as server:
+              server.run("mb", "s3://release")
+          PYTHON
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.arch }}

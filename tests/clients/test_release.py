@@ -64,6 +64,11 @@ def test_the_archive_has_the_binary_where_the_workflow_expects_it(dist):
     assert {"cairn", "cairn.service", "cairn.toml", "state.toml"} <= names
 
 
+def test_the_wheel_is_among_the_files_that_the_workflow_attaches(dist):
+    [wheel] = dist.glob("cairn*.whl")
+    assert wheel.name in (dist / "SHA256SUMS").read_text()
+
+
 @pytest.mark.needs("actionlint")
 def test_actionlint_accepts_the_workflows():
     workflows = sorted((TOP / ".github/workflows").glob("*.yml"))
