@@ -23,7 +23,7 @@ const GENERAL: &str = "General (server, storage, gateway)";
 const SEE_ALSO: &[(&str, &str)] = &[
     (GENERAL, "[Monitoring](guide/runbooks.md#monitor)"),
     (section::S3, "[Websites](websites.md), [Bucket access](bucket-access.md) and [Proxies](tls.md#behind-a-proxy)"),
-    (section::STARTUP, "[Declared state](declared-state.md) and [Testing with Cairn](testing-with-cairn.md)"),
+    (section::STARTUP, "[Declared state](declared-state.md) and [Testing with Cairn](reference/test-server.md)"),
     (section::TLS, "[TLS on the S3 port](tls.md)"),
     (section::NETWORK, "[The internal network](internal-network.md)"),
     (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](guide/cluster.md#three-nodes)"),

@@ -1,10 +1,8 @@
-"""The examples of docs/testing-with-cairn.md work as written."""
+"""The examples of docs/reference/test-server.md work as written. test_wheel.py runs those that need the wheel."""
 
 import json
 import os
 import shlex
-import subprocess
-import sys
 
 import boto3
 import botocore.config
@@ -14,7 +12,7 @@ from pages import PATH, blocks, follow, running, section
 from ports import free_port
 from tools import eventually, run
 
-PAGE = "testing-with-cairn.md"
+PAGE = "reference/test-server.md"
 
 
 def example(heading, port):
@@ -38,19 +36,6 @@ def client(variables):
         aws_secret_access_key=variables["AWS_SECRET_ACCESS_KEY"],
         config=botocore.config.Config(retries={"total_max_attempts": 1}),
     )
-
-
-@pytest.mark.full
-def test_boto3_retries_through_each_fault_under_the_fixture(tmp_path):
-    (_, fixtures), (_, tests) = blocks(section(PAGE, "pytest"))
-    (tmp_path / "conftest.py").write_text(fixtures)
-    (tmp_path / "test_retries.py").write_text(tests)
-    command = [sys.executable, "-m", "pytest", "-q", "-s"]
-    with running(*command, cwd=tmp_path, env=environment(tmp_path), stdout=subprocess.PIPE, text=True) as child:
-        output, _ = child.communicate(timeout=300)
-    assert child.returncode == 0 and "4 passed" in output, output
-    assert not list(tmp_path.glob("cairn-*")), "the data directory remains"
-    assert not list(tmp_path.rglob("ready.json"))
 
 
 @pytest.mark.needs("curl")
