@@ -125,12 +125,11 @@ impl DataKey {
         self.open(APART, (sealed, seal), &mut text).then_some(text)
     }
 
-    /// Encrypts `bytes[start..]`, a piece of a chunk, in place. The piece begins at segment `first`, and every piece
-    /// but the last must consist of full segments. Returns false if the crypto library fails.
-    pub(super) fn seal_segments(&self, first: usize, bytes: &mut Vec<u8>, start: usize) -> bool {
-        let len = bytes.len() - start;
-        bytes.resize(start + sealed_len(len), 0);
-        let bytes = &mut bytes[start..];
+    /// Encrypts `bytes[..len]`, a piece of a chunk, in place, to [`sealed_len`] bytes. The piece begins at segment
+    /// `first`, and every piece but the last must consist of full segments. Returns false if `bytes` is too short or the
+    /// crypto library fails.
+    pub(super) fn seal_segments(&self, first: usize, bytes: &mut [u8], len: usize) -> bool {
+        let Some(bytes) = bytes.get_mut(..sealed_len(len)) else { return false };
         // From the last to the first, so that none is overwritten before it has moved.
         (0..len.div_ceil(PLAINTEXT_PER_SEGMENT)).rev().all(|segment| {
             let text = segment * PLAINTEXT_PER_SEGMENT..len.min((segment + 1) * PLAINTEXT_PER_SEGMENT);

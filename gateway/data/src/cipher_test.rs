@@ -32,7 +32,9 @@ fn text_len_is_the_longest_plaintext_that_fits() {
 #[test]
 fn modified_or_moved_ciphertext_and_wrong_keys_fail_to_decrypt() {
     let mut sealed = vec![7; 2 * PLAINTEXT_PER_SEGMENT];
-    assert!(key(1).seal_segments(3, &mut sealed, 0));
+    let text_len = sealed.len();
+    sealed.resize(sealed_len(text_len), 0);
+    assert!(key(1).seal_segments(3, &mut sealed, text_len));
     let open = |key: DataKey, first, bytes: &[u8]| key.open_segments(first, cut(bytes, &[])).is_ok();
     assert!(open(key(1), 3, &sealed));
     assert!(!open(key(2), 3, &sealed));
@@ -71,7 +73,9 @@ proptest! {
     ) {
         let text: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
         let mut sealed = text.clone();
-        prop_assert!(key(9).seal_segments(first, &mut sealed, 0));
+        let text_len = sealed.len();
+        sealed.resize(sealed_len(text_len), 0);
+        prop_assert!(key(9).seal_segments(first, &mut sealed, text_len));
         prop_assert_eq!(sealed.len(), sealed_len(len));
         prop_assert!(!sealed.windows(32).any(|part| text.windows(32).next() == Some(part)));
         prop_assert_eq!(key(9).open_segments(first, cut(&sealed, &at)).unwrap().concat(), text);

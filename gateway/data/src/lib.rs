@@ -4,6 +4,7 @@
 //! This crate makes nothing visible. It produces durable chunks and a [`NewBody`] that lists them, which the operation
 //! publishes with a metadata command. It knows nothing about buckets, object keys or XML.
 
+mod block_memory;
 mod boundaries;
 mod cipher;
 #[cfg(test)]

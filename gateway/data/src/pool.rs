@@ -7,43 +7,31 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use cairn_storage_api::client::place_in_page;
+use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::queue::{Permits, Size};
 use cairn_storage_base::shard::{payload_len, shard_len};
 use cairn_storage_base::types::Form;
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::cipher::{DataKey, plaintext_len};
-
-/// The length of a full upload buffer ([`Block`]), in bytes: small enough to be hashed while it is in the CPU cache,
-/// and large enough for an efficient disk write.
-pub(crate) const BLOCK: usize = 1 << 20;
-
-/// The memory page size in bytes, or a divisor of it.
-const PAGE: usize = 4096;
-
-/// Number of full blocks kept for reuse, which avoids page faults.
-const SPARE_BLOCKS: usize = 64;
+use super::cipher::{DataKey, plaintext_len, sealed_len};
+pub(crate) use crate::block_memory::BLOCK;
+use crate::block_memory::{BlockMemory, PAGE};
 
 pub(crate) struct Pool {
     /// The pool's free capacity, as one permit per byte.
     permits: Arc<Permits>,
     capacity: usize,
     waiting: AtomicUsize,
-    spare: Mutex<Vec<Vec<u8>>>,
 }
 
 impl Pool {
     /// Creates a pool of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
-        Arc::new(Self {
-            permits: Permits::new(capacity),
-            capacity,
-            waiting: AtomicUsize::new(0),
-            spare: Mutex::new(Vec::new()),
-        })
+        let pool = Arc::new(Self { permits: Permits::new(capacity), capacity, waiting: AtomicUsize::new(0) });
+        memory::meter(Part::Uploads, &pool, Self::in_use);
+        pool
     }
 
     /// Reserves `bytes` of the pool, all at once. Waiting callers are queued by the [`Size`] of their reservation.
@@ -52,15 +40,17 @@ impl Pool {
         if bytes > self.capacity {
             return None;
         }
-        let permits = u32::try_from(bytes).ok()?;
-        let permit = match self.permits.try_acquire(permits) {
+        // Near the process's budget, wait until half of the pool would stay free. One upload can always proceed.
+        let margin = if memory::is_exhausted() { (self.capacity / 2).min(self.capacity - bytes) } else { 0 };
+        let permits = u32::try_from(bytes + margin).unwrap_or(u32::MAX);
+        let mut permit = match self.permits.try_acquire(permits) {
             Some(permit) => permit,
             None => {
                 let _waiting = WaiterGuard::new(self);
                 timeout(max_wait, self.permits.acquire(permits, Size::of(bytes as u64), bytes)).await.ok()??
             }
         };
-        Some(Reservation { pool: self.clone(), permit, place: place_in_page(bytes) })
+        Some(Reservation { permit: permit.split(bytes)?, place: place_in_page(bytes) })
     }
 
     /// Reserves a chunk of `bytes` that will be stored in `form`, together with its parity if it has any: an upload
@@ -92,7 +82,6 @@ impl Pool {
     }
 
     /// Returns the number of bytes that are currently reserved.
-    #[cfg(test)]
     pub(super) fn in_use(&self) -> usize {
         self.capacity - self.permits.available()
     }
@@ -118,7 +107,6 @@ impl Drop for WaiterGuard<'_> {
 
 /// Pool capacity reserved for one chunk. Capacity not used for a block is released on drop.
 pub(crate) struct Reservation {
-    pool: Arc<Pool>,
     permit: OwnedSemaphorePermit,
     /// The offset within a memory page at which each block begins, chosen so that a disk can write it without a copy.
     place: usize,
@@ -127,7 +115,7 @@ pub(crate) struct Reservation {
 impl Reservation {
     /// Moves `bytes` of the capacity into a new reservation. Returns `None` if fewer are left.
     pub(super) fn split(&mut self, bytes: usize) -> Option<Self> {
-        Some(Self { pool: self.pool.clone(), permit: self.permit.split(bytes)?, place: self.place })
+        Some(Self { permit: self.permit.split(bytes)?, place: self.place })
     }
 
     /// Returns the next empty block: [`BLOCK`] bytes, or the rest of the reservation. With `is_to_be_sealed`, the block
@@ -135,25 +123,24 @@ impl Reservation {
     pub(super) fn block(&mut self, is_to_be_sealed: bool) -> Option<Block> {
         let room = self.permit.num_permits().min(BLOCK);
         let permit = self.permit.split(room).filter(|_| room > 0)?;
-        let spare = if room == BLOCK { self.pool.spare.lock().pop() } else { None };
-        let mut bytes = spare.unwrap_or_else(|| Vec::with_capacity(room + PAGE));
+        let bytes = BlockMemory::new(room + PAGE);
         let start = (PAGE + self.place - bytes.as_ptr().addr() % PAGE) % PAGE;
-        bytes.resize(start, 0);
         let limit = if is_to_be_sealed { plaintext_len(room) } else { room };
-        Some(Block { bytes, start, limit, room, pool: self.pool.clone(), permit })
+        Some(Block { bytes, start, end: start, limit, room, permit })
     }
 }
 
 /// A fixed-size buffer. Freezing it (making it immutable) yields [`Bytes`] that release the pool capacity when the last
 /// clone is dropped.
 pub(crate) struct Block {
-    bytes: Vec<u8>,
+    bytes: BlockMemory,
     /// Maximum number of body bytes that the block accepts.
     limit: usize,
     /// Offset in `bytes` at which the chunk data begins.
     start: usize,
+    /// Offset in `bytes` at which it ends. Later bytes may belong to an earlier upload.
+    end: usize,
     room: usize,
-    pool: Arc<Pool>,
     permit: OwnedSemaphorePermit,
 }
 
@@ -168,7 +155,8 @@ impl Block {
     /// Copies as many bytes as fit from the front of `from`, and returns their number.
     pub(super) fn append(&mut self, from: &[u8]) -> usize {
         let count = (self.limit - self.as_ref().len()).min(from.len());
-        self.bytes.extend_from_slice(&from[..count]);
+        self.bytes[self.end..][..count].copy_from_slice(&from[..count]);
+        self.end += count;
         count
     }
 
@@ -179,33 +167,26 @@ impl Block {
     /// Ends the block at `len` bytes. If it is then mostly empty, it returns the unused memory to the pool, because the
     /// budget for background writes counts only the bytes of chunks.
     pub(super) fn truncate(&mut self, len: usize) {
-        self.bytes.truncate(self.start + len);
+        self.end = self.end.min(self.start + len);
         let len = self.as_ref().len();
         if len < self.room / 2 {
-            let exact = self.as_ref().to_vec();
-            self.recycle();
+            let mut exact = BlockMemory::new(len);
+            exact.copy_from_slice(self.as_ref());
             drop(self.permit.split(self.room - len));
-            (self.bytes, self.start, self.room) = (exact, 0, len);
+            (self.bytes, self.start, self.end, self.room) = (exact, 0, len, len);
         }
         self.limit = len;
-    }
-
-    /// Gives up the buffer, and keeps it for reuse if it has the full length.
-    fn recycle(&mut self) {
-        if self.room == BLOCK {
-            let mut bytes = std::mem::take(&mut self.bytes);
-            bytes.clear();
-            let mut spare = self.pool.spare.lock();
-            if spare.len() < SPARE_BLOCKS {
-                spare.push(bytes);
-            }
-        }
     }
 
     /// Encrypts the block as the piece of its chunk that begins at encryption segment `first`. Returns false on
     /// failure.
     pub(super) fn seal(&mut self, key: &DataKey, first: usize) -> bool {
-        key.seal_segments(first, &mut self.bytes, self.start)
+        let len = self.as_ref().len();
+        let is_sealed = key.seal_segments(first, &mut self.bytes[self.start..], len);
+        if is_sealed {
+            self.end = self.start + sealed_len(len);
+        }
+        is_sealed
     }
 
     pub(super) fn freeze(self) -> Bytes {
@@ -215,19 +196,13 @@ impl Block {
 
 impl AsRef<[u8]> for Block {
     fn as_ref(&self) -> &[u8] {
-        &self.bytes[self.start..]
+        &self.bytes[self.start..self.end]
     }
 }
 
 impl AsMut<[u8]> for Block {
     fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.start..]
-    }
-}
-
-impl Drop for Block {
-    fn drop(&mut self) {
-        self.recycle();
+        &mut self.bytes[self.start..self.end]
     }
 }
 
@@ -257,7 +232,6 @@ mod tests {
         assert_eq!(pool.in_use(), BLOCK);
         drop(slice);
         assert_eq!(pool.in_use(), 0);
-        assert_eq!(pool.spare.lock().len(), 1);
     }
 
     #[tokio::test]

@@ -1,0 +1,134 @@
+//! The memory of upload blocks. Full blocks are reused, which avoids page faults, and lie in huge pages while those
+//! last. A direct write then hands the disk one or two regions for each block, instead of 256 scattered pages.
+
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, LazyLock};
+
+use cairn_storage_base::memory::{self, Part};
+use memmap2::{Advice, MmapMut};
+use parking_lot::Mutex;
+
+/// The length of a full upload block, in bytes: small enough to be hashed while it is in the CPU cache, and large
+/// enough for an efficient disk write.
+pub(crate) const BLOCK: usize = 1 << 20;
+/// The memory page size in bytes, or a divisor of it.
+pub(crate) const PAGE: usize = 4096;
+/// A full block has a spare page, so that it can begin anywhere in the first one.
+const FULL_LEN: usize = BLOCK + PAGE;
+const HUGE_PAGE: usize = 2 << 20;
+
+/// Upload blocks have half of the process's memory for idle buffers.
+static IDLE: LazyLock<Arc<Mutex<Idle>>> = LazyLock::new(|| {
+    let idle = Arc::new(Mutex::new(Idle::new(memory::limit(Part::IdleBuffers) / 2)));
+    memory::meter(Part::IdleBuffers, &idle, |idle| idle.lock().blocks.len() * FULL_LEN);
+    idle
+});
+
+enum Region {
+    /// A slice of a mapping that lasts as long as the process.
+    Huge(&'static mut [u8]),
+    Heap(Box<[u8]>),
+}
+
+/// The full blocks that are not in use.
+struct Idle {
+    /// Blocks in huge pages are at the back and taken first; those on the heap are at the front and freed first.
+    blocks: VecDeque<Region>,
+    max_blocks: usize,
+    /// The part of the mapping that was never taken, and so is not resident.
+    untouched: &'static mut [u8],
+}
+
+impl Idle {
+    fn new(max_bytes: usize) -> Self {
+        let mut untouched: &mut [u8] = &mut [];
+        if let Ok(mapping) = MmapMut::map_anon(max_bytes - max_bytes % HUGE_PAGE) {
+            // A kernel without huge pages gives small ones.
+            let _ = mapping.advise(Advice::HugePage);
+            untouched = &mut Box::leak(Box::new(mapping))[..];
+        }
+        Self { blocks: VecDeque::new(), max_blocks: max_bytes / FULL_LEN, untouched }
+    }
+
+    fn take(&mut self) -> Option<Region> {
+        self.blocks.pop_back().or_else(|| self.untouched.split_off_mut(..FULL_LEN).map(Region::Huge))
+    }
+
+    /// Keeps a block. Returns a surplus one, which is never in huge pages.
+    fn keep(&mut self, region: Region) -> Option<Region> {
+        match region {
+            Region::Huge(_) => self.blocks.push_back(region),
+            Region::Heap(_) => self.blocks.push_front(region),
+        }
+        if self.blocks.len() > self.max_blocks { self.blocks.pop_front() } else { None }
+    }
+}
+
+/// A buffer of a fixed length.
+pub(crate) struct BlockMemory(Region);
+
+impl BlockMemory {
+    /// Returns `len` bytes, which may hold the contents of an earlier upload.
+    pub(crate) fn new(len: usize) -> Self {
+        let idle = if len == FULL_LEN { IDLE.lock().take() } else { None };
+        Self(idle.unwrap_or_else(|| Region::Heap(vec![0; len].into())))
+    }
+}
+
+impl Deref for BlockMemory {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Region::Huge(bytes) => bytes,
+            Region::Heap(bytes) => bytes,
+        }
+    }
+}
+
+impl DerefMut for BlockMemory {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        match &mut self.0 {
+            Region::Huge(bytes) => bytes,
+            Region::Heap(bytes) => bytes,
+        }
+    }
+}
+
+impl Drop for BlockMemory {
+    fn drop(&mut self) {
+        if self.len() == FULL_LEN {
+            // Freed after the lock is released.
+            let _surplus = IDLE.lock().keep(std::mem::replace(&mut self.0, Region::Huge(&mut [])));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_blocks_stay_within_their_limit_and_huge_pages_displace_the_heap() {
+        let mut idle = Idle::new(2 * HUGE_PAGE);
+        let huge: Vec<_> = std::iter::from_fn(|| idle.take()).collect();
+        assert_eq!(huge.len(), 3);
+        assert_eq!((0..5).filter_map(|_| idle.keep(Region::Heap(Box::default()))).count(), 2);
+        for block in huge {
+            assert!(matches!(idle.keep(block), Some(Region::Heap(_))));
+        }
+        assert!((0..3).all(|_| matches!(idle.take(), Some(Region::Huge(bytes)) if bytes.len() == FULL_LEN)));
+        assert!(idle.take().is_none());
+    }
+
+    #[test]
+    fn a_block_is_reused_before_more_memory_is_touched() {
+        let mut idle = Idle::new(2 * HUGE_PAGE);
+        for _ in 0..5 {
+            let block = idle.take().unwrap();
+            assert!(idle.keep(block).is_none());
+        }
+        assert_eq!(idle.untouched.len(), 2 * HUGE_PAGE - FULL_LEN);
+    }
+}
