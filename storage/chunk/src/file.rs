@@ -2,7 +2,7 @@
 //! unsynced writes.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_storage_base::direct::{Direct, DirectWriter, is_refused, write_all_at};
 use cairn_storage_base::durable;
-use rustix::fs::{FallocateFlags, SeekFrom};
+use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
+use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::cold::ColdReader;
 
@@ -50,6 +51,10 @@ pub trait SegmentFile: Send + Sync + 'static {
     fn end(&self) -> io::Result<u64>;
     /// Fills the buffer from `offset`; `UnexpectedEof` where the file is shorter.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Fills the buffer from the page cache, or fails without waiting for the bytes.
+    fn read_cached(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<()> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
     /// Reads a long range with [`ColdReader::read`]. `None` means that the caller should use [`SegmentFile::read_at`].
     fn read_cold(&self, _offset: u64, _len: usize) -> Option<Vec<Bytes>> {
         None
@@ -66,6 +71,10 @@ pub trait SegmentFile: Send + Sync + 'static {
     fn punch(&self, offset: u64, len: u64) -> io::Result<()>;
     /// The first offset from `offset` on that may hold data; `None` where only holes follow.
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>>;
+    /// The first offset from `offset` on that is in a hole or at the end of the file; `None` if that is unknown.
+    fn next_hole(&self, _offset: u64) -> Option<u64> {
+        None
+    }
 }
 
 /// A file system's capacity and free space, in bytes.
@@ -88,6 +97,16 @@ struct RealFile {
     cold: Option<ColdReader>,
     /// The direct I/O handle for writing large records, if the file system supports direct I/O.
     writer: Option<DirectWriter>,
+    /// Whether a read may update the access time, and so wait for the file system's journal.
+    updates_atime: bool,
+}
+
+impl RealFile {
+    fn new(file: File) -> Self {
+        // Only the file's owner may set this flag.
+        let updates_atime = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME).is_err();
+        Self { file, direct: None, cold: None, writer: None, updates_atime }
+    }
 }
 
 /// The name of a segment's file.
@@ -127,17 +146,17 @@ impl SegmentDir for RealDir {
             Err(error) if is_refused(&error) => None,
             writer => Some(writer?),
         };
-        Ok(Arc::new(RealFile { file, direct: None, cold: None, writer }))
+        Ok(Arc::new(RealFile { writer, ..RealFile::new(file) }))
     }
 
     fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { file, direct: None, cold: ColdReader::open(&self.path(number)), writer: None }))
+        Ok(Arc::new(RealFile { cold: ColdReader::open(&self.path(number)), ..RealFile::new(file) }))
     }
 
     fn open_direct(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(number))?;
-        Ok(Arc::new(RealFile { file, direct: Some(Direct::open(&self.path(number))?), cold: None, writer: None }))
+        Ok(Arc::new(RealFile { direct: Some(Direct::open(&self.path(number))?), ..RealFile::new(file) }))
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
@@ -175,6 +194,14 @@ impl SegmentFile for RealFile {
         }
     }
 
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let len = buffer.len();
+        let is_filled = self.direct.is_none()
+            && !self.updates_atime
+            && preadv2(&self.file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT)? == len;
+        if is_filled { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
+    }
+
     fn read_cold(&self, offset: u64, len: usize) -> Option<Vec<Bytes>> {
         self.cold.as_ref()?.read(&self.file, offset, len)
     }
@@ -210,6 +237,10 @@ impl SegmentFile for RealFile {
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         Ok(rustix::fs::fallocate(&self.file, flags, offset, len)?)
+    }
+
+    fn next_hole(&self, offset: u64) -> Option<u64> {
+        rustix::fs::seek(&self.file, SeekFrom::Hole(offset)).ok()
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {

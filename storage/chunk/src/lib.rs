@@ -6,7 +6,7 @@
 //! DIR/chunks/FORMAT                         version of what follows
 //! DIR/chunks/LOCK                           held by the process that uses it
 //! DIR/chunks/segments/0000000000000001.segment ...
-//! DIR/chunks/index/                         RocksDB, used only by this crate
+//! DIR/chunks/index/                         RocksDB, used only by this crate; may be on another device
 //! ```
 //!
 //! # A put
@@ -40,7 +40,8 @@
 //! # Reads
 //! The index entry has the checksum of each 64 KiB block, so a read needs one index lookup and only the blocks that it
 //! covers. A corrupt or unreadable copy is kept until the next put of the chunk replaces it; see [`damage`]. A long
-//! range of a sealed segment that was not read recently bypasses the page cache; see [`cold`].
+//! range of a sealed segment that was not read recently bypasses the page cache; see [`cold`]. A repeated short read
+//! stays on the caller's thread; see [`hot`].
 
 // The repair crate's tests compile `sim.rs` too, so it imports this crate's items by their public paths.
 #[cfg(test)]
@@ -51,15 +52,18 @@ mod cold;
 mod commit;
 mod copies;
 mod damage;
+mod disk_order;
 mod error;
 mod file;
 mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod hot;
 mod index;
 mod maintenance;
 mod read;
+mod rebuild;
 mod recover;
 mod scan;
 mod segments;
@@ -71,6 +75,8 @@ mod writer;
 #[cfg(test)]
 mod crash_test;
 #[cfg(test)]
+mod headers_test;
+#[cfg(test)]
 mod sim;
 #[cfg(test)]
 mod store_test;
@@ -81,10 +87,12 @@ use cairn_storage_base::ballast::Ballast;
 use cairn_storage_base::types::UnixMillis;
 
 pub use damage::{Damage, LostSegments};
+pub use disk_order::{DiskCursor, DiskStep};
 pub use error::ChunkError;
 pub use file::{SegmentDir, SegmentFile, Space};
 pub use index::{WorkItem, Worklist};
-pub use recover::{Report, rebuild_index, segment_path};
+pub use rebuild::{index_path, needs_index_rebuild, rebuild_index, rebuild_index_at};
+pub use recover::{Report, segment_path};
 pub use store::{ChunkInfo, ChunkStore, Usage, hashes_to};
 pub use worklist::StoredPiece;
 

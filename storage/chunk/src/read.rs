@@ -1,4 +1,4 @@
-//! Reads and verifies a chunk's bytes. Blocking; changes nothing.
+//! Reads and verifies a chunk's bytes. Changes nothing, and blocks unless stated otherwise.
 
 use std::io;
 use std::ops::Range;
@@ -9,7 +9,6 @@ use cairn_storage_base::layout::{BLOCK, header_len};
 use cairn_storage_base::shard::PieceCheck;
 use cairn_storage_base::types::ChunkId;
 
-use crate::file::SegmentFile;
 use crate::format::checksum;
 use crate::index::Entry;
 use crate::scan::{read_record_header, read_segment_header};
@@ -46,6 +45,24 @@ pub fn read_range(segments: &Segments, entry: &Entry, range: Range<u32>) -> Resu
     Ok(out)
 }
 
+/// Whether the range is not empty, and its blocks fit into one buffer.
+pub fn is_short(range: &Range<u32>) -> bool {
+    !range.is_empty() && range.len() + range.start as usize % BLOCK <= BUFFER
+}
+
+/// Returns a short range of the chunk's bytes, if it is in the page cache and verifies. Does not wait for a read.
+pub fn read_cached(segments: &Segments, entry: &Entry, range: &Range<u32>) -> Option<Bytes> {
+    if !is_short(range) || range.end > entry.len {
+        return None;
+    }
+    let file = segments.file_if_open(entry.location.segment)?;
+    let (start, end) = (range.start as usize, range.end as usize);
+    let (from, to) = (start - start % BLOCK, end.next_multiple_of(BLOCK).min(entry.len as usize));
+    let offset = entry.location.offset + (header_len(entry.len) + from) as u64;
+    let bytes = read_piece(to - from, |buffer| file.read_cached(buffer, offset)).ok()?;
+    matches_checksums(entry, from, &bytes).then(|| bytes.slice(start - from..end - from))
+}
+
 /// Reads and verifies all of the chunk's bytes, and discards them.
 pub fn check(segments: &Segments, entry: &Entry) -> Result<(), Fault> {
     read_pieces(segments, entry, 0..entry.len, drop)
@@ -80,10 +97,9 @@ fn read_pieces(
         let mut cold = cold.into_iter().flatten();
         for at in (from..to).step_by(BUFFER) {
             let len = (to - at).min(BUFFER);
-            let bytes = cold.next().map_or_else(|| read_piece(&*file, payload + at as u64, len), Ok)?;
-            let sums = entry.checksums.get(at / BLOCK..).unwrap_or_default();
-            let verified = bytes.chunks(BLOCK).zip(sums).filter(|(block, sum)| checksum(block) == **sum).count();
-            if verified != len.div_ceil(BLOCK) {
+            let buffered = || read_piece(len, |buffer| file.read_at(buffer, payload + at as u64));
+            let bytes = cold.next().map_or_else(buffered, Ok)?;
+            if bytes.len() != len || !matches_checksums(entry, at, &bytes) {
                 return Err(Fault::Corrupt);
             }
             take(bytes.slice(start.saturating_sub(at)..len.min(end - at)));
@@ -92,15 +108,20 @@ fn read_pieces(
     Ok(())
 }
 
+/// Whether `bytes`, which are whole blocks from byte `at` of the chunk, all match their checksums.
+fn matches_checksums(entry: &Entry, at: usize, bytes: &[u8]) -> bool {
+    bytes.chunks(BLOCK).zip(at / BLOCK..).all(|(block, number)| entry.checksums.get(number) == Some(&checksum(block)))
+}
+
 /// Reads at most [`BUFFER`] bytes, without verifying them.
-fn read_piece(file: &dyn SegmentFile, offset: u64, len: usize) -> io::Result<Bytes> {
+fn read_piece(len: usize, fill: impl FnOnce(&mut [u8]) -> io::Result<()>) -> io::Result<Bytes> {
     if len <= BLOCK {
         let mut small = vec![0; len];
-        file.read_at(&mut small, offset)?;
+        fill(&mut small)?;
         return Ok(small.into());
     }
     let mut buffer = Buffer::take();
-    file.read_at(&mut buffer.as_mut()[..len], offset)?;
+    fill(&mut buffer.as_mut()[..len])?;
     Ok(buffer.freeze().slice(..len))
 }
 

@@ -32,6 +32,16 @@ struct State {
     clock: u64,
 }
 
+impl State {
+    /// Returns an open file, and marks it as the most recently used.
+    fn use_file(&mut self, number: u64) -> Option<Arc<dyn SegmentFile>> {
+        self.clock += 1;
+        let (file, used) = self.open.get_mut(&number)?;
+        *used = self.clock;
+        Some(file.clone())
+    }
+}
+
 #[derive(Default, Clone, Copy)]
 struct Known {
     live: Live,
@@ -64,18 +74,17 @@ impl Segments {
 
     /// Returns the segment's file, opening it if necessary. Fails with `NotFound` if the file is gone.
     pub fn file(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
-        {
-            let mut state = self.state.lock();
-            state.clock += 1;
-            let now = state.clock;
-            if let Some((file, used)) = state.open.get_mut(&number) {
-                *used = now;
-                return Ok(file.clone());
-            }
+        if let Some(file) = self.state.lock().use_file(number) {
+            return Ok(file);
         }
         let file = self.dir.open(number)?;
         self.remember(number, file.clone());
         Ok(file)
+    }
+
+    /// Returns the segment's file if it is open. Does not wait for the lock, whose holder may be closing a file.
+    pub fn file_if_open(&self, number: u64) -> Option<Arc<dyn SegmentFile>> {
+        self.state.try_lock()?.use_file(number)
     }
 
     fn remember(&self, number: u64, file: Arc<dyn SegmentFile>) {

@@ -20,12 +20,13 @@ use crate::copies::{Copies, Copy};
 use crate::damage::{Damage, LostSegments};
 use crate::error::ChunkError;
 use crate::file::can_punch;
+use crate::hot::HotReads;
 use crate::index::{Entry, Index, Location};
 use crate::read::Verified;
-use crate::recover::{StoreDir, recover};
+use crate::recover::{Payloads, StoreDir, recover};
 use crate::shared::Shared;
 use crate::writer::{Job, PutJob, Writer};
-use crate::{Options, maintenance};
+use crate::{Options, maintenance, rebuild};
 
 /// The maximum number of queued index changes, and of queued puts (half in the writer's channel). Further requests fail
 /// with `Busy`.
@@ -74,6 +75,7 @@ pub struct ChunkStore {
     readers: Arc<Semaphore>,
     /// Limits the total number of waiting and running reads.
     reads: Arc<Semaphore>,
+    hot: HotReads,
     threads: Mutex<Option<Threads>>,
 }
 
@@ -90,10 +92,22 @@ impl ChunkStore {
     ///
     /// Fails without changing anything if the store has a newer format or is in use, or `dir` holds something else.
     pub fn open(dir: &Path, options: Options) -> Result<Arc<Self>, ChunkError> {
+        Self::open_with_index(dir, &rebuild::index_path(dir), options)
+    }
+
+    /// Like [`ChunkStore::open`], with the index in the directory `index`, whose parent must exist. Either function
+    /// first rebuilds a missing index; see [`needs_index_rebuild`](crate::needs_index_rebuild).
+    pub fn open_with_index(dir: &Path, index: &Path, options: Options) -> Result<Arc<Self>, ChunkError> {
         let home = StoreDir::take(dir)?;
+        rebuild::require_parent(index)?;
         let segments = home.segments(&options);
-        let index = Index::open(&home.index(), &options)?;
-        let (report, next) = recover(&index, &segments, &options)?;
+        if rebuild::is_lost(index, segments.dir()) {
+            tracing::warn!(disk = %options.label, path = %index.display(), "rebuilding a missing chunk index");
+            let report = rebuild::replace_index(&home, index, &segments, &options)?;
+            tracing::info!(disk = %options.label, records = report.records, torn = report.torn, "rebuilt the chunk index");
+        }
+        let index = Index::open(index, &options)?;
+        let (report, next) = recover(&index, &segments, &options, Payloads::All)?;
         let summary = format!(
             "replayed {} records ({} bytes) from {} segments; {} torn records, {} unreadable segments",
             report.records,
@@ -127,7 +141,7 @@ impl ChunkStore {
             keeper: spawn("chunk-keep", move || maintenance::run(&for_keeper))?,
         };
         let (reads, threads) = (Arc::new(Semaphore::new(READS)), Mutex::new(Some(threads)));
-        Ok(Arc::new(Self { shared, jobs, ops, readers, reads, threads }))
+        Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), threads }))
     }
 
     /// Stores the concatenation of `data`, at most 8 MiB, and returns once it is durable. An existing chunk is verified
@@ -169,7 +183,14 @@ impl ChunkStore {
     /// Reads and verifies a range of a chunk's bytes, in pieces of up to 256 KiB. The good blocks of a damaged copy are
     /// served too.
     pub async fn get(&self, id: ChunkId, range: Range<u32>) -> Result<Vec<Bytes>, DiskError> {
-        let pieces = self.blocking(move |copies| copies.read(&id, range)).await?;
+        let pieces = if let Some(bytes) = self.hot.read(&self.shared, &id, &range) {
+            vec![bytes]
+        } else {
+            let requested = range.clone();
+            let pieces = self.blocking(move |copies| copies.read(&id, requested)).await?;
+            self.hot.insert(&self.shared, &id, &range);
+            pieces
+        };
         self.shared.metrics.gets.increment(1);
         self.shared.metrics.get_bytes.increment(pieces.iter().map(|piece| piece.len() as u64).sum());
         Ok(pieces)

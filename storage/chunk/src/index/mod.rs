@@ -24,8 +24,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use cairn_storage_base::ballast;
 use cairn_storage_base::layout::blocks;
+use cairn_storage_base::memory;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
-use rocksdb::{DB, Direction, IteratorMode, WriteBatch, WriteOptions};
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 pub use self::work::{WorkItem, Worklist};
 use crate::error::ChunkError;
@@ -165,6 +166,13 @@ impl Index {
         let found = self.db.get_pinned(chunk_key(id)).inspect_err(|error| self.note_damage(error))?;
         let Some(value) = found else { return Ok(None) };
         Entry::decode(&value).map(Some).ok_or_else(|| malformed("entry"))
+    }
+
+    /// Looks up a chunk's entry without disk I/O. `None` does not mean that the chunk is absent.
+    pub fn get_cached(&self, id: &ChunkId) -> Option<Entry> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        Entry::decode(&self.db.get_pinned_opt(chunk_key(id), &options).ok()??)
     }
 
     /// Lists up to `limit` chunks in id order, starting after the id `after`.
@@ -326,6 +334,9 @@ fn database_options(options: &crate::Options) -> rocksdb::Options {
     // All memory that grows with the number of chunks is in the cache, whose size is bounded.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // A cache miss then reads one partition of 4 KiB instead of a file's whole filter or index.
+    table.set_index_type(rocksdb::BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
     if let Some(cache) = &options.block_cache {
         table.set_block_cache(cache);
     }
@@ -334,7 +345,7 @@ fn database_options(options: &crate::Options) -> rocksdb::Options {
     out.set_block_based_table_factory(&table);
     // Hashes and checksums do not compress.
     out.set_compression_type(rocksdb::DBCompressionType::None);
-    out.set_write_buffer_size(16 << 20);
+    out.set_write_buffer_size(memory::write_buffer(16 << 20));
     // Flush the write-ahead log before it can use up the disk's reserve of free space.
     out.set_max_total_wal_size((options.reserve_bytes / 8).clamp(8 << 20, 64 << 20));
     out.set_max_open_files(256);
