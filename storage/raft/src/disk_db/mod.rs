@@ -19,6 +19,7 @@ pub(crate) mod keys;
 mod log_format;
 mod promise;
 pub(crate) mod salvage;
+mod tombstones;
 pub(crate) mod writer;
 
 use std::collections::HashSet;
@@ -29,6 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, io};
 
+use cairn_storage_base::memory;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, durable};
 use parking_lot::Mutex;
@@ -41,6 +43,7 @@ use tokio::sync::{Semaphore, watch};
 use self::ballast_use::BallastUse;
 use self::damage::Damage;
 use self::promise::RecentPromise;
+use self::tombstones::Tombstones;
 use self::writer::{Writer, WriterStatistics};
 use crate::consensus::codec::{self, FormatError, ReplicaRecord};
 
@@ -118,6 +121,7 @@ pub struct DiskDb {
     started_groups: Mutex<HashSet<GroupId>>,
     pub(crate) damage: Damage,
     pub(crate) ballast: BallastUse,
+    tombstones: Tombstones,
 }
 
 /// The maximum number of concurrent queries per disk.
@@ -177,7 +181,7 @@ impl DiskDb {
         remove_leftovers(&path.join("incoming")).map_err(io)?;
         let damage = Damage::load(path, &names);
         let (path, noted) = (path.to_owned(), AtomicU64::new(promised));
-        let (noting, readers) = (Mutex::default(), Arc::new(Semaphore::new(READERS)));
+        let (noting, readers) = (Mutex::default(), Arc::new(Semaphore::new(memory::scaled(READERS, 8))));
         let compacting = AtomicBool::new(is_new);
         Ok(Arc::new(Self {
             disk,
@@ -196,6 +200,7 @@ impl DiskDb {
             started_groups: Mutex::default(),
             damage,
             ballast: BallastUse::default(),
+            tombstones: Tombstones::default(),
         }))
     }
 
@@ -443,7 +448,7 @@ fn family_options(cache: &Cache, write_buffer: usize) -> Options {
     table.set_format_version(5);
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
-    options.set_write_buffer_size(write_buffer);
+    options.set_write_buffer_size(memory::write_buffer(write_buffer));
     // Log entries are purged too soon for compression to pay off.
     options.set_compression_type(DBCompressionType::None);
     options

@@ -186,8 +186,14 @@ impl Replica {
             Ok(Ok(None)) => {
                 let (store, readers) = (self.store.clone(), self.disk.readers().clone());
                 let permit = readers.acquire_owned().await.map_err(|_| RequestFailure::Unavailable)?;
+                let disk = self.disk.clone();
                 let read = move || {
-                    let answer = store.query(&query);
+                    let answer = match query {
+                        Query::List { .. } | Query::Versions { .. } | Query::Uploads { .. } => {
+                            disk.count_tombstones(|| store.query(&query))
+                        }
+                        _ => store.query(&query),
+                    };
                     drop(permit);
                     answer
                 };

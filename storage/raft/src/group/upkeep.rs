@@ -54,6 +54,7 @@ async fn maintain(inner: &Weak<Inner>) {
         inner.lags.lock().sample(inner.all().iter().map(|replica| &**replica));
         if round.is_multiple_of(ROUNDS_PER_PROMISE) {
             note_promises(&inner);
+            flush_tombstones(&inner);
         }
     }
 }
@@ -115,6 +116,15 @@ fn publish(replica: &Replica) {
     gauge(f64::from(u8::from(status.leads)), metrics::gauge!("cairn_raft_leads", &labels));
     gauge(status.committed_index.unwrap_or(0) as f64, metrics::gauge!("cairn_raft_committed_index", &labels));
     gauge(status.applied_index.unwrap_or(0) as f64, metrics::gauge!("cairn_raft_applied_index", &labels));
+}
+
+fn flush_tombstones(inner: &Inner) {
+    for db in inner.disks() {
+        // A disk that is short of space is flushed by `DiskDb::reclaim`, in steps that fit.
+        if db.has_tombstones_to_flush() && inner.rooms.of(db.disk()) == SpaceLevel::Ample {
+            drop(tokio::task::spawn_blocking(move || db.flush_tombstones()));
+        }
+    }
 }
 
 fn note_promises(inner: &Inner) {
