@@ -8,7 +8,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::queue::Size;
 use cairn_storage_base::types::{
-    ChunkId, Compression, Dedup, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule,
+    ChunkId, Compression, Dedup, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule, now_ms,
 };
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
@@ -54,7 +54,7 @@ pub(crate) async fn store(
         if let Some(key) = spec.key.as_ref().filter(|_| size > 0) {
             seal = Some(key.seal_inline(&mut bytes).ok_or(Code::InternalError)?);
         }
-        let inline = NewBody::Inline { id: ManifestId::random(), bytes: bytes.freeze() };
+        let inline = NewBody::Inline { id: ManifestId::ascending(now_ms()), bytes: bytes.freeze() };
         (hashes, size, (if size == 0 { NewBody::Empty } else { inline }, Since::now()))
     } else {
         let mut chunker = Chunker::new(shared.clone(), group, digests, &spec, rule);
@@ -383,7 +383,9 @@ impl Writes {
         self.tasks.spawn(async move {
             let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
-            shared.reader.recent.keep(id, &pieces);
+            if !shared.pool.is_contended() {
+                shared.reader.recent.keep(id, &pieces);
+            }
             let written = shared.writer.write(id, pieces, length, parity).await?;
             Ok((place, if is_compressed { written.compressed() } else { written }))
         });

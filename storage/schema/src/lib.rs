@@ -19,8 +19,9 @@ mod usage;
 use std::borrow::Cow;
 
 use cairn_storage_api::meta::record::Setting;
+use cairn_storage_base::memory;
 use cairn_storage_base::types::{BucketId, GroupId, ManifestId, OperationId, UnixMillis, UploadId, UserId, VersionId};
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, Options};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
 pub use components::{
     bucket_in_setting_key, name_after, page_place, referenced_hash, referring_manifest, sealed_id, setting_in,
@@ -96,16 +97,19 @@ fn options(cf: Cf, cache: &Cache) -> Options {
     // Index and filters count against the cache: memory does not grow with the number of objects.
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // Once they outgrow the cache, a miss reads one partition of 4 KiB instead of a file's whole filter or index.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
 
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_level_compaction_dynamic_level_bytes(true);
-    options.set_write_buffer_size(match cf {
+    options.set_write_buffer_size(memory::write_buffer(match cf {
         Cf::Inline => 16 << 20,
         Cf::Versions => 2 << 20,
         _ => 8 << 20,
-    });
+    }));
     options.set_max_write_buffer_number(3);
     // Most lookups during an apply miss: a new key, a new operation, a quota.
     options.set_memtable_whole_key_filtering(true);

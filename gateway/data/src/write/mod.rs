@@ -6,6 +6,7 @@ mod copies;
 mod naming;
 mod puts;
 mod shards;
+mod stragglers;
 mod touch;
 
 use std::collections::HashSet;
@@ -19,15 +20,16 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_base::shard::payload_len;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId, now_ms};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::copies::FanOut;
 use self::naming::{Piece, Placed, name_disks};
 use self::puts::Puts;
+use self::stragglers::Stragglers;
 use self::touch::Sought;
 use crate::pool::{BLOCK, Reservation};
 use crate::quorum::Durability;
@@ -51,6 +53,7 @@ pub(crate) struct Writer {
     background: Arc<Semaphore>,
     /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
     max_wait: Duration,
+    stragglers: Arc<Mutex<Stragglers>>,
 }
 
 /// A chunk that a quorum of disks has fsynced.
@@ -69,6 +72,8 @@ pub(crate) struct Written {
     stored: Arc<Mutex<Vec<Piece>>>,
     began: Since,
     rest: Option<JoinHandle<()>>,
+    /// The disks that had a write in flight when the quorum was reached.
+    pending: Vec<DiskId>,
 }
 
 impl Written {
@@ -102,6 +107,16 @@ impl Written {
     }
 }
 
+/// Returns the disks that were outside a chunk's quorum and have not acknowledged their piece since.
+fn pending_disks(chunks: &[Written]) -> Vec<DiskId> {
+    let mut disks = Vec::new();
+    for chunk in chunks {
+        let stored = chunk.stored.lock();
+        disks.extend(chunk.pending.iter().filter(|disk| stored.iter().all(|(holder, _)| holder != *disk)));
+    }
+    disks
+}
+
 /// The pieces of a durable chunk that are still to be written.
 enum Rest {
     Copies(Box<FanOut>),
@@ -109,6 +124,13 @@ enum Rest {
 }
 
 impl Rest {
+    fn pending(&self) -> &[DiskId] {
+        match self {
+            Self::Copies(fan) => &fan.puts.pending,
+            Self::Shards(puts) => &puts.pending,
+        }
+    }
+
     /// Writes the pieces. Cancel-safe.
     async fn finish(&mut self) {
         match self {
@@ -129,6 +151,7 @@ impl Writer {
             full: Arc::default(),
             background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
             max_wait: settings.third_copy_patience,
+            stragglers: Arc::new(Mutex::new(Stragglers::new(settings.hedge_after))),
         }
     }
 
@@ -144,6 +167,7 @@ impl Writer {
     ) -> Result<Written, S3Error> {
         let (began, mut map) = (Since::now(), self.client.map());
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
+        let started = Instant::now();
         let mut coded = None;
         if let (Form::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
             let puts = Box::pin(self.write_shards(&map, (id, &data, stored_len), scheme, parity)).await;
@@ -171,9 +195,11 @@ impl Writer {
             (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(Box::new(fan)))
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
+        self.stragglers.lock().record_quorum(stored.lock().iter().map(|(disk, _)| *disk), started.elapsed());
+        let pending = rest.pending().to_vec();
         let rest = self.complete(rest, held).await;
         let (entry, intended) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
-        Ok(Written { id, entry, stored_len, form, intended, homes, epoch: map.epoch, stored, began, rest })
+        Ok(Written { id, entry, stored_len, form, intended, homes, epoch: map.epoch, stored, began, rest, pending })
     }
 
     /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as the
@@ -195,15 +221,26 @@ impl Writer {
         }))
     }
 
+    /// Waits for the pieces that are still in flight, with a timeout of at least `min_wait`.
+    async fn wait_for_stragglers(&self, chunks: &mut [Written], min_wait: Duration) {
+        let pending = pending_disks(chunks);
+        let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
+        if rest.is_empty() {
+            return;
+        }
+        let wait = self.stragglers.lock().wait_for(&pending, Instant::now());
+        if timeout(wait.max(min_wait), futures::future::join_all(rest)).await.is_err() && !wait.is_zero() {
+            let late = pending_disks(chunks);
+            self.stragglers.lock().record_timeout(&late, Instant::now());
+        }
+    }
+
     /// Builds the body description for the metadata command from these chunks, after waiting briefly for in-flight
     /// pieces. Assigned disks come from the latest cluster map, so that repair adds any pieces that became necessary
     /// during a long upload. Fails with `ServiceUnavailable` if disk removals or a change of scheme have left a chunk
     /// without a quorum.
-    pub(super) async fn body(&self, mut chunks: Vec<Written>, max_wait: Duration) -> Result<(NewBody, Since), S3Error> {
-        let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
-        if !rest.is_empty() {
-            let _ = timeout(max_wait, futures::future::join_all(rest)).await;
-        }
+    pub(super) async fn body(&self, mut chunks: Vec<Written>, min_wait: Duration) -> Result<(NewBody, Since), S3Error> {
+        self.wait_for_stragglers(&mut chunks, min_wait).await;
         let map = self.client.map();
         let (mut placed, mut doubtful) = (Vec::with_capacity(chunks.len()), Vec::new());
         for chunk in &chunks {
@@ -224,7 +261,7 @@ impl Writer {
         let since = Since::now();
         let chunks_age_ms = chunks.iter().map(|chunk| chunk.began.age_ms()).max().unwrap_or(0);
         let body = NewBody::Chunks {
-            id: ManifestId::random(),
+            id: ManifestId::ascending(now_ms()),
             chunks: chunks.into_iter().map(|chunk| chunk.entry).collect(),
             disks,
             acknowledged,

@@ -112,6 +112,17 @@ random_id!(
     ManifestId,
     "manifest id"
 );
+
+impl ManifestId {
+    /// Returns an id of 48 bits of time and 80 random bits. Such ids sort after those of older bodies, so a database
+    /// neither searches nor rewrites its older files to store them. Only speed depends on the clock.
+    pub fn ascending(now_ms: u64) -> Self {
+        let mut id = Self::random();
+        id.0[..6].copy_from_slice(&now_ms.to_be_bytes()[2..]);
+        id
+    }
+}
+
 random_id!(
     /// The id of a multipart upload, from its creation to its completion or abort.
     UploadId,
@@ -239,5 +250,17 @@ impl FromStr for VersionId {
         let id =
             parsed.and_then(|(log_index, position)| Some(Self { log_index, position: u32::try_from(position).ok()? }));
         id.filter(|id| id.to_string() == text).ok_or(InvalidId("version id"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ascending_manifest_ids_sort_by_time_and_differ_within_a_millisecond() {
+        let times = [0, 255, 256, 1_700_000_000_000, 1_700_000_000_001];
+        assert!(times.map(|time| ManifestId::ascending(time).0).is_sorted());
+        assert_ne!(ManifestId::ascending(7), ManifestId::ascending(7));
     }
 }
