@@ -7,12 +7,29 @@ from typing import Any, NamedTuple
 
 KIB, MIB = 1 << 10, 1 << 20
 # Names within the directory of results.
-DESCRIPTION, SHORT, LONG = "run.json", "short", "sustained"
+DESCRIPTION, SHORT, LONG, LARGE, TIMES = "run.json", "short", "sustained", "large", "clients.json"
 # Kinds of server of scripts/bench, in the order in which they run. Those that are compared run close together in time.
 SERVERS = [
     *["server", "coded6", "minio", "garage", "seaweedfs"],
-    *["nodes", "cluster_coded", "hot", "floor", "cluster", "minio3", "garage3", "seaweedfs3"],
+    *["nodes", "cluster_coded", "floor", "cluster", "minio3", "garage3", "seaweedfs3"],
 ]
+# The servers that also read a working set larger than Cairn's caches, and those that scripts/bench-clients measures.
+LARGE_SERVERS = ["uncached", "floor", "cluster", "minio3", "garage3", "seaweedfs3"]
+CLIENT_SERVERS = {
+    "server": "Cairn, one process",
+    "cluster": "Cairn, gateway",
+    "minio": "MinIO, one process",
+    "seaweedfs3": "SeaweedFS, three nodes",
+}
+JOBS = {
+    "aws up": "`aws s3 cp`, {mib:,} MiB up",
+    "aws down": "`aws s3 cp`, {mib:,} MiB down",
+    "curl up": "`curl -T`, {mib:,} MiB up",
+    "curl down": "`curl`, {mib:,} MiB down",
+    "rclone up": "`rclone copy`, {files:,} small files up",
+}
+# Stands for both a server and its job in the results of scripts/bench-clients.
+DD = "dd"
 
 # One line of `cairn bench --json`, with the figures of its server at the top level.
 Run = dict[str, Any]
@@ -31,12 +48,25 @@ class Case(NamedTuple):
 
 
 CASES = [Case(workload, size) for size in (4 * KIB, 64 * KIB, MIB, 64 * MIB) for workload in ("put", "get")]
+LARGE_CASES = [Case("get", MIB), Case("get", 64 * MIB)]
+
+
+class ClientTimes(NamedTuple):
+    mib: int
+    files: int
+    # By server, round and job.
+    seconds: dict[str, list[dict[str, float]]]
+
+    def median(self, server: str, job: str) -> float:
+        return statistics.median(run[job] for run in self.seconds[server])
 
 
 class Results(NamedTuple):
     description: dict[str, str]
     short: dict[tuple[str, Case], list[Run]]
     sustained: list[Run]
+    large: dict[tuple[str, Case], list[Run]]
+    clients: ClientTimes
 
     def median(self, server: str, case: Case, figure: str) -> float:
         return float(statistics.median(run[figure] for run in self.short[server, case]))
@@ -57,14 +87,27 @@ def read_runs(file: Path) -> list[Run]:
     return runs
 
 
+def read_cases(
+    directory: Path, servers: list[str], cases: list[Case], rounds: int
+) -> dict[tuple[str, Case], list[Run]]:
+    found = {}
+    for position, server in enumerate(servers):
+        runs = read_runs(directory / f"{position}-{server}.jsonl")
+        for case in cases:
+            found[server, case] = [run for run in runs if (run["workload"], run["size"]) == case]
+            if len(found[server, case]) != rounds:
+                raise ValueError(f"{server} lacks a round of {case.name()} in {directory}")
+    return found
+
+
 def read(directory: Path) -> Results:
     """Raises OSError or ValueError unless the results are complete and free of failures."""
     description = json.loads((directory / DESCRIPTION).read_text())
-    short = {}
-    for position, server in enumerate(SERVERS):
-        runs = read_runs(directory / SHORT / f"{position}-{server}.jsonl")
-        for case in CASES:
-            short[server, case] = [run for run in runs if (run["workload"], run["size"]) == case]
-            if len(short[server, case]) != int(description["rounds"]):
-                raise ValueError(f"{server} lacks a round of {case.name()}")
-    return Results(description, short, read_runs(directory / LONG / "0-sustained.jsonl"))
+    rounds = int(description["rounds"])
+    clients = ClientTimes(**json.loads((directory / TIMES).read_text()))
+    for server in [DD, *CLIENT_SERVERS]:
+        if len(clients.seconds.get(server, [])) != rounds:
+            raise ValueError(f"{server} lacks a round in {TIMES}")
+    short = read_cases(directory / SHORT, SERVERS, CASES, rounds)
+    large = read_cases(directory / LARGE, LARGE_SERVERS, LARGE_CASES, rounds)
+    return Results(description, short, read_runs(directory / LONG / "0-sustained.jsonl"), large, clients)

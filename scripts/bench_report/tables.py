@@ -3,17 +3,16 @@
 import statistics
 from itertools import accumulate
 
-from .results import CASES, MIB, Case, Results
+from .results import CASES, CLIENT_SERVERS, DD, JOBS, LARGE_CASES, MIB, Case, Results
 
 ONE_PROCESS = {"minio": "MinIO", "garage": "Garage", "seaweedfs": "SeaweedFS"}
 THREE_NODES = {f"{kind}3": name for kind, name in ONE_PROCESS.items()}
 CAIRN_ON_THREE_NODES = {
     "cluster": "Cairn, gateway",
     "cluster_coded": "Gateway, 4+2",
-    "hot": "Gateway, chunk cache",
     "nodes": "No gateway",
 }
-GATEWAYS = {"cluster": "Three copies", "cluster_coded": "4+2", "hot": "With the chunk cache"}
+GATEWAYS = {"cluster": "Three copies", "cluster_coded": "4+2"}
 FLOOR_UNITS = "CPU seconds per GiB, and in parentheses the multiple of the floor."
 
 
@@ -36,24 +35,45 @@ def cell(results: Results, server: str, case: Case) -> str:
     return f"{number(results.rate(server, case))} ({number(cpu)})"
 
 
-def comparison(results: Results, own: dict[str, str], peers: dict[str, str]) -> str:
+def comparison(results: Results, own: dict[str, str], peers: dict[str, str], cases: list[Case] = CASES) -> str:
     """Tabulates the servers. The last column compares the first of `own` with the fastest of `peers`."""
     rows = []
-    for case in CASES:
+    for case in cases:
         ratio = results.rate(next(iter(own)), case) / max(results.rate(peer, case) for peer in peers)
         cells = [cell(results, server, case) for server in own | peers]
         rows.append([f"{case.name()}, {case.unit()}", *cells, f"**{ratio:.2f}**" if ratio < 1 else f"{ratio:.2f}"])
     return table(["Workload", *own.values(), *peers.values(), "Ratio"], rows)
 
 
-def floor(results: Results) -> str:
+def floor(results: Results, gateways: dict[str, str], cases: list[Case]) -> str:
     rows = []
-    for case in (case for case in CASES if case.size >= MIB):
+    for case in (case for case in cases if case.size >= MIB):
         least = results.median("floor", case, "cpu_seconds_per_gib")
-        costs = [results.median(server, case, "cpu_seconds_per_gib") for server in GATEWAYS]
+        costs = [results.median(server, case, "cpu_seconds_per_gib") for server in gateways]
         cells = [f"{cost:.2f} ({cost / least:.2f})" for cost in costs]
         rows.append([case.name(), number(results.rate("floor", case)), f"{least:.2f}", *cells])
-    return table(["Workload", "Floor, MiB/s", "Floor", *GATEWAYS.values()], rows)
+    return table(["Workload", "Floor, MiB/s", "Floor", *gateways.values()], rows)
+
+
+def large_working_set(results: Results) -> str:
+    large = results._replace(short=results.large)
+    own = {"cluster": CAIRN_ON_THREE_NODES["cluster"], "uncached": "No chunk cache"}
+    return (
+        f"Three nodes, and {int(results.description['working_set_mib']):,} MiB of objects.\n\n"
+        f"{comparison(large, own, THREE_NODES, LARGE_CASES)}\n{FLOOR_UNITS}\n\n{floor(large, own, LARGE_CASES)}"
+    )
+
+
+def clients(results: Results) -> str:
+    times = results.clients
+    rows = [
+        [title.format(mib=times.mib, files=times.files), *(number(times.median(kind, job)) for kind in CLIENT_SERVERS)]
+        for job, title in JOBS.items()
+    ]
+    return (
+        f"Seconds. Three `dd` commands wrote three copies of the large file in {number(times.median(DD, DD))} s.\n\n"
+        + table(["Job", *CLIENT_SERVERS.values()], rows)
+    )
 
 
 def sustained(results: Results) -> str:
@@ -89,7 +109,9 @@ def figures(results: Results) -> str:
     sections = {
         "Three nodes": comparison(results, CAIRN_ON_THREE_NODES, THREE_NODES),
         "One process": comparison(results, {"server": "Cairn", "coded6": "Cairn, 4+2"}, ONE_PROCESS),
-        "The gateway against the floor": f"{FLOOR_UNITS}\n\n{floor(results)}",
+        "The gateway against the floor": f"{FLOOR_UNITS}\n\n{floor(results, GATEWAYS, CASES)}",
+        "A working set larger than the caches": large_working_set(results),
+        "Common clients": clients(results),
         "Sustained load": sustained(results),
     }
     return "\n".join([introduction, *(f"### {title}\n\n{text}" for title, text in sections.items())])

@@ -47,6 +47,19 @@ def test_a_failed_request_fails_the_run(tmp_path, flags, rounds):
     assert sum(line.startswith("round ") for line in done.stderr.splitlines()) == rounds
 
 
+@pytest.mark.full
+def test_every_client_is_timed_and_no_data_is_left(tmp_path):
+    sizes = ["--rounds=1", "--mib=9", "--files=5"]
+    done = finish([ROOT / "scripts/bench-clients", BINARY, "server", *sizes, "--out", tmp_path])
+    assert done.returncode == 0, done.stderr
+    times = results.ClientTimes(**json.loads((tmp_path / results.TIMES).read_text()))
+    assert done.stdout.splitlines()[-1].split() == [
+        *(f"{times.median('server', job):.2f}" for job in results.JOBS),
+        "server",
+    ]
+    assert [path.name for path in tmp_path.iterdir()] == [results.TIMES]
+
+
 def storage_nodes_of(parent):
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -81,14 +94,24 @@ def line(workload, size, rate, cpu):
 @pytest.fixture
 def saved(tmp_path):
     """Three rounds in which the gateway's median is 200, and only MinIO on three nodes is faster."""
-    for directory in (results.SHORT, results.LONG, "docs/pictures"):
+    for directory in (results.SHORT, results.LONG, results.LARGE, "docs/pictures"):
         (tmp_path / directory).mkdir(parents=True)
     for position, server in enumerate(results.SERVERS):
         rate, cpu = {"cluster": (200, 3), "minio3": (400, 1), "floor": (900, 2)}.get(server, (100, 1))
         lines = [line(*case, rate * factor, cpu) for factor in (3, 1, 0.5) for case in results.CASES]
         (tmp_path / results.SHORT / f"{position}-{server}.jsonl").write_text("".join(lines))
     (tmp_path / results.LONG / "0-sustained.jsonl").write_text(line("mixed", 1, 50, 1) * 10)
+    for position, server in enumerate(results.LARGE_SERVERS):
+        rate, cpu = {"cluster": (60, 5), "floor": (800, 4)}.get(server, (80, 1))
+        lines = [line(*case, rate, cpu) for case in results.LARGE_CASES] * 3
+        (tmp_path / results.LARGE / f"{position}-{server}.jsonl").write_text("".join(lines))
+    seconds = {
+        server: [dict.fromkeys([results.DD, *results.JOBS], median * factor) for factor in (3, 1, 0.5)]
+        for median, server in enumerate([results.DD, *results.CLIENT_SERVERS], 1)
+    }
+    (tmp_path / results.TIMES).write_text(json.dumps({"mib": 512, "files": 9, "seconds": seconds}))
     about = dict.fromkeys(["date", "cairn", "peers", "machine", "duration"], "x") | {"rounds": "3"}
+    about["working_set_mib"] = "4096"
     (tmp_path / results.DESCRIPTION).write_text(json.dumps(about))
     shutil.copy(ROOT / "docs/performance.md", tmp_path / "docs")
     return tmp_path
@@ -101,8 +124,11 @@ def render(saved):
 def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
     assert render(saved).returncode == 0
     page = (saved / "docs/performance.md").read_text()
-    assert page.count("| GET 64 MiB, MiB/s | 200 (3.0) | 100 (1.0) | 100 (1.0) | 100 (1.0) | 400 (1.0) |") == 1
-    assert page.count("| **0.50** |") == len(results.CASES) and page.count("| GET 64 MiB, MiB/s |") == 2
+    assert page.count("| GET 64 MiB, MiB/s | 200 (3.0) | 100 (1.0) | 100 (1.0) | 400 (1.0) |") == 1
+    assert page.count("| **0.50** |") == len(results.CASES) and page.count("| GET 64 MiB, MiB/s |") == 3
+    assert "| GET 1 MiB, MiB/s | 60 (5.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | **0.75** |" in page
+    assert "| GET 1 MiB | 800 | 4.00 | 5.00 (1.25) |" in page
+    assert "| `curl -T`, 512 MiB up | 2.0 | 3.0 | 4.0 | 5.0 |" in page and "the large file in 1.0 s" in page
     assert "| GET 64 MiB | 900 | 2.00 | 3.00 (1.50) |" in page and "| 10 | 50 | 50 | 1.0 | 9.0 | 300 | 70 |" in page
     bars = ElementTree.parse(saved / "docs/pictures/performance.svg").findall("{*}rect")[1:]
     assert [int(bar.get("width")) for bar in bars] == [48, 96, 24, 24] * len(results.CASES)
