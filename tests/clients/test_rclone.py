@@ -30,6 +30,12 @@ def rclone(environment):
     return lambda *arguments, **options: run("rclone", *arguments, env=environment, **options)
 
 
+def test_signature_version_2_with_a_date_in_utc(rclone, s3, bucket, tmp_path):
+    (tmp_path / "file").write_text("text")
+    rclone("copy", "--s3-v2-auth", "--retries=1", tmp_path / "file", f"cairn:{bucket}")
+    assert s3.get_object(Bucket=bucket, Key="file")["Body"].read() == b"text"
+
+
 def test_copy_check_sync_and_purge(rclone, bucket, tmp_path):
     local = tmp_path / "local"
     for number in range(20):

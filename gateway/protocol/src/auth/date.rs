@@ -19,9 +19,11 @@ impl Timestamp {
         Self::checked(date.with_time(time).assume_utc())
     }
 
-    /// Parses `20130524T000000Z`, or an HTTP date such as `Fri, 24 May 2013 00:00:00 GMT` (or `-0000`).
+    /// Parses `20130524T000000Z`, or an HTTP date such as `Fri, 24 May 2013 00:00:00 GMT` (or `UTC`, or `-0000`).
     pub(super) fn from_any(text: &str) -> Option<Self> {
         Self::from_iso_basic(text).or_else(|| {
+            // Go programs such as rclone write `UTC`, which RFC 2822 spells `UT`.
+            let text = text.strip_suffix('C').filter(|rest| rest.ends_with(" UT")).unwrap_or(text);
             let parsed = OffsetDateTime::parse(text, &Rfc2822).ok()?;
             Self::checked(parsed.checked_to_offset(time::UtcOffset::UTC)?)
         })
@@ -92,6 +94,7 @@ mod tests {
         for text in ["Fri, 24 May 2013 00:00:00 GMT", "Fri, 24 May 2013 00:00:00 -0000", "24 May 2013 02:00:00 +0200"] {
             assert_eq!(Timestamp::from_any(text), Some(moment), "{text}");
         }
+        assert_eq!(Timestamp::from_any("Fri, 24 May 2013 00:00:00 UTC"), Some(moment));
         assert_eq!(moment.ms(), 1_369_353_600_000);
         assert_eq!(moment.iso_basic(), "20130524T000000Z");
         assert_eq!(Timestamp::from_any("19991231T235807Z").unwrap().iso_basic(), "19991231T235807Z");
