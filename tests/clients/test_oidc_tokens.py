@@ -133,6 +133,16 @@ def test_each_algorithm_is_accepted_and_checked(store, token, algorithm):
         web_identity(store, token(algorithm, exp=int(time.time()) - 600))
 
 
+def test_a_policy_that_the_token_names_limits_the_session_duration(store, token):
+    policy = json.loads(document("Deny", "sts:AssumeRoleWithWebIdentity", "*"))
+    policy["Statement"][0]["Condition"] = {"NumericGreaterThan": {"sts:DurationSeconds": "1800"}}
+    store.iam.create_policy(PolicyName="brief", PolicyDocument=json.dumps(policy))
+    web_identity(store, token(policy="readwrite,brief"), DurationSeconds=1800)
+    for duration in [{"DurationSeconds": 1801}, {}]:
+        with error("AccessDenied", 403):
+            web_identity(store, token(policy="readwrite,brief"), **duration)
+
+
 def test_the_last_of_200_groups_reaches_a_condition(store, token):
     policy = json.loads(document("Deny", "s3:GetObject", "arn:aws:s3:::shared/barred"))
     policy["Statement"][0]["Condition"] = {"ForAnyValue:StringEquals": {"jwt:groups": GROUPS[-1]}}

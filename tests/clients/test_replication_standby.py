@@ -135,6 +135,21 @@ def test_a_standby_gets_the_settings_and_identities_and_a_second_run_changes_not
         assert owner.secret_key not in file.read_text()
 
 
+@pytest.mark.full
+def test_a_standby_without_minios_defaults_is_reported(pair):
+    primary, _ = pair
+    s3 = primary.signed(primary.keys)
+    s3.create_bucket(Bucket="from-minio")
+    primary.command("config", "set", "minio-defaults", "on")
+    try:
+        flags = ["from-minio", "--enable-versioning", "--dry-run"]
+        done = primary.command("replication", "standby", "standby", *flags)
+        assert "cairn config set minio-defaults on" in done.stdout + done.stderr
+    finally:
+        primary.command("config", "set", "minio-defaults", "off")
+        s3.delete_bucket(Bucket="from-minio")
+
+
 def test_verify_reports_drift_and_only_overwrite_removes_it(pair):
     primary, standby = pair
     bucket, leaked, gone = versioned_bucket(primary.s3), primary.add_user("app"), primary.add_user("gone")

@@ -101,6 +101,7 @@ pub(crate) async fn respond(
         }
         (_, None) => return Err(Code::MissingAuthenticationToken.into()),
     };
+    check_subject_duration(gateway, grant, request, &session).await?;
     // Checked only after authorization, so that a rejected caller does not learn which policies exist.
     if gateway.users().policies(&policy_arns).await?.is_none() {
         return Err(S3Error::with(Code::MalformedPolicyDocument, "One of the PolicyArns does not exist."));
@@ -122,6 +123,30 @@ pub(crate) async fn respond(
         "issued temporary credentials"
     );
     Ok(())
+}
+
+/// Lets the policies that a token or an LDAP directory selects deny their own session, as in MinIO. They are evaluated
+/// only if one tests `sts:DurationSeconds`, so that a broad Deny that was written for S3 does not prevent logins.
+async fn check_subject_duration(
+    gateway: &Gateway,
+    grant: Grant,
+    request: &Request,
+    session: &Session,
+) -> Result<(), S3Error> {
+    let action = match (&session.acts, grant) {
+        (SessionIdentity::Subject { .. }, Grant::Ldap) => "sts:AssumeRoleWithLDAPIdentity",
+        (SessionIdentity::Subject { .. }, _) => "sts:AssumeRoleWithWebIdentity",
+        _ => return Ok(()),
+    };
+    let subject = signer::caller(gateway, session, &request.caller).await?.ok_or(Code::AccessDenied)?;
+    let rights = subject.rights();
+    if !rights.user.iter().chain(&rights.groups).any(|policy| policy.mentions(gate::SESSION_DURATION)) {
+        return Ok(());
+    }
+    let seconds = session.expires_ms.saturating_sub(session.began_ms).div_ceil(1000);
+    let mut facts = session.condition_keys();
+    facts.push((gate::SESSION_DURATION.to_owned(), seconds.to_string()));
+    gate::admit_to_session_as(gateway, request, &subject, (action, "*"), &facts)
 }
 
 /// Creates a session with the caller's own identity, as `GetSessionToken` and MinIO's `AssumeRole` do.
@@ -146,7 +171,8 @@ async fn of_caller(
         // Any user can get such a session, and could otherwise choose arbitrary tags.
         return Err(denied("Session tags need a role of this account whose trust policy allows sts:TagSession."));
     }
-    gate::admit_to_session(gateway, request, action, requested.arn.unwrap_or("*"))?;
+    let facts = [requested.duration_fact(default)];
+    gate::admit_to_session_as(gateway, request, caller, (action, requested.arn.unwrap_or("*")), &facts)?;
     let mut seconds = requested.seconds(default, longest)?;
     if caller.is_root() && matches!(grant, Grant::User) {
         seconds = seconds.min(HOUR);
@@ -173,8 +199,10 @@ async fn federated(
         return Err(denied("Cannot call GetFederationToken with session credentials"));
     }
     let (arn, id) = signer::subject(name);
+    let mut facts = vec![requested.duration_fact(12 * HOUR)];
+    facts.extend(requested.tags.facts());
     for action in requested.tags.actions("sts:GetFederationToken") {
-        gate::admit_to_federation(gateway, request, (action, &arn), &requested.tags.facts())?;
+        gate::admit_to_federation(gateway, request, (action, &arn), &facts)?;
     }
     let seconds = requested.seconds(12 * HOUR, 36 * HOUR)?;
     let seconds = if request.caller.is_root() { seconds.min(HOUR) } else { seconds };
@@ -204,7 +232,7 @@ async fn with_role(
     }
     let name = requested.session_name()?;
     let role = requested.find_role(gateway, ACTION, caller.arn()).await?;
-    let mut facts = vec![("sts:rolesessionname".to_owned(), name.to_owned())];
+    let mut facts = vec![("sts:rolesessionname".to_owned(), name.to_owned()), requested.duration_fact(HOUR)];
     facts.extend(external_id.map(|id| ("sts:externalid".to_owned(), id.to_owned())));
     let tags = requested
         .tags
@@ -273,6 +301,12 @@ impl<'a> SessionRequest<'a> {
     /// Returns `RoleSessionName`, which role sessions require.
     pub fn session_name(&self) -> Result<&'a str, S3Error> {
         self.name.ok_or_else(|| invalid("The parameter RoleSessionName is required."))
+    }
+
+    /// Returns the condition key `sts:DurationSeconds`. It has a value even if the request has none, so that leaving
+    /// out the parameter does not evade a Deny.
+    pub fn duration_fact(&self, default: u64) -> (String, String) {
+        (gate::SESSION_DURATION.to_owned(), self.seconds.unwrap_or(default).to_string())
     }
 
     pub fn seconds(&self, default: u64, longest: u64) -> Result<u64, S3Error> {

@@ -119,7 +119,7 @@ pub(super) async fn maker(
 }
 
 /// Returns the identity that a session acts as, or `None` if its role has been removed.
-async fn caller(gateway: &Gateway, session: &Session, maker: &Caller) -> Result<Option<Identity>, S3Error> {
+pub(super) async fn caller(gateway: &Gateway, session: &Session, maker: &Caller) -> Result<Option<Identity>, S3Error> {
     let mut facts = session.condition_keys();
     facts.push(("aws:tokenissuetime".to_owned(), iso_8601(session.began_ms)));
     let provider = match &session.by {

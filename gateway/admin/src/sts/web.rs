@@ -63,7 +63,7 @@ pub(super) async fn session(
         Some(_) => {
             let name = requested.session_name()?;
             let role = requested.find_role(gateway, ACTION, request.caller.arn()).await?;
-            let mut facts = vec![("sts:rolesessionname".to_owned(), name.to_owned())];
+            let mut facts = vec![("sts:rolesessionname".to_owned(), name.to_owned()), requested.duration_fact(HOUR)];
             for (key, claim) in [("aud", audience), ("oaud", "aud"), ("azp", "azp"), ("sub", "sub")] {
                 facts.extend(texts(&claims, claim).map(|value| (format!("{issuer}:{key}"), value.to_owned())));
             }

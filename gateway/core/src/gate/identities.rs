@@ -86,7 +86,21 @@ pub(super) fn may_use_iam(caller: &Identity) -> bool {
 /// # Errors
 /// `AccessDenied`.
 pub fn admit_to_session(gateway: &Gateway, request: &Request, action: &str, resource: &str) -> Result<(), S3Error> {
-    authorize_if(gateway, request, &request.caller, (action, resource), &[], |said| said != PolicyOutcome::Denied)
+    admit_to_session_as(gateway, request, &request.caller, (action, resource), &[])
+}
+
+/// Like [`admit_to_session`], for a caller who need not have signed the request, and with additional condition keys.
+///
+/// # Errors
+/// `AccessDenied`.
+pub fn admit_to_session_as(
+    gateway: &Gateway,
+    request: &Request,
+    caller: &Identity,
+    (action, resource): (&str, &str),
+    facts: &[(String, String)],
+) -> Result<(), S3Error> {
+    authorize_if(gateway, request, caller, (action, resource), facts, |outcome| outcome != PolicyOutcome::Denied)
 }
 
 /// Authorizes creating a federated user. Root may do so; other callers need an Allow from their policies.

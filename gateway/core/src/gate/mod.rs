@@ -55,12 +55,12 @@ pub use self::directory::{VisibleBuckets, policy_allows_creating};
 pub use self::evaluation::Explained;
 pub use self::identities::{
     PolicyOutcome, Reach, admit_by_minio, admit_to_federation, admit_to_identities, admit_to_role, admit_to_session,
-    admit_to_table, would,
+    admit_to_session_as, admit_to_table, would,
 };
 pub use self::listener::{admit_listener, admit_listener_to_all, admit_listener_to_object};
 pub use self::rehearsal::Rehearsal;
 use self::request_context::RequestContext;
-pub use self::request_context::{CLAIMS, is_key, is_key_of_trust};
+pub use self::request_context::{CLAIMS, SESSION_DURATION, is_key, is_key_of_trust};
 pub use self::request_context::{check_policy_level, check_policy_text_level};
 use self::upload::initiator;
 use crate::audit::Trail;

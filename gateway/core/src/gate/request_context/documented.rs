@@ -22,6 +22,9 @@ const SUPPLIED: &[&str] = &[
     "s3:tlsversion",
 ];
 
+/// The condition key for the lifetime of requested temporary credentials. Gateways supply it from cluster level 5.
+pub const SESSION_DURATION: &str = "sts:durationseconds";
+
 /// Condition keys of features that Cairn does not have, such as VPCs, organizations and access points. They are always
 /// absent, as they are in AWS for a request that does not use the feature. A name that ends with `/` is followed by a
 /// tag key.
@@ -90,7 +93,7 @@ pub(super) fn is_key(key: &str) -> bool {
         true => key.strip_prefix(*name).is_some_and(|tag| !tag.is_empty()),
         false => key == *name,
     };
-    SUPPLIED.contains(&key) || ABSENT.iter().any(names)
+    key == SESSION_DURATION || SUPPLIED.contains(&key) || ABSENT.iter().any(names)
 }
 
 /// Checks that every gateway of a cluster at `level` evaluates the policy in the same way.
@@ -98,14 +101,15 @@ pub(super) fn is_key(key: &str) -> bool {
 /// # Errors
 /// `InvalidRequest`, which names the condition key that needs a higher cluster level.
 pub fn check_policy_level(policy: &Policy, level: Level) -> Result<(), S3Error> {
-    let Some(key) = SUPPLIED.iter().rfind(|key| policy.mentions(key)) else { return Ok(()) };
-    let allowed = level.require(Level::V2, &format!("the condition key {key}"));
+    let mut keys = SUPPLIED.iter().map(|key| (*key, Level::V2)).chain([(SESSION_DURATION, Level::V5)]);
+    let Some((key, needed)) = keys.rfind(|(key, _)| policy.mentions(key)) else { return Ok(()) };
+    let allowed = level.require(needed, &format!("the condition key {key}"));
     allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
 }
 
 /// Applies [`check_policy_level`] to a validated policy document.
 pub fn check_policy_text_level(text: &str, kind: Kind, level: Level) -> Result<(), S3Error> {
-    if level >= Level::V2 {
+    if level >= Level::V5 {
         return Ok(());
     }
     Policy::parse(text.as_bytes(), kind).map_or(Ok(()), |policy| check_policy_level(&policy, level))

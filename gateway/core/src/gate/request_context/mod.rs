@@ -21,7 +21,7 @@ use cairn_storage_api::meta::record::{Author, Origin as EventOrigin};
 use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-pub use self::documented::{check_command_policy_level, check_policy_level, check_policy_text_level};
+pub use self::documented::{SESSION_DURATION, check_command_policy_level, check_policy_level, check_policy_text_level};
 use super::abac;
 use super::evaluation::EXISTING_TAG;
 use crate::audit::Trail;

@@ -138,6 +138,15 @@ fn a_batch_evaluates_the_conditions_on_its_request_once_for_each_action() {
 }
 
 #[test]
+fn the_session_duration_key_needs_level_5() {
+    use cairn_storage_base::types::Level;
+    let text = r#"{"Statement": {"Effect": "Deny", "Action": "sts:*", "Resource": "*",
+        "Condition": {"NumericGreaterThan": {"sts:DurationSeconds": 900}}}}"#;
+    let check = |level| check_policy_text_level(text, cairn_gateway_policy::Kind::Identity, level);
+    assert!(check(Level::V4).is_err() && check(Level::V5).is_ok());
+}
+
+#[test]
 fn keys_that_level_1_has_no_values_for_need_level_2() {
     use cairn_storage_base::types::Level;
     for (key, at_level_1) in [("s3:LocationConstraint", false), ("ldap:username", false), ("aws:SourceVpce", true)] {
