@@ -1,5 +1,5 @@
 //! Environment variables that apply only where no flag, `CAIRN_*` variable or file sets the same thing: MinIO's, and
-//! the container image's default address. `docs/migrate/minio.md` lists them.
+//! the container image's default address. `docs/reference/minio.md` lists them.
 
 use anyhow::{Result, anyhow, bail};
 use cairn_cli_common::minio_root;
@@ -25,6 +25,7 @@ const VARIABLES: &[(&str, &str, Convert)] = &[
     ("MINIO_REGION", "region", verbatim),
     ("MINIO_REGION_NAME", "region", verbatim),
     ("MINIO_DOMAIN", "domain", list),
+    ("MINIO_API_CORS_ALLOW_ORIGIN", "cors_allow_origin", list),
     ("MINIO_KMS_AUTO_ENCRYPTION", "encrypt", switch),
     ("MINIO_DEFAULT_BUCKETS", "bucket", buckets),
 ];
@@ -62,14 +63,15 @@ pub fn read(is_set: impl Fn(&str) -> bool) -> Result<Vec<Fallback>> {
 }
 
 /// Logs the `MINIO_*` variables that supply a setting, and warns about those that have no effect. `ignored` starts with
-/// the unused variables for root's keys. Values are never logged.
-pub fn log(used: &[Fallback], mut ignored: Vec<String>) {
+/// the unused variables for root's keys, and `handled` names variables that other code reads. Values are never logged.
+pub fn log(used: &[Fallback], mut ignored: Vec<String>, handled: &[&str]) {
     for Fallback { variable, setting, .. } in used.iter().filter(|fallback| fallback.variable != DEFAULT_LISTEN) {
         tracing::info!(variable, setting, "a MinIO variable supplies a setting");
     }
     let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     ignored.extend(set.map(|(name, _)| name.to_string_lossy().into_owned()).filter(|name| {
         name.starts_with("MINIO_")
+            && !handled.contains(&name.as_str())
             && !minio_root::is_variable(name)
             && !used.iter().any(|fallback| fallback.variable == name)
     }));
@@ -93,6 +95,7 @@ impl SettingArgs {
             "console_s3_url" => self.console.console_s3_url.is_some(),
             "region" => self.region.is_some(),
             "domain" => self.domain.is_some(),
+            "cors_allow_origin" => self.compatibility.has_origins(),
             "encrypt" => self.encrypt.is_some(),
             "bucket" => self.startup.bucket.is_some(),
             _ => false,
@@ -129,7 +132,7 @@ mod tests {
 
     #[test]
     fn every_fallback_yields_to_its_own_setting_and_is_documented() {
-        let page = include_str!("../../docs/migrate/minio.md");
+        let page = include_str!("../../docs/reference/minio.md");
         for &(variable, setting, convert) in VARIABLES {
             let parse = |text: &str| Table::from_iter([(setting.to_owned(), convert(text).ok()?)]).try_into().ok();
             let parsed: SettingArgs = [":1", "on", "1h"].into_iter().find_map(parse).expect(setting);

@@ -40,6 +40,8 @@ bodies! {
         pub level: u32,
         #[cfg_attr(test, schemars(with = "crate::openapi_test::StorageRule"))]
         pub storage_rule: StorageRule,
+        #[serde(default)]
+        pub minio_defaults: bool,
         pub time_ms: u64,
         pub groups: Vec<Export>,
         pub lease_ms: u64,

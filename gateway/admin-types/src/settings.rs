@@ -16,6 +16,8 @@ bodies! {
         pub history_window_ms: Option<u64>,
         /// Whether all groups responded with the same window.
         pub history_window_consistent: Option<bool>,
+        /// Whether the cluster follows MinIO's defaults for CORS and canned ACLs.
+        pub minio_defaults: Option<bool>,
         #[serde(flatten)]
         #[cfg_attr(test, schemars(with = "Option<crate::openapi_test::StorageRule>"))]
         pub storage_rule: Option<StorageRule>,

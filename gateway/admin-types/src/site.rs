@@ -12,6 +12,8 @@ bodies! {
         pub level: u32,
         /// The server's time, in milliseconds since 1970.
         pub now_ms: u64,
+        #[serde(default)]
+        pub minio_defaults: bool,
         pub targets: BTreeMap<String, SiteTarget>,
         pub buckets: BTreeSet<String>,
         /// The default version of each stored policy.

@@ -32,6 +32,9 @@ pub struct Settings {
     pub storage_classes: Vec<String>,
     /// Proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. None by default.
     pub trusted_proxies: Vec<Network>,
+    /// Origins that may use buckets without CORS rules; each may contain one `*`. With `None`, the default, all may if
+    /// the cluster has `minio-defaults` on, and otherwise none.
+    pub cors_origins: Option<Vec<String>>,
     /// Object ownership of new buckets whose creator specifies none. `BucketOwnerEnforced` by default.
     pub object_ownership: Ownership,
     /// The cluster's master keys. None by default, in which case nothing can be sealed, including users' secret keys.
@@ -77,6 +80,7 @@ impl Default for Settings {
             website_domains: Vec::new(),
             storage_classes: Vec::new(),
             trusted_proxies: Vec::new(),
+            cors_origins: None,
             object_ownership: Ownership::default(),
             keyring: Keyring::default(),
             named_keys: NamedKeys::default(),

@@ -45,7 +45,7 @@ pub fn resolve((asked, named): (&Asked, Option<&str>), owner: UserId, bucket_own
 }
 
 /// Checks that the requested ACL is valid in a bucket with ACLs disabled, where only an ACL that gives the bucket owner
-/// sole control is accepted.
+/// sole control is accepted, or under `minio-defaults` any canned ACL.
 ///
 /// # Errors
 /// `AccessControlListNotSupported`.
@@ -58,7 +58,7 @@ pub async fn check_owners(access: &Access, (asked, named): (&Asked, Option<&str>
         }
         Asked::Nothing | Asked::Canned(_) => {
             access.admit_acl(asked).await?;
-            asked.is_owners()
+            asked.is_owners() || access.gateway().ignores_acl(access.found().ownership, asked)
         }
     };
     if says_so && named.is_none_or(|named| named == bucket_owner.to_string()) {

@@ -356,6 +356,10 @@ impl Store {
                 Box::pin(self.transfers.send(&self.client, request.build()?)).await.with_context(no_response)?
             }
         };
+        // Cairn accepts a ListBuckets for us-east-1 in any region, and names the right one here.
+        if let Some(region) = response.headers().get("x-cairn-region").and_then(|value| value.to_str().ok()) {
+            region.clone_into(&mut self.region.write());
+        }
         // An error may come from a proxy in front of Cairn.
         let is_cairn = Product::of(response.headers()) == Product::Cairn;
         if is_cairn || response.status().is_success() {

@@ -218,7 +218,7 @@ async fn set_config_with_unboxed(
     let call = routes::set_config(name);
     let call = if name == "gc-pressure" {
         call.with("percent", value.strip_suffix('%').unwrap_or(value))
-    } else if STORAGE_RULE_SETTINGS.contains(&name) {
+    } else if STORAGE_RULE_SETTINGS.contains(&name) || name == "minio-defaults" {
         call.with("value", value)
     } else {
         let time =
@@ -249,6 +249,7 @@ fn render_config(config: &Config) -> String {
         ("dedup", of_rule(|rule| rule.dedup.to_string())),
         ("average-chunk", of_rule(|rule| rule.average_chunk.to_string())),
         ("compression", of_rule(|rule| rule.compression.to_string())),
+        ("minio-defaults", config.minio_defaults.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
     ];
     rows.into_iter().filter_map(|(name, value)| Some(format!("{name:<19}{}\n", value?))).collect()
 }

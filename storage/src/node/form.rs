@@ -112,6 +112,7 @@ pub async fn form(
             map = cairn_storage_balance::initial(ClusterMap { layout, ..map });
         }
     }
+    map.minio_defaults = view.inner.options.minio_defaults && view.client.level() >= Level::V5;
     for group in &map.groups {
         view.inner.replicas.initialize(group.id, group.replicas.iter().copied().collect()).await?;
     }

@@ -29,6 +29,9 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
     if name == "history-window" {
         return set_history_window(client, value).await;
     }
+    if name == "minio-defaults" {
+        return set_minio_defaults(client, value).await;
+    }
     if storage_rules::SETTINGS.contains(&name) {
         storage_rules::check_level(client.level())?;
         let value = value.unwrap_or_default();
@@ -46,7 +49,8 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
     }
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
-                       gc-pressure, gc-pressure-grace, history-window, out-after, placement or redundancy.";
+                       gc-pressure, gc-pressure-grace, history-window, minio-defaults, \
+                       out-after, placement or redundancy.";
         return Err(S3Error::with(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
@@ -96,6 +100,25 @@ async fn change_map(
         }
     }
     Err(too_many_conflicts())
+}
+
+async fn set_minio_defaults(client: &Client, value: Option<&str>) -> Result<Config, S3Error> {
+    let is_on = match value {
+        Some("on") => true,
+        Some("off") => false,
+        _ => return Err(S3Error::with(Code::InvalidArgument, "The value of minio-defaults must be on or off.")),
+    };
+    let available = client.level().require(Level::V5, "The setting minio-defaults");
+    available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
+    let change = |map: &mut ClusterMap| {
+        map.minio_defaults = is_on;
+        Ok(())
+    };
+    let map = change_map(client, change).await?;
+    tracing::info!(name = "minio-defaults", value, epoch = %map.epoch, "changed a cluster setting");
+    // This gateway's next request must already follow the setting.
+    client.refreshed_map().await;
+    Ok(render(client, &map, &pressure(client).await?).await)
 }
 
 /// Sends the default history window to every metadata group. Fails unless all of them have stored it.
@@ -191,6 +214,7 @@ pub async fn render(client: &Client, map: &ClusterMap, pressure: &Pressure) -> C
         redundancy: Some(map.layout.redundancy.to_string()),
         history_window_ms,
         history_window_consistent,
+        minio_defaults: Some(map.minio_defaults),
         storage_rule: Some(map.storage_rule),
         change: None,
     }

@@ -31,10 +31,8 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_base::types::{NodeId, UnixMillis};
+use cairn_storage_base::types::NodeId;
 use futures::future::BoxFuture;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 pub use self::cluster::preview;
 pub use self::health::{export_metrics, status};
@@ -89,6 +87,7 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
         ("POST", ("config", name)) => {
             let parameter = match name {
                 "gc-pressure" => "percent",
+                "minio-defaults" => "value",
                 name if storage_rules::SETTINGS.contains(&name) => "value",
                 _ => "ms",
             };
@@ -129,18 +128,6 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
             }
         }
         _ => Err(Code::MethodNotAllowed.into()),
-    }
-}
-
-/// Parses an optional expiry time, which must be an RFC 3339 time in the future. `None` means no expiry.
-pub(crate) fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, S3Error> {
-    match text.map(|text| OffsetDateTime::parse(text, &Rfc3339)) {
-        None => Ok(None),
-        Some(Ok(at)) if at <= OffsetDateTime::now_utc() => {
-            Err(S3Error::with(Code::InvalidArgument, "The expiry time is in the past."))
-        }
-        Some(Ok(at)) => Ok(Some(u64::try_from(at.unix_timestamp()).unwrap_or(0).saturating_mul(1000))),
-        Some(Err(_)) => Err(S3Error::with(Code::InvalidArgument, "The expiry time must be in RFC 3339 format.")),
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_gateway_data::DataPath;
-use cairn_gateway_protocol::acl::{Acl, Grantee, invalid_id};
+use cairn_gateway_protocol::acl::{Acl, Asked, Grantee, Ownership, invalid_id};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_storage_api::client::Client;
 use cairn_storage_base::types::UserId;
@@ -133,6 +133,16 @@ impl Gateway {
             let problem = format!("Too many attempts. Try again in {} seconds.", wait.as_secs() + 1);
             S3Error::with(Code::SlowDown, problem)
         })
+    }
+
+    /// Whether the cluster setting `minio-defaults` is on.
+    pub fn has_minio_defaults(&self) -> bool {
+        self.0.client.map().minio_defaults
+    }
+
+    /// Whether a bucket with this object ownership accepts the requested ACL and ignores it, as MinIO does.
+    pub fn ignores_acl(&self, ownership: Ownership, acl: &Asked) -> bool {
+        matches!(acl, Asked::Canned(_)) && !ownership.has_acls() && self.has_minio_defaults()
     }
 
     pub fn cluster_id(&self) -> cairn_storage_base::types::ClusterId {

@@ -27,7 +27,8 @@ pub async fn handle(gateway: &Gateway, _: Pass, mut request: Request) -> Reply {
     if !bucket_name::is_valid(&request.bucket) {
         return Err(S3Error::new(Code::InvalidBucketName).detail("BucketName", request.bucket));
     }
-    let mut requested = NewBucket::from_headers(&request.headers, gateway.settings().object_ownership)?;
+    let ignores_acl = |ownership, acl: &acl::Asked| gateway.ignores_acl(ownership, acl);
+    let mut requested = NewBucket::from_headers(&request.headers, gateway.settings().object_ownership, ignores_acl)?;
     if let acl::Asked::Grants(list) = &requested.acl {
         gateway.check_grantees(list).await?;
     }
@@ -198,7 +199,11 @@ struct NewBucket {
 }
 
 impl NewBucket {
-    fn from_headers(headers: &HeaderMap, default: Ownership) -> Result<Self, S3Error> {
+    fn from_headers(
+        headers: &HeaderMap,
+        default: Ownership,
+        ignores_acl: impl Fn(Ownership, &acl::Asked) -> bool,
+    ) -> Result<Self, S3Error> {
         let ownership = match headers.get("x-amz-object-ownership") {
             None => default,
             Some(name) => name.to_str().ok().and_then(Ownership::named).ok_or_else(|| {
@@ -210,7 +215,7 @@ impl NewBucket {
             })?,
         };
         let acl = acl::Asked::from_headers(headers)?;
-        if !ownership.has_acls() && !acl.is_owners() {
+        if !ownership.has_acls() && !acl.is_owners() && !ignores_acl(ownership, &acl) {
             return Err(Code::InvalidBucketAclWithObjectOwnership.into());
         }
         let lockable = match headers.get("x-amz-bucket-object-lock-enabled").map(HeaderValue::as_bytes) {
@@ -310,7 +315,7 @@ mod tests {
     fn invalid_or_conflicting_bucket_headers_are_rejected() {
         let check = |name: &'static str, value: &'static str| {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))]);
-            let requested = NewBucket::from_headers(&headers, Ownership::default());
+            let requested = NewBucket::from_headers(&headers, Ownership::default(), |_, _| false);
             requested.map(|requested| requested.settings(UserId([1; 16])).len()).map_err(|error| error.code)
         };
         assert_eq!(check("x-amz-object-ownership", "BucketOwnerEnforced"), Ok(0));
@@ -332,7 +337,8 @@ mod tests {
         let reserved = cluster.gateway.root_command(test_pass(), reserve).await.unwrap();
         let Ok(Outcome::Directory(entry)) = reserved else { panic!("{reserved:?}") };
         let headers = LISTS.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
-        let requested = NewBucket::from_headers(&HeaderMap::from_iter(headers), Ownership::default()).unwrap();
+        let requested =
+            NewBucket::from_headers(&HeaderMap::from_iter(headers), Ownership::default(), |_, _| false).unwrap();
         let (id, name, region) = (entry.id, entry.name.clone(), String::new());
         let bucket = BucketRecord { id, name, owner, region, created_ms: 0, sealed: false };
         let command = Command::CreateBucketWith { bucket, settings: requested.settings(owner) };

@@ -3,6 +3,7 @@
 
 mod authenticate;
 mod certificate;
+mod compatibility;
 mod console;
 mod console_oidc;
 mod control;
@@ -83,6 +84,8 @@ struct Inner {
     ready: Ready,
     /// The rules that signatures must satisfy.
     rules: Rules,
+    /// The same for requests that discover the region.
+    discovery_rules: Rules,
     /// Identifies this process in responses (`x-amz-id-2`).
     host_id: String,
     port: Port,
@@ -115,6 +118,8 @@ struct Progress {
     form: Form,
     /// Set for cross-origin browser requests.
     cross_origin: Option<CrossOrigin>,
+    /// Whether the client may not know the region yet.
+    is_discovery: bool,
     /// The access log entry, if the bucket or a copy's source bucket may have logging enabled.
     entry: Option<Box<Entry>>,
 }
@@ -168,8 +173,9 @@ impl Service {
         let settings = gateway.settings();
         let (any_region, version2) = (settings.any_region, settings.sigv2);
         let rules = Rules { any_region, version2, ..Rules::s3(&settings.region) };
+        let discovery_rules = Rules { region: compatibility::DISCOVERY_REGION.to_owned(), ..rules.clone() };
         let ready = Ready::new(hooks.ready.clone());
-        Self(Arc::new(Inner { gateway, hooks, ready, rules, host_id, port }))
+        Self(Arc::new(Inner { gateway, hooks, ready, rules, discovery_rules, host_id, port }))
     }
 
     /// Handles one request.
@@ -280,12 +286,16 @@ impl Service {
             resource: head.uri.path().to_owned(),
             form: Form::Xml,
             cross_origin: None,
+            is_discovery: false,
             entry: None,
         };
         let reply = guarded(&progress.id.clone(), Box::pin(work(head, Body::new(inbound), &mut progress))).await;
         let (mut response, room) = match self.reserve_budget(reply, progress.operation).await {
             Ok(held) => held,
-            Err(error) => (progress.fail(&error, &self.0.host_id), None),
+            Err(error) => {
+                let error = compatibility::advise(&self.0.gateway, error, progress.operation, &progress.bucket);
+                (progress.fail(&error, &self.0.host_id), None)
+            }
         };
         if let Some(late) = response.extensions_mut().remove::<Deferred>() {
             let (service, resource, id) = (self.0.clone(), progress.resource.clone(), progress.id.clone());
@@ -295,6 +305,9 @@ impl Service {
                 xml::error(error, &resource, &id, &service.host_id)
             };
             *response.body_mut() = late.into_body(render).unwrap_or_default();
+        }
+        if progress.is_discovery {
+            compatibility::name_region(&self.0.rules, response.headers_mut());
         }
         // Do not spend a bucket lookup on a client that is being throttled.
         let is_slowed = response.status() == StatusCode::SERVICE_UNAVAILABLE;
@@ -386,7 +399,7 @@ impl Service {
             return Ok(redirect);
         }
         progress.resource = resource(&target.bucket, &target.key);
-        if head.method == http::Method::OPTIONS && !target.bucket.is_empty() {
+        if cors::is_preflight(gateway, &head, &target) {
             progress.operation = "Preflight";
             authenticate::count(gateway, (&Identity::anonymous(), ""), &head)?;
             return Box::pin(cors::preflight(gateway, &head, &target)).await;
@@ -402,8 +415,9 @@ impl Service {
                 return Box::pin(post::respond(&self.0, row, head, target, body, progress)).await;
             }
         }
-        let mut signed =
-            authenticate::authenticate(gateway, &self.0.rules, &mut head, &target, &progress.trail).await?;
+        progress.is_discovery = routed.is_some_and(|row| compatibility::is_region_discovery(row, &head.headers));
+        let rules = if progress.is_discovery { &self.0.discovery_rules } else { &self.0.rules };
+        let mut signed = authenticate::authenticate(gateway, rules, &mut head, &target, &progress.trail).await?;
         if signed.caller.is_anonymous()
             && let Some(certificate) = certificate::of(gateway, &head)
         {
@@ -420,7 +434,8 @@ impl Service {
         })?;
         progress.operation = row.operation.as_str();
         progress.trail.operation(progress.operation);
-        header_support::check(row, &head.headers)?;
+        compatibility::refuse_replication(row, &head.headers)?;
+        compatibility::check_headers(gateway, row, &head.headers)?;
         // Set only after authentication, to keep arbitrary bucket names from failed requests out of the log.
         progress.bucket.clone_from(&target.bucket);
         if let Some(source) = Source::of(gateway, row.operation, &head.headers) {
@@ -447,6 +462,9 @@ impl Service {
         if let Some(listening) = response.extensions_mut().remove::<Listening>() {
             let identify = reauthenticate::identify(gateway.clone(), signed.signer.zip(signed.known), certificate);
             *response.body_mut() = listening.into_body(identify);
+        }
+        if progress.cross_origin.is_none() && row.operation == Operation::GetObject {
+            cors::vary_by_origin(gateway, response.headers_mut());
         }
         if may_be_a_page {
             console::sandbox(&mut response);

@@ -53,7 +53,7 @@ pub(super) async fn respond(
     authenticate::count(gateway, (&Identity::anonymous(), ""), &head)?;
     let found = gate::bucket_for_browsers(gateway, &target.bucket).await?;
     progress.bucket.clone_from(&target.bucket);
-    progress.cross_origin = CrossOrigin::of(&head, &target);
+    progress.cross_origin = CrossOrigin::of(&head, &target).map(CrossOrigin::without_default);
     let no_website = || S3Error::new(Code::NoSuchWebsiteConfiguration).detail("BucketName", target.bucket.as_str());
     let website = found.website.as_ref().ok_or_else(no_website)?;
 

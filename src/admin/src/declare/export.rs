@@ -15,6 +15,7 @@ const HEADER: &str = "\
 # Secrets are not exported: to create a key in another cluster, add its `secret_env` or `secret_file`.
 # Also not exported: the root user, roles, identity providers, user quotas and tags, and the owner, history window and
 # snapshots of a bucket. A comment under each bucket names any other setting that is left out.
+# For cluster settings, such as minio-defaults, see `cairn config show`.
 ";
 
 pub(super) fn render(current: &Current) -> String {

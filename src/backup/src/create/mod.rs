@@ -71,6 +71,7 @@ async fn write(arguments: &Create, session: &Session, repository: &Repository, l
         cluster: moment.cluster.clone(),
         level: Level(moment.level),
         storage_rule: moment.storage_rule,
+        minio_defaults: moment.minio_defaults,
         time_ms: moment.time_ms,
         groups,
         chunks: totals.chunks,

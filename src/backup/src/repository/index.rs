@@ -27,6 +27,9 @@ pub struct Index {
     /// The cluster's default for deduplication and compression.
     #[serde(default)]
     pub storage_rule: StorageRule,
+    /// The cluster's setting `minio-defaults`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub minio_defaults: bool,
     /// The moment of the backup, by the cluster's clock.
     pub time_ms: UnixMillis,
     pub groups: Vec<GroupIndex>,

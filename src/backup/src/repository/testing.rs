@@ -73,6 +73,7 @@ impl Fixture {
             cluster: "cluster".into(),
             level: Level::V4,
             storage_rule: StorageRule::default(),
+            minio_defaults: false,
             time_ms,
             groups,
             chunks: chunks.len() as u64,

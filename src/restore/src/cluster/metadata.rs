@@ -42,7 +42,7 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index, damag
     let load = |group| async move { load_group(group).await.with_context(|| format!("failed to load group {group}")) };
     groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
     free_lost_buckets(client, damage).await?;
-    set_storage_rule(client, index).await
+    set_defaults(client, index).await
 }
 
 /// Frees the names of the buckets whose group is lost, so that they can be restored from another backup.
@@ -60,14 +60,15 @@ async fn free_lost_buckets(client: &Client, damage: &Damage) -> Result<()> {
     }
 }
 
-/// Gives the new cluster's map the default storage rule of the old one.
-async fn set_storage_rule(client: &Client, index: &Index) -> Result<()> {
+/// Gives the new cluster's map the default storage rule and the `minio-defaults` of the old one.
+async fn set_defaults(client: &Client, index: &Index) -> Result<()> {
+    let Index { storage_rule, minio_defaults, .. } = *index;
     for _ in 0..ATTEMPTS {
         let map = client.read(ROOT_GROUP, queries::Map {}).await?.context("the new cluster has no map")?;
-        if map.storage_rule == index.storage_rule {
+        if map.storage_rule == storage_rule && map.minio_defaults == minio_defaults {
             return Ok(());
         }
-        let (expected, map) = (map.epoch, ClusterMap { storage_rule: index.storage_rule, ..map });
+        let (expected, map) = (map.epoch, ClusterMap { storage_rule, minio_defaults, ..map });
         match client.submit(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
             Ok(Ok(_)) => {}
             Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {
@@ -76,7 +77,7 @@ async fn set_storage_rule(client: &Client, index: &Index) -> Result<()> {
             failed => drop(failed??),
         }
     }
-    bail!("failed to set the default storage rule, because the cluster map keeps changing")
+    bail!("failed to restore the cluster's defaults, because the cluster map keeps changing")
 }
 
 /// Disables lifecycle and replication rules unless the operator keeps them, and describes the loaded metadata.

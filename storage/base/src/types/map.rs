@@ -21,6 +21,8 @@ pub struct ClusterMap {
     pub layout: DataLayout,
     /// How objects are stored where their bucket has no rule of its own.
     pub storage_rule: StorageRule,
+    /// Whether gateways allow every CORS origin and ignore canned ACLs where a bucket has no setting of its own.
+    pub minio_defaults: bool,
 }
 
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
@@ -159,6 +161,9 @@ impl GroupEntry {
 impl ClusterMap {
     /// The lowest cluster level at which this map may be stored or sent.
     pub fn level(&self) -> Level {
+        if self.minio_defaults {
+            return Level::V5;
+        }
         self.layout.level().max(if self.storage_rule == StorageRule::default() { Level::V1 } else { Level::V4 })
     }
 

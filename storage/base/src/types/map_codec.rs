@@ -44,14 +44,16 @@ enum Tail<'a> {
         storage_rule: StorageRule,
         extra_copies: u8,
         shares: Cow<'a, [(DiskId, u16)]>,
+        minio_defaults: bool,
     },
 }
 
 impl Serialize for ClusterMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout, storage_rule } = self;
+        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout, storage_rule, minio_defaults } =
+            self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
-        let tail = if layout.level() >= Level::V5 {
+        let tail = if self.level() >= Level::V5 {
             let (extra_copies, shares) = (layout.extra_copies, Cow::from(&layout.shares));
             Tail::Level5 {
                 out_after_ms,
@@ -59,6 +61,7 @@ impl Serialize for ClusterMap {
                 storage_rule: *storage_rule,
                 extra_copies,
                 shares,
+                minio_defaults: *minio_defaults,
             }
         } else if *storage_rule != StorageRule::default() {
             Tail::Level4 { out_after_ms, layout: Cow::Borrowed(layout), storage_rule: *storage_rule }
@@ -76,12 +79,13 @@ impl Serialize for ClusterMap {
 impl<'de> Deserialize<'de> for ClusterMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = Encoded::deserialize(deserializer)?;
+        let minio_defaults = matches!(map.tail, Tail::Level5 { minio_defaults: true, .. });
         let (out_after_ms, layout, storage_rule) = match map.tail {
             Tail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
             Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default(), StorageRule::default()),
             Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned(), StorageRule::default()),
             Tail::Level4 { out_after_ms, layout, storage_rule } => (out_after_ms, layout.into_owned(), storage_rule),
-            Tail::Level5 { out_after_ms, layout, storage_rule, extra_copies, shares } => {
+            Tail::Level5 { out_after_ms, layout, storage_rule, minio_defaults: _, extra_copies, shares } => {
                 let layout = DataLayout { extra_copies, shares: shares.into_owned(), ..layout.into_owned() };
                 (out_after_ms, layout, storage_rule)
             }
@@ -96,6 +100,7 @@ impl<'de> Deserialize<'de> for ClusterMap {
             settings: ClusterSettings { gc_grace_ms: map.gc_grace_ms, out_after_ms },
             layout,
             storage_rule,
+            minio_defaults,
         })
     }
 }
@@ -128,6 +133,13 @@ mod tests {
             assert_eq!(map.level(), Level::V5);
             assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
         }
+    }
+
+    #[test]
+    fn minio_defaults_are_encoded_and_need_level_5() {
+        let map = ClusterMap { minio_defaults: true, ..ClusterMap::default() };
+        assert_eq!(map.level(), Level::V5);
+        assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
     }
 
     #[test]

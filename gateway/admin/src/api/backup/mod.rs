@@ -114,6 +114,7 @@ async fn begin(client: &Client, keys: SealedKey) -> Result<Session, S3Error> {
         cluster,
         level,
         storage_rule,
+        minio_defaults: map.minio_defaults,
         time_ms: session.time_ms,
         groups: groups.collect(),
         lease_ms: LEASE_MS,

@@ -30,6 +30,7 @@ pub(super) async fn site(
         cluster: client.map().cluster.to_string(),
         level: gateway.level().0,
         now_ms: now_ms(),
+        minio_defaults: gateway.has_minio_defaults(),
         ..identities(table)
     };
     for target in settings.replication.all().iter().cloned() {

@@ -330,7 +330,7 @@ impl Access {
             true => Ok(()),
             false => Err(Code::AccessDenied.into()),
         };
-        if let Some(asked) = self.acl.get() {
+        if let Some(asked) = self.acl.get().filter(|acl| !self.gateway.ignores_acl(found.ownership, acl)) {
             evaluation::check_acl(&self.caller, self.actions, found, (&self.key, asked), || self.context())?;
             if found.ownership.has_acls() && !asked.is_owners() {
                 judge("s3:PutObjectAcl")?;

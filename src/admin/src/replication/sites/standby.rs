@@ -54,6 +54,12 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
             .warnings
             .insert(format!("a failover needs this site in --replication-target and --replication-allow of {target}"));
     }
+    if primary.state.site.minio_defaults && !standby.state.site.minio_defaults {
+        outcome.warnings.insert(format!(
+            "minio-defaults is on here and off at {target}, so applications may fail after a failover; run `cairn \
+             config set minio-defaults on` there"
+        ));
+    }
     outcome.left_out.insert("cluster settings, user quotas, and the ACLs and annotations of objects".to_owned());
     let make_plan = |plan: &mut Plan, from: &State, to: &State| {
         buckets::versioning(plan, from, &names, enable_versioning);

@@ -1,0 +1,100 @@
+//! Settings for applications that were written for MinIO.
+
+use clap::Args;
+use serde::Deserialize;
+
+use super::{Switch, section};
+
+// Not a doc comment, because clap would use it as the command's description.
+#[derive(Debug, Clone, Default, Args, Deserialize)]
+#[serde(default)]
+pub struct CompatibilityArgs {
+    /// Allow every CORS origin and ignore canned ACLs, as MinIO does [default: off, unless invoked as minio]
+    ///
+    /// Read only when the cluster is formed. Change it later with `cairn config set minio-defaults`.
+    #[arg(long, env = "CAIRN_MINIO_DEFAULTS", value_name = "on|off", help_heading = section::S3)]
+    pub minio_defaults: Option<Switch>,
+
+    /// Origins whose pages may use buckets without CORS rules [default: all under minio-defaults, otherwise none]
+    ///
+    /// An origin may contain one `*`, and `off` allows none. It never applies to the console or the admin APIs.
+    #[arg(
+        long,
+        env = "CAIRN_CORS_ALLOW_ORIGIN",
+        value_name = "ORIGIN,...",
+        value_delimiter = ',',
+        help_heading = section::S3
+    )]
+    pub cors_allow_origin: Option<Vec<String>>,
+}
+
+/// The effective compatibility settings.
+#[derive(Debug, Clone)]
+pub struct Compatibility {
+    minio_defaults: Option<bool>,
+    /// Whether the program was started under the name `minio`.
+    pub invoked_as_minio: bool,
+    /// `None` leaves the choice to the cluster's `minio-defaults`.
+    pub cors_origins: Option<Vec<String>>,
+}
+
+impl CompatibilityArgs {
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            minio_defaults: self.minio_defaults.or(other.minio_defaults),
+            cors_allow_origin: if self.has_origins() { self.cors_allow_origin } else { other.cors_allow_origin },
+        }
+    }
+
+    /// A compose file sets a variable to the empty string when it has nothing to substitute. That must not hide a list
+    /// from another source. An empty list in the configuration file does count, and allows no origin.
+    pub(super) fn has_origins(&self) -> bool {
+        self.cors_allow_origin.as_deref().is_some_and(|origins| origins != [""])
+    }
+
+    pub(super) fn resolve(self) -> Compatibility {
+        // Browsers send an origin in lower case and without a path.
+        let origins = self.cors_allow_origin.iter().flatten();
+        let origins = origins.map(|origin| origin.trim().trim_end_matches('/').to_ascii_lowercase());
+        let origins = origins.filter(|origin| !matches!(origin.as_str(), "" | "off" | "false"));
+        Compatibility {
+            minio_defaults: self.minio_defaults.map(|switch| switch == Switch::On),
+            invoked_as_minio: false,
+            cors_origins: self.has_origins().then(|| origins.collect()),
+        }
+    }
+}
+
+impl Compatibility {
+    /// Returns the value of `minio-defaults` for a cluster that this process forms.
+    pub fn initial_minio_defaults(&self) -> bool {
+        self.minio_defaults.unwrap_or(self.invoked_as_minio)
+    }
+
+    /// Logs the cluster's value of `minio-defaults`, and the settings that have no effect.
+    pub fn log(&self, minio_defaults: bool) {
+        if minio_defaults {
+            tracing::info!(
+                origins = self.cors_origins.as_ref().map_or_else(|| "*".to_owned(), |origins| origins.join(",")),
+                "minio-defaults is on: buckets without CORS rules allow these origins, and buckets with ACLs disabled \
+                 ignore canned ACLs; change it with `cairn config set minio-defaults off`"
+            );
+        }
+        if self.minio_defaults.is_some_and(|given| given != minio_defaults) {
+            tracing::warn!("ignoring --minio-defaults: the cluster has a different value; see `cairn config`");
+        }
+        // Not an error, because MinIO starts with any value in its variable.
+        for origin in self.cors_origins.iter().flatten().filter(|origin| !can_match(origin)) {
+            tracing::warn!(
+                origin,
+                "an entry of --cors-allow-origin matches no origin; write SCHEME://HOST[:PORT] with at most one *"
+            );
+        }
+    }
+}
+
+fn can_match(pattern: &str) -> bool {
+    let (wildcards, host) = (pattern.matches('*').count(), pattern.split_once("://").map(|(_, host)| host));
+    let is_complete = host.is_some() || wildcards == 1 || pattern == "null";
+    is_complete && wildcards <= 1 && !host.unwrap_or(pattern).contains(['/', '?', '"', '\'', ' '])
+}
