@@ -13,7 +13,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from conftest import BINARY, Process, free_port
+from conftest import BINARY, Keys, Process, Service, free_port
 from tools import run
 
 TLS_PAGE = pathlib.Path(__file__).parents[2] / "docs/tls.md"
@@ -90,6 +90,23 @@ def tls(directory, cluster):
     below = below.replace(f"{cluster.server.url};", f"{cluster.server.url}/;")
     with nginx(directory, block + below, [port, other]):
         yield f"https://localhost:{port}", f"https://localhost:{other}/stones"
+
+
+@pytest.mark.parametrize("file", ["docker/nginx.conf", "docs/tls.md"])
+def test_the_shipped_nginx_configurations_pass_every_metadata_name(cluster, directory, file):
+    port = free_port()
+    (block,) = re.findall(r"^    server \{\n.*?^    \}\n", (TLS_PAGE.parents[1] / file).read_text(), re.M | re.S)
+    block = re.sub(r"listen .*;", f"listen 127.0.0.1:{port};", re.sub(r"ssl_cert.*;", "", block))
+    block = re.sub(r"proxy_pass \S+;", f"proxy_pass {cluster.server.url};", block)
+    keys = Keys(cluster.environment["CAIRN_ROOT_ACCESS_KEY"], cluster.environment["CAIRN_ROOT_SECRET_KEY"])
+    s3 = Service(f"http://127.0.0.1:{port}", port, keys, None).client()
+    bucket, metadata = f"proxied-{port}", {"user_id": "7", "app.version": "2"}
+    with nginx(directory, block, [port]):
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="key", Metadata=metadata)
+        assert s3.head_object(Bucket=bucket, Key="key")["Metadata"] == metadata
+        s3.delete_object(Bucket=bucket, Key="key")
+        s3.delete_bucket(Bucket=bucket)
 
 
 def cairn(cluster, *arguments, ok=True, **environment):
