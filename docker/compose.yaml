@@ -3,7 +3,7 @@
 #     cd docker
 #     printf 'CAIRN_CLUSTER_SECRET=%s\nCAIRN_ROOT_ACCESS_KEY=%s\nCAIRN_ROOT_SECRET_KEY=%s\n' \
 #         $(openssl rand -hex 32) $(openssl rand -hex 10) $(openssl rand -hex 20) > .env
-#     docker compose up -d
+#     docker compose up -d --build
 #
 # S3 is at http://127.0.0.1:9000, Prometheus at http://127.0.0.1:9090, Grafana at http://127.0.0.1:3000.
 #
@@ -11,9 +11,8 @@
 
 x-cairn: &cairn
   image: cairn
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
+  # storage1 builds the image, so the others must not look for it in a registry.
+  pull_policy: never
   restart: unless-stopped
   environment: &environment
     CAIRN_CLUSTER_SECRET: ${CAIRN_CLUSTER_SECRET:?}
@@ -34,6 +33,10 @@ x-storage: &storage
 services:
   storage1:
     <<: *storage
+    # Only one service builds: Docker can refuse concurrent builds of one tag.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     hostname: storage1
     command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage1:9001"]
     volumes: ["storage1:/data"]
