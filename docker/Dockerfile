@@ -11,12 +11,18 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 # A new volume takes the mode of its mount point, so any user can write to a volume at one of these usual places.
 RUN mkdir -m 1777 /data /data1 /data2 /data3 /data4 /data5 /data6 /data7 /data8 /export
 VOLUME /data
-USER 10001:10001
+# The programs of MinIO's image. They are scripts, because a file mounted over a link would replace cairn itself.
+RUN cd /usr/bin \
+    && for name in minio mc; do printf '#!/bin/sh\nexec cairn %s "$@"\n' $name >$name; chmod 755 $name; done \
+    && cp minio docker-entrypoint.sh
+# Under exactly this user and group, cairn prepares empty data directories and then becomes 10001:10001 with setpriv.
+USER 0:10001
+ENV CAIRN_IMAGE=1
 # Only a default: a flag, CAIRN_LISTEN, MINIO_ADDRESS and the configuration file all override it.
 ENV CAIRN_DEFAULT_LISTEN=0.0.0.0:9000
 EXPOSE 9000 9001
-# For a gateway or a server without TLS (with it, https and --ca); a storage node is asked at http://127.0.0.1:9001/v1/health.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["cairn", "health", "http://127.0.0.1:9000/_cairn/health/ready"]
+# The check follows the role, address and TLS setting of the running server.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["cairn", "health"]
 ENTRYPOINT ["cairn"]
 CMD ["server", "/data"]
 

@@ -8,6 +8,8 @@ use cairn_storage::cluster::{RootCredentials, Secret};
 
 const ACCESS_KEY: &str = "CAIRN_ROOT_ACCESS_KEY";
 const SECRET_KEY: &str = "CAIRN_ROOT_SECRET_KEY";
+/// MinIO's deprecated variables for the root user's keys. Applications use the same names for their own keys.
+pub const DEPRECATED: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
 
 /// The root user's keys from the environment.
 pub struct Root {
@@ -37,6 +39,25 @@ pub fn root() -> Result<Option<Root>> {
         },
         _ => bail!("set both {ACCESS_KEY} and {SECRET_KEY}, or neither"),
     };
+    validate(access, secret).map(Some)
+}
+
+/// Returns the keys in the [`DEPRECATED`] variables, if both are set.
+///
+/// # Errors
+/// A key is invalid; the message names the variable.
+pub fn deprecated_root() -> Result<Option<RootCredentials>> {
+    let [Some(access), Some(secret)] = DEPRECATED.map(variable) else { return Ok(None) };
+    Ok(Some(validate(access, secret)?.credentials))
+}
+
+/// Returns whether a [`DEPRECATED`] variable is set, and the pair is not `root`.
+pub fn deprecated_keys_differ(root: Option<&RootCredentials>) -> bool {
+    let is_root = matches!(deprecated_root(), Ok(Some(keys)) if Some(&keys) == root);
+    !is_root && DEPRECATED.into_iter().any(|name| variable(name).is_some())
+}
+
+fn validate(access: Key, secret: Key) -> Result<Root> {
     ensure!((3..=128).contains(&access.value.len()), "{} must have 3 to 128 characters", access.variable);
     ensure!((8..=128).contains(&secret.value.len()), "{} must have 8 to 128 characters", secret.variable);
     ensure!(
@@ -44,11 +65,11 @@ pub fn root() -> Result<Option<Root>> {
         "{} may contain only letters, digits, '-', '_', '.' and '@'",
         access.variable
     );
-    Ok(Some(Root {
+    Ok(Root {
         credentials: RootCredentials::new(&access.value, &secret.value),
         variables: [access.variable, secret.variable],
         secret_file: secret.file,
-    }))
+    })
 }
 
 /// Returns the names of MinIO's variables for root's keys that are set, but lose to other variables.

@@ -18,7 +18,7 @@ const OTHER_FILES: u64 = 1_024;
 /// # Errors
 /// An address is in use, or is not one of this machine's.
 pub async fn bind(settings: &Settings) -> Result<(Ports, Endpoints)> {
-    check_file_limit(settings.connections);
+    check_file_limit(crate::memory::max_connections(&settings.memory));
     let bind = async |address: SocketAddr, flag: &str| {
         let listener = TcpListener::bind(address).await;
         listener.with_context(|| format!("cannot listen on {address}; choose another address with {flag}"))
@@ -28,6 +28,7 @@ pub async fn bind(settings: &Settings) -> Result<(Ports, Endpoints)> {
         ConsolePort::Own(address) => Some(bind(address, "--console-address").await?),
         ConsolePort::Off | ConsolePort::OfS3 => None,
     };
+    crate::image::health::record(scheme(settings), s3.local_addr()?, "/_cairn/health/ready");
     let console_url = url(settings, console.as_ref().unwrap_or(&s3).local_addr()?);
     let endpoints = Endpoints {
         s3: url(settings, s3.local_addr()?),
@@ -49,8 +50,11 @@ fn url(settings: &Settings, mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
     }
-    let scheme = if settings.tls == TlsCertificates::None { "http" } else { "https" };
-    format!("{scheme}://{address}")
+    format!("{}://{address}", scheme(settings))
+}
+
+fn scheme(settings: &Settings) -> &'static str {
+    if settings.tls == TlsCertificates::None { "http" } else { "https" }
 }
 
 /// Warns if the open file limit is too low. Each connection uses a descriptor.

@@ -5,9 +5,11 @@ mod examples;
 mod groups;
 
 use clap::builder::Styles;
+use clap::error::ErrorKind;
 use clap::{Command, CommandFactory, FromArgMatches};
 
 use crate::arguments::Arguments;
+use crate::invocation;
 
 /// Environment variables with the secrets that a process needs to start, as (variable, description, commands that read
 /// it). They have no flag, so clap omits them.
@@ -27,7 +29,17 @@ pub fn command() -> Command {
 /// Parses the arguments of this process. Exits after printing the help, the version or a usage error.
 pub fn parse_arguments() -> Arguments {
     let mut command = command();
-    let matches = command.get_matches_mut();
+    let mut words = invocation::translate(std::env::args_os().collect())
+        .unwrap_or_else(|error| clap::Error::raw(ErrorKind::InvalidSubcommand, format!("{error}\n")).exit());
+    let is_server = words.get(1).is_some_and(|word| word == "server");
+    let matches = match command.try_get_matches_from_mut(&words) {
+        Err(error) if is_server && error.kind() == ErrorKind::MissingRequiredArgument => {
+            words.splice(2..2, invocation::volumes().into_iter().map(Into::into));
+            command.try_get_matches_from_mut(&words)
+        }
+        parsed => parsed,
+    };
+    let matches = matches.unwrap_or_else(|error| error.exit());
     Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
 }
 

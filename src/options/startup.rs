@@ -56,6 +56,8 @@ pub struct Startup {
     pub apply: Option<PathBuf>,
     pub ready_file: Option<PathBuf>,
     pub allow_faults: bool,
+    /// Whether to omit the banner.
+    pub quiet: bool,
 }
 
 impl StartupArgs {
@@ -76,6 +78,7 @@ impl StartupArgs {
             apply: self.apply,
             ready_file: self.ready_file,
             allow_faults: self.allow_faults.unwrap_or(false),
+            quiet: false,
         }
     }
 }

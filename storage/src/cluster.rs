@@ -15,7 +15,9 @@ pub mod directory {
 
 /// The identity file `cairn.json`: records a directory's cluster, node and disk, and the node's other disks.
 pub mod identity {
-    pub use cairn_storage_net::cluster::identity::{FILE, FORMAT, Found, Founder, Identity, Sibling, inspect, read};
+    pub use cairn_storage_net::cluster::identity::{
+        FILE, FORMAT, Found, Founder, Identity, Sibling, inspect, is_harmless, read,
+    };
 }
 
 /// Tracks the other nodes: where each disk is, when each node last responded, and what it reported.

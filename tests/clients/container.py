@@ -1,7 +1,7 @@
 """Runs compose services as docker/Dockerfile would, in Linux namespaces instead of on a container engine.
 
 The environment, user, entry point, default command, health check and data directories come from the Dockerfile. The
-programs and libraries under /usr are this machine's.
+programs and libraries under /usr are this machine's, below an overlay that takes the Dockerfile's changes.
 """
 
 import contextlib
@@ -33,6 +33,11 @@ for name in usr bin sbin lib lib64 dev proc sys; do
         mount --rbind /$name $name
     fi
 done
+mount -t tmpfs tmpfs dev/shm
+mkdir ../layer
+mount -t tmpfs tmpfs ../layer
+mkdir ../layer/upper ../layer/work
+mount -t overlay -o lowerdir=/usr/bin,upperdir=../layer/upper,workdir=../layer/work overlay usr/bin
 mount -t tmpfs -o mode=755 tmpfs usr/local
 mkdir usr/local/bin
 touch usr/local/bin/cairn
@@ -41,6 +46,10 @@ ip link set lo up
 echo ready
 exec sleep infinity
 """
+
+
+def split(words):
+    return shlex.split(words) if isinstance(words, str) else words
 
 
 class Image:
@@ -92,14 +101,14 @@ class Container:
         return [*enter, *chroot, "env", "-i", *(f"{name}={value}" for name, value in variables.items()), *words]
 
     def start(self, service):
-        words = service.get("command", self.image.command)
-        words = self.image.entrypoint + (shlex.split(words) if isinstance(words, str) else words)
+        command = service.get("command", [] if "entrypoint" in service else self.image.command)
+        words = split(service.get("entrypoint", self.image.entrypoint)) + split(command)
         with self.log.open("ab") as log:
             return self.stack.enter_context(running(*self.command(service, words), stdout=log, stderr=log))
 
     def is_healthy(self, service):
         kind, *words = service.get("healthcheck", {}).get("test", ["CMD", *self.image.healthcheck])
-        assert kind == "CMD"
+        words = {"CMD": [], "CMD-SHELL": ["sh", "-c"]}[kind] + words
         return run(*self.command(service, words), ok=None).returncode == 0
 
     def up(self, service):
@@ -108,6 +117,13 @@ class Container:
         eventually(lambda: child.poll() is not None or self.is_healthy(service))
         assert child.poll() is None, self.log.read_text()
         return child
+
+    def bind_mount(self, path):
+        """An empty directory as Docker creates it for a bind mount: root owns it, and others cannot write."""
+        directory = self.root / path.lstrip("/")
+        directory.mkdir(parents=True, exist_ok=True)
+        directory.chmod(0o755)
+        return directory
 
     def listening_ports(self):
         tables = [pathlib.Path(f"/proc/{self.pid}/net/{name}") for name in ("tcp", "tcp6")]

@@ -86,8 +86,7 @@ def test_the_images_user_can_use_a_range_of_directories(container):
 @pytest.mark.parametrize("variable", ["CAIRN_DEFAULT_LISTEN", "CAIRN_LISTEN", "MINIO_ADDRESS"])
 @pytest.mark.sample(3)
 def test_a_variable_overrides_the_address_of_the_default_command(container, variable):
-    check = ["CMD", "cairn", "health", "http://127.0.0.1:8000/_cairn/health/ready"]
-    container.up({"environment": MINIO["environment"] | {variable: ":8000"}, "healthcheck": {"test": check}})
+    container.up({"environment": MINIO["environment"] | {variable: ":8000"}})
     with container.outside():
         assert client(port=8000).list_buckets()["Buckets"] == []
         for port in (9000, 9001):
@@ -102,12 +101,11 @@ def test_without_the_images_variable_s3_listens_on_loopback_only(container):
         socket.create_connection((ADDRESS, 9000), timeout=30)
 
 
-def test_a_directory_that_belongs_to_root_needs_the_user_root(container):
-    # Docker creates the missing directory of a bind mount with this mode.
-    (container.root / "data").chmod(0o755)
-    assert container.start(MINIO).wait(60) != 0
-    assert "/data" in container.log.read_text() and "Permission denied" in container.log.read_text()
-    container.up(MINIO | {"user": "0:0"})
+def test_one_compose_service_builds_the_image_and_git_ignores_its_secrets():
+    services = services_of((TOP / "docker/compose.yaml").read_text())
+    assert [name for name, service in services.items() if "build" in service] == ["storage1"]
+    assert {service["pull_policy"] for service in services.values() if service["image"] == "cairn"} == {"never"}
+    assert "/docker/.env" in (TOP / ".gitignore").read_text().splitlines()
 
 
 def test_both_targets_get_curl_and_ca_certificates():
@@ -118,7 +116,7 @@ def test_both_targets_get_curl_and_ca_certificates():
 
 
 def test_the_documented_replacement_of_an_init_container_creates_its_buckets(container):
-    _, (_, after) = blocks(section("docker.md", "Replace MinIO in a compose file"))
+    [(_, after)] = blocks(section("guide/install.md", "Replace MinIO in a compose file"))
     container.up(yaml.safe_load(after)["services"]["s3"])
     with container.outside():
         assert [bucket["Name"] for bucket in client().list_buckets()["Buckets"]] == ["backups", "uploads"]
@@ -138,7 +136,7 @@ def mount_state(container, service, text):
 
 
 def test_the_documented_service_applies_a_state_file(container):
-    [(_, compose)] = blocks(section("docker.md", "Declared state"))
+    [(_, compose)] = blocks(section("guide/install.md", "Declared state"))
     service = services_of(compose)["s3"]
     mount_state(container, service, example("docker/state.toml"))
     container.up(service)
@@ -154,6 +152,9 @@ def test_the_gateways_of_the_compose_cluster_apply_its_state_file(container):
     del storage["environment"]["CAIRN_METRICS"]
     (container.root / "etc/hosts").write_text("127.0.0.1 localhost storage1 storage2 storage3\n")
     container.up(storage)
+    assert container.is_healthy({})
+    # They also share /tmp, where the first server records the URL of the image's health check.
+    (container.root / "tmp/.cairn-health").unlink()
 
     mount_state(container, gateway, (TOP / "docker/state.toml").read_text())
     unchanged = container.up(gateway)

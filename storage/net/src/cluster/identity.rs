@@ -53,7 +53,7 @@ this directory holds MinIO's data (.minio.sys), which Cairn cannot read in place
        export CAIRN_SOURCE_ACCESS_KEY=... CAIRN_SOURCE_SECRET_KEY=...
        export CAIRN_ENDPOINT=http://127.0.0.1:9100 CAIRN_ROOT_ACCESS_KEY=... CAIRN_ROOT_SECRET_KEY=...
        cairn import minio http://MINIO_HOST:9000
-See docs/migrate/minio.md";
+See docs/guide/migration.md";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -181,9 +181,9 @@ pub fn inspect(path: &Path) -> Result<Found, StartError> {
     if others { Err(StartError::Foreign(path.to_owned())) } else { Ok(Found::Empty) }
 }
 
-/// Whether a directory with this entry still counts as empty: [`IGNORED_ENTRIES`], and files written before
+/// Whether a directory with this entry still counts as empty: `IGNORED_ENTRIES`, and files written before
 /// `cairn.json`.
-fn is_harmless(name: &str) -> bool {
+pub fn is_harmless(name: &str) -> bool {
     let is_own = name == super::directory::LOCK_FILE || name.starts_with(FILE) || name.starts_with(".cairn");
     is_own || IGNORED_ENTRIES.iter().any(|ignored| ignored.eq_ignore_ascii_case(name))
 }

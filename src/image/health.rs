@@ -1,0 +1,85 @@
+//! `cairn health`. A container's health check cannot see the server's flags, so in the image the server records its
+//! health URL in a file, and the command defaults to that URL.
+
+use std::fs::File;
+use std::io::Write;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use cairn_cli_common::endpoint::{self, ConnectOptions};
+use cairn_storage::text_file;
+use rustix::fs::{FlockOperation, Mode, OFlags};
+use rustix::io::Errno;
+
+/// Locations of the record, in order of preference. The second is writable under a read-only root file system.
+const RECORDS: [&str; 2] = ["/tmp/.cairn-health", "/dev/shm/.cairn-health"];
+const DEFAULT_URL: &str = "http://127.0.0.1:9000/_cairn/health/ready";
+const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The record stays locked until exit, so that a second server in the container does not take over the health check.
+static LOCKED: OnceLock<Option<File>> = OnceLock::new();
+
+/// Records the health URL of this process, which listens on `address`. Does nothing outside the image.
+pub fn record(scheme: &str, mut address: SocketAddr, path: &str) {
+    if !super::is_active() {
+        return;
+    }
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    let url = format!("{scheme}://{address}{path}");
+    match write(RECORDS[0], &url).or_else(|_| write(RECORDS[1], &url)) {
+        Ok(file) => drop(LOCKED.set(file)),
+        Err(error) => tracing::warn!(%error, url, "failed to record the health URL in /tmp; pass it to `cairn health`"),
+    }
+}
+
+/// Returns the locked file, or `None` if another server holds it.
+fn write(path: &str, url: &str) -> std::io::Result<Option<File>> {
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mode = Mode::from_raw_mode(0o644);
+    let mut file = File::from(rustix::fs::open(path, flags, mode)?);
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::WOULDBLOCK) => return Ok(None),
+        locked => locked?,
+    }
+    // The umask has made the file private, but the check may run as another user.
+    rustix::fs::fchmod(&file, mode)?;
+    file.set_len(0)?;
+    file.write_all(url.as_bytes())?;
+    Ok(Some(file))
+}
+
+/// Runs `cairn health`, and retries a failed check until `wait` has passed.
+///
+/// # Errors
+/// The endpoint is unreachable or unhealthy.
+pub async fn run(url: Option<String>, wait: Duration, connection: ConnectOptions) -> Result<()> {
+    let started = Instant::now();
+    loop {
+        match check(url.as_deref(), &connection).await {
+            Err(_) if started.elapsed() < wait => tokio::time::sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
+}
+
+async fn check(url: Option<&str>, connection: &ConnectOptions) -> Result<()> {
+    let read = || RECORDS.iter().find_map(|path| text_file::read(Path::new(path)).ok());
+    let Some(recorded) = (url.is_none() && super::is_active()).then(read).flatten() else {
+        return endpoint::health(url.unwrap_or(DEFAULT_URL), connection).await;
+    };
+    let url = recorded.as_str();
+    // The certificate is for the server's public name, not this address. The request stays in the container and
+    // carries no credentials.
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).tls_danger_accept_invalid_certs(true).build()?;
+    let response = client.get(url).timeout(connection.timeout.map_or(TIMEOUT, Into::into)).send().await;
+    let status = response.context("cannot reach this container's server")?.status();
+    ensure!(status.is_success(), "{url} returned {status}");
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! MinIO's command lines: `minio server ...` and `mc ready local`. The binary accepts them after its own name, and
+//! acts as `minio` when it is installed under that name.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+
+/// The variable that lists a server's data directories, separated by spaces, if its command names none.
+pub const VOLUMES: &str = "MINIO_VOLUMES";
+
+const MC_REFUSAL: &str = "\
+this is Cairn, which supports `mc ready local` and no other mc command. Create buckets with CAIRN_BUCKETS, and users \
+and policies with CAIRN_APPLY, or run MinIO's mc in another container";
+
+/// Returns whether this process was invoked as `minio`.
+pub fn is_minio() -> bool {
+    minio_arguments(&std::env::args_os().collect::<Vec<_>>()).is_some()
+}
+
+/// Translates a command line, including the program's name, into Cairn's syntax.
+///
+/// # Errors
+/// It is a command of `minio` or `mc` that has no equivalent.
+pub fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
+    if let [_, program, arguments @ ..] = &words[..]
+        && program == "mc"
+    {
+        let significant =
+            arguments.iter().filter(|word| !matches!(word.to_str(), Some("--insecure" | "--quiet" | "-q")));
+        ensure!(significant.eq(["ready", "local"]), MC_REFUSAL);
+        // `mc ready` waits, and scripts rely on that.
+        return Ok(["cairn", "health", "--wait", "1m"].map(OsString::from).into());
+    }
+    let Some(arguments) = minio_arguments(&words) else { return Ok(words) };
+    let mut arguments = arguments.to_vec();
+    // MinIO accepts its switches before the command too.
+    if let Some(command) = arguments.iter().position(|word| !word.as_encoded_bytes().starts_with(b"-")) {
+        ensure!(
+            arguments[command] == "server",
+            "this is Cairn, which supports `minio server [FLAGS] DIR...` and no other minio command; see `cairn server --help`"
+        );
+        arguments[..=command].rotate_right(1);
+    }
+    arguments.insert(0, "cairn".into());
+    Ok(arguments)
+}
+
+/// Returns the arguments that follow `minio`, if the command line starts with `minio` or `cairn minio`.
+fn minio_arguments(words: &[OsString]) -> Option<&[OsString]> {
+    let (program, arguments) = words.split_first()?;
+    // MinIO's entry point script accepts a command with or without the word, so it can occur twice.
+    let repeated = arguments.iter().take_while(|word| *word == "minio").count();
+    (repeated > 0 || Path::new(program).ends_with("minio")).then(|| &arguments[repeated..])
+}
+
+/// Returns the directories in [`VOLUMES`].
+pub fn volumes() -> Vec<PathBuf> {
+    let text = std::env::var(VOLUMES).unwrap_or_default();
+    // `docker run --env-file` keeps the quotes that MinIO's sample file puts around the value.
+    text.trim().trim_matches('"').split_whitespace().map(PathBuf::from).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<OsString> {
+        line.split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn minio_command_lines_are_translated() {
+        for (line, expected) in [
+            ("/opt/minio server /data", "cairn server /data"),
+            ("cairn minio minio --quiet --json server minio", "cairn server --quiet --json minio"),
+            ("minio --version", "cairn --version"),
+            ("cairn import minio URL", "cairn import minio URL"),
+            ("cairn mc --insecure ready local", "cairn health --wait 1m"),
+        ] {
+            assert_eq!(translate(words(line)).unwrap(), words(expected));
+        }
+    }
+
+    #[test]
+    fn commands_without_an_equivalent_are_refused() {
+        for line in ["minio gateway nas /data", "cairn mc", "cairn mc ready other", "cairn mc mb local/photos"] {
+            assert!(translate(words(line)).is_err(), "{line}");
+        }
+    }
+}
