@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use rand::Rng;
 
-use crate::api::parse_expiry;
+use crate::identities::parse_expiry;
 use crate::response::{json_response, no_content};
 
 /// The maximum number of buckets scanned per response.

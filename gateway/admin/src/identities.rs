@@ -6,14 +6,20 @@ use cairn_gateway_policy::{Kind, Policy, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_storage_api::meta::command::Holder;
 use cairn_storage_api::meta::query::UserTable;
-use cairn_storage_api::meta::record::{Entity, MAX_PATH_LEN};
+use cairn_storage_api::meta::record::{AccessKey, Entity, MAX_PATH_LEN};
 use cairn_storage_api::meta::{Command, Outcome, Rejection, RootCommand, queries};
-use cairn_storage_base::types::ROOT_GROUP;
+use cairn_storage_base::types::{ROOT_GROUP, UnixMillis};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::new_user::checked_user_name;
 
 /// The maximum length of a policy or IAM group name, in bytes, as in IAM.
 const MAX_NAME_LEN: usize = 128;
+
+/// The maximum total size, in bytes, of the policies on a user's access keys when users manage their own keys. It keeps
+/// one user from filling the user table, which all users share.
+const MAX_OWN_POLICIES_LEN: usize = 32 << 10;
 
 /// Applies an identity change in the root group, then refreshes this gateway's user cache.
 pub(crate) async fn change(gateway: &Gateway, pass: Pass, command: RootCommand) -> Result<Outcome, S3Error> {
@@ -154,6 +160,30 @@ pub(crate) fn renaming(
         new_name,
         new_path: new_path.map(checked_path).transpose()?,
     })
+}
+
+/// Parses an optional expiry time, which must be an RFC 3339 time in the future. `None` means no expiry.
+pub(crate) fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, S3Error> {
+    match text.map(|text| OffsetDateTime::parse(text, &Rfc3339)) {
+        None => Ok(None),
+        Some(Ok(at)) if at <= OffsetDateTime::now_utc() => {
+            Err(S3Error::with(Code::InvalidArgument, "The expiry time is in the past."))
+        }
+        Some(Ok(at)) => Ok(Some(u64::try_from(at.unix_timestamp()).unwrap_or(0).saturating_mul(1000))),
+        Some(Err(_)) => Err(S3Error::with(Code::InvalidArgument, "The expiry time must be in RFC 3339 format.")),
+    }
+}
+
+/// Checks that, with `key`, the policies on its user's access keys stay within [`MAX_OWN_POLICIES_LEN`].
+pub(crate) fn check_own_key_policies(table: &UserTable, key: &AccessKey) -> Result<(), S3Error> {
+    let others = table.keys.iter().filter(|other| other.user == key.user && other.access_key != key.access_key);
+    let len = others.chain([key]).filter_map(|key| key.policy.as_ref()).map(String::len).sum::<usize>();
+    if len > MAX_OWN_POLICIES_LEN {
+        let problem =
+            format!("The policies of a user's own keys are limited to {MAX_OWN_POLICIES_LEN} bytes in total.");
+        return Err(S3Error::with(Code::LimitExceeded, problem));
+    }
+    Ok(())
 }
 
 /// Validates a policy and returns its text.

@@ -1,22 +1,39 @@
 //! IAM actions for access keys.
 
+use cairn_gateway_policy::Kind;
+use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;
 use cairn_storage_api::meta::RootCommand;
-use cairn_storage_api::meta::record::{AccessKey, KeyChange};
+use cairn_storage_api::meta::record::{AccessKey, KeyChange, MAX_DESCRIPTION_LEN};
 use cairn_storage_base::types::now_ms;
 
 use super::change::Change;
 use super::input::{CallInput, no_such};
 use super::users::has_first_key;
 use crate::form::invalid;
+use crate::identities::{check_own_key_policies, parse_expiry, validate_policy};
 use crate::new_user::new_keys;
 
-/// Handles `CreateAccessKey`.
+/// Handles `CreateAccessKey`. The parameters `Description`, `Expiration` and `PolicyDocument` are Cairn extensions. They
+/// can only restrict the key, so they need no further permission.
 pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
     let user = input.user_or_caller()?;
     let (access_key, secret_key) = new_keys();
-    let key = AccessKey::new(user.id, access_key, secret_key, 0);
+    // An empty restriction is an error, not an unrestricted key.
+    let policy = input.params.get("PolicyDocument").map(|text| validate_policy(text.as_bytes(), Kind::Session));
+    let key = AccessKey {
+        description: input.optional("Description").unwrap_or_default().to_owned(),
+        expires_ms: parse_expiry(input.params.get("Expiration"))?,
+        policy: policy.transpose()?,
+        ..AccessKey::new(user.id, access_key, secret_key, 0)
+    };
+    if key.description.len() > MAX_DESCRIPTION_LEN {
+        return Err(invalid(format!("Description can have at most {MAX_DESCRIPTION_LEN} bytes.")));
+    }
+    if key.policy.is_some() && user.id == input.caller.id && !input.caller.is_root() {
+        check_own_key_policies(input.table, &key)?;
+    }
     let name = user.name.clone();
     Ok(Change::creating(RootCommand::CreateKey { key: key.clone() }, "AccessKey", move |document, created_ms, _| {
         document.text("UserName", &name).text("AccessKeyId", &key.access_key).text("Status", "Active");
@@ -25,20 +42,30 @@ pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
 }
 
 /// Handles `ListAccessKeys`. The list includes the user's first key, which was created with the user. A key that cannot
-/// be used now, for any reason, is shown as inactive.
+/// be used now, for any reason, is shown as inactive. The Cairn extension `Details` adds the fields that [`create`]
+/// takes, percent-encoded where they are free text.
 pub(super) fn list(input: &CallInput<'_>, document: &mut Document) -> Result<Option<RootCommand>, S3Error> {
     let user = input.user_or_caller()?;
+    let with_details = input.flag("Details")?;
     let is_disabled = input.rights(user).is_some_and(|rights| rights.disabled);
     let is_past = |key: &AccessKey| key.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms());
-    let first = has_first_key(user).then_some((user.access_key.as_str(), !is_disabled, user.created_ms));
+    let first = has_first_key(user).then_some((user.access_key.as_str(), !is_disabled, user.created_ms, None));
     let further = input.table.keys.iter().filter(|key| key.user == user.id).map(|key| {
         let is_active = !is_disabled && !key.disabled && !is_past(key);
-        (key.access_key.as_str(), is_active, key.created_ms)
+        (key.access_key.as_str(), is_active, key.created_ms, with_details.then_some(key))
     });
     let keys: Vec<_> = first.into_iter().chain(further).collect();
-    let show = |document: &mut Document, (access_key, is_active, created_ms): &(&str, bool, u64)| {
+    let show = |document: &mut Document,
+                (access_key, is_active, created_ms, details): &(&str, bool, u64, Option<&AccessKey>)| {
         document.text("UserName", &user.name).text("AccessKeyId", access_key);
         document.text("Status", if *is_active { "Active" } else { "Inactive" }).time("CreateDate", *created_ms);
+        if let Some(key) = details {
+            document.text("Description", &uri_encode(&key.description));
+            document.text_opt("PolicyDocument", key.policy.as_deref().map(uri_encode).as_deref());
+            if let Some(expires_ms) = key.expires_ms {
+                document.time("Expiration", expires_ms);
+            }
+        }
     };
     input.page(document, "AccessKeyMetadata", &keys, |key| key.0, show)?;
     Ok(None)

@@ -79,8 +79,8 @@ rows! {
     IAM ListUsers All[User] ("PathPrefix" "Marker" "MaxItems") Shows(users::list);
     IAM DeleteUser User ("UserName") Does(users::delete);
 
-    IAM CreateAccessKey User ("UserName") Makes(keys::create);
-    IAM ListAccessKeys User ("UserName" "Marker" "MaxItems") Shows(keys::list);
+    IAM CreateAccessKey User ("UserName" "Description" "Expiration" "PolicyDocument") Makes(keys::create);
+    IAM ListAccessKeys User ("UserName" "Marker" "MaxItems" "Details") Shows(keys::list);
     IAM UpdateAccessKey User ("UserName" "AccessKeyId" "Status") Does(keys::update);
     IAM DeleteAccessKey User ("UserName" "AccessKeyId") Does(keys::delete);
 

@@ -22,15 +22,11 @@ use super::input::{CallInput, checked_access_key, checked_secret, invalid, is_di
 use super::policies::json_of;
 use super::{CallResponse, Plan};
 use crate::iam;
-use crate::identities::validate_policy;
+use crate::identities::{check_own_key_policies, validate_policy};
 use crate::new_user::new_keys;
 
 /// The maximum length of a service account's name, in bytes.
 const MAX_NAME_LEN: usize = 32;
-
-/// The maximum total size, in bytes, of the policies on a user's access keys when users manage their own keys. It keeps
-/// one user from filling the user table, which all users share.
-const MAX_OWN_POLICIES_LEN: usize = 32 << 10;
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -222,17 +218,9 @@ fn key<'a>(ask: &CallInput<'a>) -> Result<&'a AccessKey, S3Error> {
     key.ok_or_else(|| Code::XMinioInvalidIAMCredentials.into())
 }
 
-/// Checks that, with `key`, the policies on the user's access keys stay within [`MAX_OWN_POLICIES_LEN`]. The limit
-/// applies only to callers who may manage just their own keys.
+/// Limits the size of key policies for callers who may manage just their own keys.
 fn check_policy_budget(ask: &CallInput<'_>, key: &AccessKey) -> Result<(), S3Error> {
-    let others = ask.table.keys.iter().filter(|other| other.user == key.user && other.access_key != key.access_key);
-    let len = others.chain([key]).filter_map(|key| key.policy.as_ref()).map(String::len).sum::<usize>();
-    if ask.reach == Reach::Own && len > MAX_OWN_POLICIES_LEN {
-        let problem =
-            format!("The policies of a user's own keys are limited to {MAX_OWN_POLICIES_LEN} bytes in total.");
-        return Err(S3Error::with(Code::LimitExceeded, problem));
-    }
-    Ok(())
+    if ask.reach == Reach::Own { check_own_key_policies(ask.table, key) } else { Ok(()) }
 }
 
 /// Validates a policy that restricts an access key, and returns its text.

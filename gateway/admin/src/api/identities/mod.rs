@@ -17,8 +17,7 @@ use cairn_storage_api::meta::{RootCommand, queries};
 use cairn_storage_base::types::{ROOT_GROUP, now_ms};
 
 pub(super) use self::checks::{check_change, check_read};
-use super::parse_expiry;
-use crate::identities::{built_in, change, checked, first_key, renaming, table, validate_policy};
+use crate::identities::{built_in, change, checked, first_key, parse_expiry, renaming, table, validate_policy};
 use crate::new_user::{new_keys, new_user};
 use crate::response::{json_response, no_content};
 
