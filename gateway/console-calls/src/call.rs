@@ -22,7 +22,8 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Target, Version, parse_query};
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::router::route;
+use cairn_gateway_protocol::router;
+use cairn_gateway_protocol::table::Row;
 use cairn_gateway_protocol::xml::Element;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
@@ -453,6 +454,17 @@ impl Detached {
         end(&trail, row.operation.as_str(), &reply);
         reply
     }
+}
+
+/// Finds the operation of a call. Its target was not parsed from a URL, so this repeats the parser's checks.
+fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static Row, S3Error> {
+    if target.bucket.is_empty() && !target.key.is_empty() {
+        return Err(Code::InvalidBucketName.into());
+    }
+    if target.key.len() > MAX_KEY_LEN {
+        return Err(Code::KeyTooLongError.into());
+    }
+    router::route(method, target, headers)
 }
 
 /// Completes an additional audit log entry with the status of `reply`.
