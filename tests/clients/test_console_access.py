@@ -77,6 +77,8 @@ def delete(page, summary):
 
 
 def new_key(page):
+    unfold(page, "New access key")
+    page.get_by_label("Everything that the user may do").check()
     press(page, "Create access key")
     return Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))
 
@@ -199,6 +201,10 @@ def test_a_user_sees_and_does_what_policies_allow_and_no_more(chromium, store):
         expect(page.locator("header nav a")).to_have_text(["Overview", "Buckets", "Grants", "My keys", "Users"])
         follow(page, "My keys")
         assert [user["UserName"] for user in client_of(store, "iam", new_key(page)).list_users()["Users"]] == ["anna", "ben"]
+        unfold(page, "New access key")
+        press(page, "Create access key", description="Gallery", until="2099-01-31", others="photos")
+        expect(page.locator(".entries li", has_text="Gallery")).to_contain_text("Reads photos")
+        unfold(page, "New access key")
         look(page, "keys")
         follow(page, "Users")
         expect(page.get_by_text("New user")).to_have_count(0)

@@ -7,8 +7,9 @@ use cairn_gateway_protocol::xml::Element;
 use http::StatusCode;
 use maud::{Markup, html};
 
-use crate::ConsoleRequest;
 use crate::language::t;
+use crate::page::is_past;
+use crate::{ConsoleRequest, link};
 
 /// Whether the bucket's policy or ACL allows anything to the public.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,5 +59,18 @@ pub(crate) fn exposure_badge(exposure: Option<Exposure>) -> Markup {
         Some(Exposure::Blocked) => html! { span.badge.fair { (t("public policy blocked")) } },
         Some(Exposure::NotPublic) => html! {},
         None => html! { span.badge.unknown { (t("access unknown")) } },
+    }
+}
+
+/// Renders a warning for the object pages of a bucket that is known to be public.
+pub(crate) async fn public_notice(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup {
+    let is_public = !is_past(bucket) && Box::pin(exposure(visit, bucket)).await == Some(Exposure::Public);
+    html! {
+        @if is_public {
+            p.notice.caution {
+                (t("This bucket is public: its policy or ACL gives everyone some access.")) " "
+                a href=(link("settings", &[("bucket", bucket)])) { (t("Review access")) }
+            }
+        }
     }
 }

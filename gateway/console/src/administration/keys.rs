@@ -1,20 +1,26 @@
 //! Access key management, for a given user and for the logged-in user.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Element;
+use cairn_gateway_protocol::xml::{Element, iso_8601};
+use cairn_storage_base::types::now_ms;
 use maud::{Markup, html};
+use percent_encoding::percent_decode_str;
 
-use super::{button, card, delete_button, members, offers};
+use super::{button, card, delete_button, key_form, members, offers};
 use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, link};
 
+/// The parameter with which `ListAccessKeys` includes names, expiry times and policies.
+pub(super) const DETAILS: (&str, &str) = ("Details", "true");
+
 pub(super) async fn show_own(visit: &ConsoleRequest<'_>, made: Option<&Element>) -> Result<Page, S3Error> {
-    let found = match visit.iam("ListAccessKeys", &[]).await {
+    let found = match visit.iam("ListAccessKeys", &[DETAILS]).await {
         Err(error) if made.is_none() => return Err(error),
         found => found,
     };
-    let content = html! { h1 { (t("My keys")) } (cards(visit, &link("keys", &[]), &found, made)) };
+    let cards = cards(visit, &link("keys", &[]), &found, made).await;
+    let content = html! { h1 { (t("My keys")) } (cards) };
     Ok(Page { title: t("My keys").to_owned(), content })
 }
 
@@ -26,12 +32,19 @@ pub(super) async fn act_on_own(visit: &ConsoleRequest<'_>) -> Result<Done, S3Err
 }
 
 /// Renders the access keys. A newly created key is shown with its secret, this one time only.
-pub(super) fn cards(
+pub(super) async fn cards(
     visit: &ConsoleRequest<'_>,
     here: &str,
     found: &Result<Element, S3Error>,
     made: Option<&Element>,
 ) -> Markup {
+    let is_rejected = visit.problem.is_some() && visit.field("do") == "key";
+    let form = if offers(visit, "CreateAccessKey") {
+        Box::pin(key_form::show(visit, here, is_rejected)).await
+    } else {
+        html! {}
+    };
+    let now = iso_8601(now_ms());
     html! {
         @if let Some(key) = made {
             section.card.glance.good role="status" {
@@ -46,10 +59,21 @@ pub(super) fn cards(
         (card(t("Access keys"), found, |found| html! {
             ul.entries { @for key in members(found, "AccessKeyMetadata") {
                 @let (id, is_active) = (key.get("AccessKeyId"), key.get("Status") == "Active");
+                @let (name, expiry) = (decoded(key, "Description"), key.get("Expiration"));
+                @let is_expired = !expiry.is_empty() && expiry <= now.as_str();
                 li {
-                    span { code { (id) } @if !is_active { " " span.badge.bad { (t("inactive")) } } }
+                    span {
+                        @if !name.is_empty() { strong { (name) } " " }
+                        code { (id) }
+                        @if is_expired { " " span.badge.bad { (t("expired")) } }
+                        @else if !is_active { " " span.badge.bad { (t("inactive")) } }
+                        span.hint.scope {
+                            (key_form::describe(&decoded(key, "PolicyDocument")))
+                            @if !expiry.is_empty() { " · " (t("until")) " " (time(expiry)) }
+                        }
+                    }
                     span.hint { (time(key.get("CreateDate"))) }
-                    @if offers(visit, "UpdateAccessKey") {
+                    @if !is_expired && offers(visit, "UpdateAccessKey") {
                         @if is_active {
                             details.confirm {
                                 summary.button.quiet { (t("Deactivate…")) }
@@ -64,25 +88,33 @@ pub(super) fn cards(
                     }
                 }
             } }
-            @if offers(visit, "CreateAccessKey") { (button(here, ("key", ""), t("Create access key"))) }
+            (form)
         }))
     }
+}
+
+fn decoded(key: &Element, field: &str) -> String {
+    percent_decode_str(key.get(field)).decode_utf8_lossy().into_owned()
 }
 
 /// Performs the form's action for the user named in `params`, or for the caller. Returns the access key if one was
 /// created.
 pub(super) async fn act<'a>(
     visit: &'a ConsoleRequest<'_>,
-    mut params: Vec<(&'a str, &'a str)>,
+    params: Vec<(&'a str, &'a str)>,
 ) -> Result<Option<Element>, S3Error> {
     let key = ("AccessKeyId", visit.field("what"));
+    let posted;
     let (action, more) = match visit.field("do") {
-        "key" => ("CreateAccessKey", vec![]),
+        "key" => {
+            posted = key_form::parameters(&visit.form)?;
+            ("CreateAccessKey", posted.iter().map(|(name, value)| (*name, value.as_str())).collect::<Vec<_>>())
+        }
         "key-off" => ("UpdateAccessKey", vec![key, ("Status", "Inactive")]),
         "key-on" => ("UpdateAccessKey", vec![key, ("Status", "Active")]),
         "key-delete" => ("DeleteAccessKey", vec![key]),
         _ => return Err(Code::InvalidArgument.into()),
     };
-    params.extend(more);
+    let params = [params, more].concat();
     Ok(visit.iam(action, &params).await?.find("AccessKey").cloned())
 }

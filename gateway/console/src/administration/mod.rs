@@ -6,6 +6,7 @@ mod cluster;
 mod explain;
 mod grants;
 mod groups;
+mod key_form;
 mod keys;
 mod overview;
 mod plots;

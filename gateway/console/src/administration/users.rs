@@ -51,7 +51,8 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, made: Option<&Element>) -> 
     if made.is_none() {
         visit.iam("GetUser", &user).await?;
     }
-    let keys = keys::cards(visit, &here, &visit.iam("ListAccessKeys", &user).await, made);
+    let keys = visit.iam("ListAccessKeys", &[("UserName", name), keys::DETAILS]).await;
+    let keys = keys::cards(visit, &here, &keys, made).await;
     let policies = Holder::user(name).cards(visit, &here).await;
     let groups = visit.iam("ListGroupsForUser", &user).await;
     let known = visit.gateway.user_by_name(name).await.ok().flatten().filter(|_| is_allowed(visit, ENABLE_USER));

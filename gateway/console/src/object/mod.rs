@@ -16,6 +16,7 @@ use maud::{Markup, html};
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use super::editor::{self, xml};
+use super::exposure::public_notice;
 use super::formatting::{size, time};
 use super::language::{msg, t, tf};
 use super::objects::{choice_buttons, crumbs, undelete_button};
@@ -127,8 +128,10 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>, shared: Option<&str>) -> Re
         },
         Err(error) => return Err(error),
     };
+    let notice = public_notice(visit, bucket).await;
     let content = html! {
         (crumbs(bucket, folder, Some(key)))
+        (notice)
         (main)
         @if let Some(past) = past { (history::table(bucket, key, &past, warning)) }
     };

@@ -10,6 +10,7 @@ use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use maud::{Markup, html};
 
 use self::entries::Location;
+use super::exposure::public_notice;
 use super::icons;
 use super::language::{t, tf};
 use super::page::is_past;
@@ -60,8 +61,10 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     };
     let here = [("bucket", bucket), ("folder", folder)];
     let is_writable = !is_deleted && !is_past(bucket);
+    let notice = public_notice(visit, bucket).await;
     let content = html! {
         (tabs(bucket, folder, if is_deleted { "deleted" } else { "objects" }))
+        (notice)
         div.head {
             h1 { (folder.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(bucket)) }
             @if !is_deleted { a.button href=(link("zip", &here)) { (t("Download as zip")) } }

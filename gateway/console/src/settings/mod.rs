@@ -7,6 +7,7 @@ mod public_read;
 pub(crate) mod quota;
 mod replication;
 mod storage;
+mod summary;
 pub(crate) mod table;
 
 use cairn_gateway_console_calls::call::Call;
@@ -126,22 +127,28 @@ fn buttons(has_preview: bool) -> Markup {
 }
 
 async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Error> {
+    let limits = quota::get(visit, bucket).await.map(|usage| summary::of_quota(usage.unwrap_or_default().quota));
     let mut all = vec![
-        ("public", public_read::TITLE, public_read::HELP, public_read::is_on(visit, bucket).await),
-        ("policy", policy::TITLE, policy::HELP, policy::stored(visit, bucket).await.map(|text| !text.is_empty())),
-        ("quota", quota::TITLE, quota::HELP, quota::get(visit, bucket).await.map(|usage| usage.is_some())),
         (
-            "storage",
-            storage::TITLE,
-            storage::HELP,
-            storage::get(visit, bucket).await.map(|found| !found.rules.rules().is_empty()),
+            "public",
+            public_read::TITLE,
+            public_read::HELP,
+            public_read::is_on(visit, bucket).await.map(summary::of_switch),
         ),
+        (
+            "policy",
+            policy::TITLE,
+            policy::HELP,
+            policy::stored(visit, bucket).await.map(|text| summary::of_policy(&text)),
+        ),
+        ("quota", quota::TITLE, quota::HELP, limits),
+        ("storage", storage::TITLE, storage::HELP, storage::values(visit, bucket).await),
     ];
-    let asked: Vec<_> = SETTINGS.iter().map(|setting| setting.is_set(visit, bucket)).collect();
-    for (setting, is_set) in SETTINGS.iter().zip(join_all(asked).await) {
-        all.push((setting.name, setting.title, setting.help, is_set));
+    let reads: Vec<_> = SETTINGS.iter().map(|setting| setting.values(visit, bucket)).collect();
+    for (setting, values) in SETTINGS.iter().zip(join_all(reads).await) {
+        all.push((setting.name, setting.title, setting.help, values));
     }
-    all.retain(|(.., is_set)| !is_set.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
+    all.retain(|(.., values)| !values.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
     if all.is_empty() {
         return Err(Code::AccessDenied.into());
     }
@@ -152,13 +159,14 @@ async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Er
         (tabs(bucket, "", "settings"))
         h1 { (t("Settings")) }
         div.tiles {
-            @for (name, title, help, is_set) in all {
+            @for (name, title, help, values) in all {
+                @let values = values?;
                 section.card {
                     h2 {
                         a href=(link("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
-                        @if is_set? { " " span.badge.good { (t("configured")) } }
                         @if name == "public" { " " (exposure_badge(exposure)) }
                     }
+                    @if !values.is_empty() { p.value { (summary::line(&values)) } }
                     p.hint { (t(help)) }
                 }
             }
@@ -191,18 +199,16 @@ impl Setting {
         Ok(visit.find(self.call(Method::GET, bucket, id)).await?.unwrap_or_default())
     }
 
+    /// Whether a deletable configuration exists, or ABAC is enabled.
     async fn is_set(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<bool, S3Error> {
         let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
-        Ok(match self.name {
-            _ if self.kept == SettingKind::ById => found.find(self.root).is_some(),
-            "versioning" | "abac" => found.get("Status") == "Enabled",
-            "acl" => {
-                let owner = found.find("Owner").map(|owner| owner.get("ID"));
-                let mut grants = found.all("AccessControlList").flat_map(|list| &list.children);
-                grants.any(|grant| grant.find("Grantee").map(|grantee| grantee.get("ID")) != owner)
-            }
-            _ => !found.children.is_empty(),
-        })
+        Ok(if self.name == "abac" { found.get("Status") == "Enabled" } else { !found.children.is_empty() })
+    }
+
+    /// Returns the values for the setting's card in the overview.
+    async fn values(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Vec<String>, S3Error> {
+        let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
+        Ok(summary::of_document(self.name, self.root, &found))
     }
 
     /// Renders links to all of the bucket's configurations of this kind, of which there are at most 1,000.

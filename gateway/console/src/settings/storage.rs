@@ -28,6 +28,19 @@ pub(super) async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Stor
     Box::pin(storage_rules::get(visit.gateway, pass, bucket)).await
 }
 
+/// Describes each rule for the overview.
+pub(super) async fn values(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Vec<String>, S3Error> {
+    let describe = |rule: &BucketRule| {
+        let settings = [
+            rule.dedup.map(|dedup| format!("{} {dedup}", t("Deduplication"))),
+            rule.average_chunk.map(|average| average.to_string()),
+            rule.compression.map(|compression| format!("{} {compression}", t("Compression"))),
+        ];
+        format!("{}*{}: {}", rule.prefix, rule.suffix, settings.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    };
+    Ok(get(visit, bucket).await?.rules.rules().iter().map(describe).collect())
+}
+
 pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(), S3Error> {
     let stored = get(visit, bucket).await?.rules;
     editor::check_unchanged(visit, &encode(&stored))?;
