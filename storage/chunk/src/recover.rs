@@ -29,6 +29,17 @@ const FORMAT: u32 = 1;
 const FORMAT_WORD: &str = "cairn-chunks";
 /// The number of index changes that recovery collects for one index write.
 const BATCH: usize = 1000;
+/// How many of the newest segments can hold torn records. The writer fsyncs a segment before it begins the next, and
+/// stops in the next if that fails. Recovery punches out torn records before any further write.
+const UNSYNCED_SEGMENTS: usize = 2;
+
+/// The records whose payloads recovery verifies. It indexes the others from their headers; reads verify them anyway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Payloads {
+    All,
+    /// Those in the newest segments, those with a hole or beyond the end of the file, and a chunk's second record.
+    Doubtful,
+}
 
 /// A summary of what recovery found in the segments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -79,10 +90,6 @@ impl StoreDir {
         Ok(Self { root, lock })
     }
 
-    pub fn index(&self) -> PathBuf {
-        self.root.join("index")
-    }
-
     pub fn segments(&self, options: &Options) -> Segments {
         let real = || Arc::new(RealDir(self.root.join("segments")));
         Segments::new(options.segments.clone().unwrap_or_else(|| real()))
@@ -117,47 +124,15 @@ fn lock(root: &Path) -> Result<File, ChunkError> {
     }
 }
 
-/// Rebuilds a lost index from the segments, reading the whole disk once. The store must not be in use. Deleted chunks
-/// may reappear, which is harmless: garbage collection deletes them again. All garbage marks are cleared.
-pub fn rebuild_index(disk: &Path, options: Options) -> Result<Report, ChunkError> {
-    let root = disk.join("chunks");
-    if !root.join("FORMAT").exists() {
-        return Err(ChunkError::NotAStore { path: root, why: "there is no FORMAT file" });
-    }
-    let home = StoreDir::take(disk)?;
-    let (old, new) = (home.root.join("index.old"), home.root.join("index.new"));
-    for path in [&old, &new] {
-        remove_dir(path)?;
-    }
-    let segments = home.segments(&options);
-    let index = Index::open(&new, &options)?;
-    let report = recover(&index, &segments, &options)?.0;
-    index.flush()?;
-    drop(index);
-    let swap =
-        |from: &Path, to: &Path| durable::rename(from, to).map_err(ChunkError::io("failed to swap in the index"));
-    if home.index().exists() {
-        // A crash after this rename leaves no index; the next start then rebuilds it from the segments.
-        swap(&home.index(), &old)?;
-    }
-    swap(&new, &home.index())?;
-    remove_dir(&old)?;
-    Ok(report)
-}
-
-fn remove_dir(path: &Path) -> Result<(), ChunkError> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(ChunkError::io(format!("failed to remove {}", path.display()))(error))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Replays the segments from the index's checkpoint on, then writes a new checkpoint. Read errors may be transient, so
 /// a segment with unreadable pages is replayed at every start until it can be read. Also returns the next segment
 /// number. Numbers are never reused, because the index may still refer to a deleted segment.
-pub fn recover(index: &Index, segments: &Segments, options: &Options) -> Result<(Report, u64), ChunkError> {
+pub fn recover(
+    index: &Index,
+    segments: &Segments,
+    options: &Options,
+    payloads: Payloads,
+) -> Result<(Report, u64), ChunkError> {
     let from = index.checkpoint()?;
     let dir = segments.dir();
     // The directory's entries must be as durable as the files' contents.
@@ -172,7 +147,7 @@ pub fn recover(index: &Index, segments: &Segments, options: &Options) -> Result<
         segments.set_live(number, live);
     }
     let mut replay = Replay { index, segments, options, report: Report::default(), buffer: Vec::new() };
-    for number in numbers.iter().copied() {
+    for (position, number) in numbers.iter().copied().enumerate() {
         let unread = index.unread(number)?;
         let start = match number.cmp(&from.segment) {
             Ordering::Less => unread,
@@ -180,7 +155,8 @@ pub fn recover(index: &Index, segments: &Segments, options: &Options) -> Result<
             Ordering::Greater => Some(FIRST_RECORD),
         };
         let Some(start) = start.map(|start| start.max(FIRST_RECORD)) else { continue };
-        let is_whole = replay.segment(number, start)?;
+        let is_recent = numbers.len() - position <= UNSYNCED_SEGMENTS;
+        let is_whole = replay.segment(number, start, if is_recent { Payloads::All } else { payloads })?;
         let mut changes = Changes::default();
         match unread {
             _ if !is_whole => changes.set_unread(number, start),
@@ -214,7 +190,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// Replays one segment from `start`. Returns whether every page could be read.
-    fn segment(&mut self, number: u64, start: u64) -> Result<bool, ChunkError> {
+    fn segment(&mut self, number: u64, start: u64, payloads: Payloads) -> Result<bool, ChunkError> {
         let failed = || ChunkError::io(format!("failed to recover segment {number:016x}"));
         let file = self.segments.dir().open_direct(number).map_err(failed())?;
         let end = file.end().map_err(failed())?;
@@ -228,7 +204,7 @@ impl Replay<'_> {
         };
         let Some(header) = header else { return self.without_header(number, end).map(|()| true) };
         file.sync().map_err(failed())?;
-        let is_whole = self.records(number, &*file, &header, start)?;
+        let is_whole = self.records(number, &*file, &header, start, payloads)?;
         // Free preallocated space durably, because this segment is not visited again.
         file.truncate(end).map_err(failed())?;
         file.sync().map_err(failed())?;
@@ -255,11 +231,17 @@ impl Replay<'_> {
         file: &dyn SegmentFile,
         header: &SegmentHeader,
         start: u64,
+        payloads: Payloads,
     ) -> Result<bool, ChunkError> {
         let mut batch = Batch::new(self.index, self.segments);
         let mut is_whole = true;
+        let mut next_hole = 0;
         let scanned = scan(file, &header.salt, start, |offset, record| {
-            is_whole &= self.record(&mut batch, file, Location { segment: number, offset }, record)?;
+            if payloads == Payloads::Doubtful && next_hole <= offset {
+                next_hole = file.next_hole(offset).unwrap_or(offset);
+            }
+            let is_complete = offset + record_len(record.len) <= next_hole;
+            is_whole &= self.record(&mut batch, file, Location { segment: number, offset }, record, is_complete)?;
             if batch.len() >= BATCH {
                 std::mem::replace(&mut batch, Batch::new(self.index, self.segments)).write()?;
             }
@@ -270,20 +252,25 @@ impl Replay<'_> {
     }
 
     /// Verifies one segment record and adds its chunk to the index. Returns `false` if it is needed but could not be
-    /// read.
+    /// read. `is_complete` means that the record is known not to be torn.
     fn record(
         &mut self,
         batch: &mut Batch<'_>,
         file: &dyn SegmentFile,
         location: Location,
         record: RecordHeader,
+        is_complete: bool,
     ) -> Result<bool, ChunkError> {
         if self.index.is_freed(location)? {
             return Ok(true);
         }
         let before = batch.lookup(&record.id)?;
         let is_known = before.as_ref().is_some_and(|entry| entry.location == location);
-        match verify_payload(file, location.offset, &record, &mut self.buffer) {
+        let verified = match before {
+            None if is_complete => Ok(true),
+            _ => verify_payload(file, location.offset, &record, &mut self.buffer),
+        };
+        match verified {
             Ok(true) => {}
             // An indexed record that fails verification is corrupt. The next read detects that and triggers a repair.
             _ if is_known => return Ok(true),

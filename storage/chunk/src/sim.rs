@@ -464,6 +464,13 @@ impl SegmentFile for SimFile {
         })
     }
 
+    fn next_hole(&self, offset: u64) -> Option<u64> {
+        let mut state = self.disk.0.state.lock();
+        let file = state.file(self.number).ok()?;
+        let hole = (offset..file.len).step_by(PAGE_LEN).find(|at| !file.pages.contains_key(&(at / PAGE)));
+        Some(hole.unwrap_or(file.len))
+    }
+
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
         let mut state = self.disk.0.state.lock();
         let file = state.file(self.number)?;

@@ -1,0 +1,91 @@
+//! Rebuilds a lost or damaged chunk index from the headers of the segments' records.
+//!
+//! The new index is built beside its final path and then renamed, so an interrupted rebuild leaves no partial index.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use cairn_storage_base::durable;
+
+use crate::Options;
+use crate::error::ChunkError;
+use crate::file::{RealDir, SegmentDir, can_punch};
+use crate::index::Index;
+use crate::recover::{Payloads, Report, StoreDir, recover};
+use crate::segments::Segments;
+
+/// The default path of the chunk index of the disk at `disk`.
+pub fn index_path(disk: &Path) -> PathBuf {
+    disk.join("chunks/index")
+}
+
+/// Whether the disk has segments but no index at `index`, so that opening its store takes a seek for every chunk.
+/// Returns false after an I/O error, which opening the store reports. Blocks the thread.
+pub fn needs_index_rebuild(disk: &Path, index: &Path) -> bool {
+    is_lost(index, &RealDir(disk.join("chunks/segments")))
+}
+
+pub fn is_lost(index: &Path, segments: &dyn SegmentDir) -> bool {
+    index.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        && segments.list().is_ok_and(|numbers| !numbers.is_empty())
+}
+
+/// Rebuilds the index from the segments. The store must not be in use. Deleted chunks may reappear, which is harmless:
+/// garbage collection deletes them again. All garbage marks are cleared.
+pub fn rebuild_index(disk: &Path, options: Options) -> Result<Report, ChunkError> {
+    rebuild_index_at(disk, &index_path(disk), options)
+}
+
+/// Like [`rebuild_index`], for an index in the directory `index`, whose parent must exist.
+pub fn rebuild_index_at(disk: &Path, index: &Path, options: Options) -> Result<Report, ChunkError> {
+    let root = disk.join("chunks");
+    if !root.join("FORMAT").exists() {
+        return Err(ChunkError::NotAStore { path: root, why: "there is no FORMAT file" });
+    }
+    let store = StoreDir::take(disk)?;
+    require_parent(index)?;
+    replace_index(&store, index, &store.segments(&options), &options)
+}
+
+/// Fails if the directory that holds `index` is missing. RocksDB would create it, and so hide an unmounted device.
+pub fn require_parent(index: &Path) -> Result<(), ChunkError> {
+    let parent = index.parent().unwrap_or(index);
+    parent.metadata().map(drop).map_err(ChunkError::io(format!("failed to access {}", parent.display())))
+}
+
+/// Builds a new index, and puts it in the place of the one at `path`, if any.
+pub fn replace_index(
+    store: &StoreDir,
+    path: &Path,
+    segments: &Segments,
+    options: &Options,
+) -> Result<Report, ChunkError> {
+    let (old, new) = (path.with_extension("old"), path.with_extension("new"));
+    for leftover in [&old, &new] {
+        remove_dir(leftover)?;
+    }
+    // Without hole punching, the torn records of earlier crashes remain in any segment.
+    let payloads = if can_punch(&store.lock) { Payloads::Doubtful } else { Payloads::All };
+    let index = Index::open(&new, options)?;
+    let report = recover(&index, segments, options, payloads)?.0;
+    index.flush()?;
+    drop(index);
+    let swap =
+        |from: &Path, to: &Path| durable::rename(from, to).map_err(ChunkError::io("failed to swap in the index"));
+    if path.exists() {
+        // A crash after this rename leaves no index; the next start then rebuilds it from the segments.
+        swap(path, &old)?;
+    }
+    swap(&new, path)?;
+    remove_dir(&old)?;
+    Ok(report)
+}
+
+fn remove_dir(path: &Path) -> Result<(), ChunkError> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(ChunkError::io(format!("failed to remove {}", path.display()))(error))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,26 @@
+//! Keeps the rebuild of a lost chunk index, which seeks once for every chunk, from delaying a node's start.
+
+use std::path::PathBuf;
+
+use cairn_storage_chunk::needs_index_rebuild;
+use cairn_storage_net::cluster::Directory;
+use cairn_storage_net::cluster::peers::SavedState;
+
+use super::metadata_dir::MetadataDir;
+
+/// Why such a disk is absent, as the status shows it. `DiskReport::is_being_repaired` recognizes its last words.
+pub const REASON: &str = "its chunk index is being repaired";
+
+/// Splits `present` into the disks to open now and the paths of those that their supervisors open after the start.
+/// Defers nothing if no other disk, here or on another node, could serve meanwhile. Blocks the thread.
+pub fn defer(present: Vec<Directory>) -> (Vec<Directory>, Vec<PathBuf>) {
+    let (lost, intact): (Vec<_>, Vec<_>) = present.into_iter().partition(|directory| {
+        MetadataDir::locate(&directory.path)
+            .is_ok_and(|metadata| needs_index_rebuild(&directory.path, &metadata.index()))
+    });
+    let paths: Vec<_> = lost.iter().map(|directory| directory.path.clone()).collect();
+    if intact.is_empty() && SavedState::load(&paths).is_none_or(|saved| saved.map.nodes.len() < 2) {
+        return (lost, Vec::new());
+    }
+    (intact, paths)
+}
