@@ -1,6 +1,6 @@
 //! Scrub: reads and verifies every copy on a disk once every four weeks, or immediately on request. A corrupt or
 //! unreadable copy is queued for repair, and kept until a good one replaces it. Progress is saved on the disk and
-//! survives restarts.
+//! survives restarts. Copies are read in their order on the disk, which spares a hard disk a seek for each.
 //!
 //! A shard is verified by its own hash. One stripe in sixteen is also decoded through its parity.
 
@@ -13,7 +13,7 @@ use cairn_storage_api::meta::Command;
 use cairn_storage_api::status::ScrubStatus;
 use cairn_storage_base::durable;
 use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme, UnixMillis, now_ms};
-use cairn_storage_chunk::ChunkStore;
+use cairn_storage_chunk::{ChunkInfo, ChunkStore, DiskCursor, DiskStep};
 use cairn_storage_erasure::locate::{Search, locate, read_stripe};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -30,8 +30,10 @@ const PERIOD: Duration = Duration::from_secs(28 * 24 * 60 * 60);
 const MIN_RATE: f64 = 256.0 * 1024.0;
 /// The read rate of a scrub started on request, in bytes per second. It also leaves bandwidth for clients.
 const REQUESTED_RATE: f64 = 64.0 * 1024.0 * 1024.0;
-/// Number of chunks that are listed at a time.
+/// How often the cursor advances between two chances to save the progress.
 const STEP: usize = 256;
+/// The bytes that an advance without a chunk, which reads at most one record header, counts against the read rate.
+const SKIP_BYTES: f64 = 4096.0;
 /// How often progress is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after an error.
@@ -52,8 +54,9 @@ struct Progress {
     started_ms: Option<UnixMillis>,
     /// When the last scrub of the whole disk ended.
     finished_ms: Option<UnixMillis>,
-    /// The last chunk checked in the current round, as text.
-    after: Option<String>,
+    /// The position in the current round. Releases that scrub in id order save `after` instead. Each kind ignores the
+    /// other's position, and repeats the round.
+    cursor: Option<DiskCursor>,
     /// Number of copies checked and found corrupt in the current round, or in the last round if none is running.
     checked: u64,
     corrupt: u64,
@@ -218,6 +221,38 @@ pub(crate) async fn has_stripe_mismatch(world: &dyn World, disk: DiskId, chunk: 
     }
 }
 
+/// Verifies one copy, and queues a bad one for repair. Returns whether it is bad, and the number of bytes read.
+async fn check(
+    world: &dyn World,
+    disk: DiskId,
+    store: &ChunkStore,
+    (id, info): (ChunkId, ChunkInfo),
+    round: UnixMillis,
+    streak: &mut u32,
+) -> Result<(bool, f64), DiskError> {
+    let damage = match store.verify(id).await {
+        Ok(()) | Err(DiskError::NotFound) => None,
+        Err(error @ DiskError::Corrupt) => Some(error),
+        // A disk that has failed takes no new copy.
+        Err(error @ DiskError::Unreadable(_)) if !store.failed() => Some(error),
+        Err(error) => return Err(error),
+    };
+    let is_unreadable = matches!(damage, Some(DiskError::Unreadable(_)));
+    *streak = if is_unreadable { streak.saturating_add(1) } else { 0 };
+    if let Some(error) = &damage {
+        tracing::warn!(%disk, chunk = %id, %error, "scrub found a corrupt or unreadable copy");
+        metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
+        report(world, id).await;
+    }
+    let (mut is_corrupt, mut bytes_read) = (damage.is_some(), f64::from(info.len));
+    if let Some(scheme) = sampled_scheme(id, round).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
+        is_corrupt = has_stripe_mismatch(world, disk, id.chunk(), scheme).await;
+        bytes_read += f64::from(info.len) * scheme.data() as f64;
+    }
+    metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
+    Ok((is_corrupt, bytes_read))
+}
+
 /// Verifies the next chunks of the scrub that began at `round`. Returns whether more remain. `streak` counts unreadable
 /// copies in a row.
 async fn step(
@@ -228,53 +263,48 @@ async fn step(
     round: UnixMillis,
     streak: &mut u32,
 ) -> Result<bool, DiskError> {
-    let after: Option<ChunkId> = scrub.progress.lock().after.as_ref().and_then(|text| text.parse().ok());
-    let listing = store.clone();
-    let chunks = tokio::task::spawn_blocking(move || listing.list(after, STEP))
-        .await
-        .map_err(|error| DiskError::Unavailable(error.to_string()))??;
-    metrics::counter!("cairn_index_entries_read_total").increment(chunks.len() as u64);
-    for (id, info) in &chunks {
-        let begun = Instant::now();
-        let damage = match store.verify(*id).await {
-            Ok(()) | Err(DiskError::NotFound) => None,
-            Err(error @ DiskError::Corrupt) => Some(error),
-            // A disk that has failed takes no new copy.
-            Err(error @ DiskError::Unreadable(_)) if !store.failed() => Some(error),
-            Err(error) => return Err(error),
+    for _ in 0..STEP {
+        let (begun, listing) = (Instant::now(), store.clone());
+        let mut cursor = {
+            let mut progress = scrub.progress.lock();
+            if progress.cursor.is_none() {
+                (progress.checked, progress.corrupt) = (0, 0);
+            }
+            progress.cursor.get_or_insert_with(|| store.disk_cursor()).clone()
         };
-        let is_unreadable = matches!(damage, Some(DiskError::Unreadable(_)));
-        *streak = if is_unreadable { streak.saturating_add(1) } else { 0 };
-        if let Some(error) = &damage {
-            tracing::warn!(%disk, chunk = %id, %error, "scrub found a corrupt or unreadable copy");
-            metrics::counter!("cairn_scrub_corrupt_total", "disk" => disk.to_string()).increment(1);
-            report(world, *id).await;
-        }
-        let (mut is_corrupt, mut bytes_read) = (damage.is_some(), f64::from(info.len));
-        if let Some(scheme) = sampled_scheme(*id, round).filter(|_| !is_corrupt && info.condemned_ms.is_none()) {
-            is_corrupt = has_stripe_mismatch(world, disk, id.chunk(), scheme).await;
-            bytes_read += f64::from(info.len) * scheme.data() as f64;
-        }
-        metrics::counter!("cairn_scrub_bytes_total", "disk" => disk.to_string()).increment(u64::from(info.len));
+        let (next, cursor) = tokio::task::spawn_blocking(move || (listing.next_on_disk(&mut cursor), cursor))
+            .await
+            .map_err(|error| DiskError::Unavailable(error.to_string()))?;
+        let checked = match next? {
+            DiskStep::Chunk(id, info) => Some(check(world, disk, store, (id, info), round, streak).await?),
+            DiskStep::Skipped => None,
+            DiskStep::Finished => {
+                finish(disk, scrub, round).await;
+                return Ok(false);
+            }
+        };
+        let (is_corrupt, bytes_read) = checked.unwrap_or((false, SKIP_BYTES));
         let rate = {
             let mut progress = scrub.progress.lock();
             if progress.started_ms != Some(round) {
                 // A new round was requested.
                 return Ok(true);
             }
-            progress.checked += 1;
+            progress.checked += u64::from(checked.is_some());
             progress.corrupt += u64::from(is_corrupt);
-            progress.after = Some(id.to_string());
+            progress.cursor = Some(cursor);
             let slow = (store.usage().bytes as f64 / PERIOD.as_secs_f64()).max(MIN_RATE);
             if progress.asked { REQUESTED_RATE } else { slow }
         };
         let rest = Duration::from_secs_f64(bytes_read / rate).saturating_sub(begun.elapsed());
-        let rest = if *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
+        let rest = if is_corrupt && *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
         let _ = tokio::time::timeout(rest, scrub.asked.notified()).await;
     }
-    if chunks.len() == STEP {
-        return Ok(true);
-    }
+    Ok(true)
+}
+
+/// Scans the disk's metadata, and ends the scrub that began at `round`.
+async fn finish(disk: DiskId, scrub: &Scrub, round: UnixMillis) {
     let damaged_ranges = match &scrub.metadata {
         Some(scan) => scan().await.unwrap_or_else(|error| {
             tracing::error!(%disk, %error, "the scrub failed to read the metadata");
@@ -288,7 +318,6 @@ async fn step(
         *progress = Progress { finished_ms: Some(now_ms()), checked, corrupt, ..Progress::default() };
         tracing::info!(%disk, checked, corrupt, "scrub finished");
     }
-    Ok(false)
 }
 
 #[cfg(test)]
@@ -361,6 +390,7 @@ mod tests {
         assert_eq!(Scrub::open(dir.path()).status(7), begun, "a restart does not put it off");
         scrub.start();
         scrub.progress.lock().checked = 5;
+        scrub.progress.lock().cursor = Some(DiskCursor::default());
         scrub.save();
         let again = Scrub::open(dir.path());
         assert_eq!(*again.progress.lock(), *scrub.progress.lock());

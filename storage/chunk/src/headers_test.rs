@@ -1,0 +1,144 @@
+//! Tests of the two users of record headers: the index rebuild and the listing in disk order.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_storage_api::client::DiskError;
+use cairn_storage_base::layout::PAGE;
+use cairn_storage_base::types::{ChunkId, GroupId};
+
+use crate::format::{FIRST_RECORD, record_len};
+use crate::sim::{self, SimDisk};
+use crate::{ChunkStore, DiskCursor, DiskStep, Options, SegmentDir, index_path, maintenance};
+use crate::{needs_index_rebuild, rebuild_index, rebuild_index_at};
+
+const LEN: u32 = 20_000;
+const CHUNKS: u8 = 18;
+
+fn id(number: u8) -> ChunkId {
+    ChunkId::of(GroupId(1), &[number + 1; LEN as usize])
+}
+
+async fn put(store: &ChunkStore, number: u8) {
+    store.put(id(number), vec![Bytes::from(vec![number + 1; LEN as usize])]).await.unwrap();
+}
+
+/// The offset of a segment's first, second or third record.
+fn record(index: u64) -> u64 {
+    FIRST_RECORD + index * record_len(LEN)
+}
+
+fn options(disk: &SimDisk) -> Options {
+    Options { segment_len: record(3), reserve_bytes: 0, segments: Some(Arc::new(disk.clone())), ..Options::default() }
+}
+
+/// Returns a store with three chunks in each of the segments 1 to 6.
+async fn filled() -> (tempfile::TempDir, SimDisk, Arc<ChunkStore>) {
+    let (dir, disk) = (sim::tempdir(), SimDisk::new(1));
+    let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
+    for number in 0..CHUNKS {
+        put(&store, number).await;
+    }
+    (dir, disk, store)
+}
+
+async fn close(store: Arc<ChunkStore>) {
+    store.close().await.unwrap();
+}
+
+fn overwrite_page(disk: &SimDisk, segment: u64, offset: u64, byte: u8) {
+    disk.open(segment).unwrap().write_at(&mut [IoSlice::new(&[byte; PAGE as usize])], offset).unwrap();
+}
+
+fn list(store: &ChunkStore, cursor: &mut DiskCursor, limit: usize) -> Vec<u8> {
+    let mut found = Vec::new();
+    while found.len() < limit {
+        match store.next_on_disk(cursor).unwrap() {
+            DiskStep::Chunk(listed, _) => found.push((0..CHUNKS).find(|number| id(*number) == listed).unwrap()),
+            DiskStep::Skipped => {}
+            DiskStep::Finished => break,
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn a_rebuild_reads_no_payload_of_older_segments_and_reads_still_verify() {
+    let (dir, disk, store) = filled().await;
+    close(store).await;
+    for segment in 1..=4 {
+        (0..3).for_each(|index| disk.make_unreadable(segment, record(index) + PAGE));
+    }
+    std::fs::remove_dir_all(index_path(dir.path())).unwrap();
+    let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
+    assert_eq!(store.usage().chunks, u64::from(CHUNKS));
+    disk.clear_read_errors();
+    overwrite_page(&disk, 1, record(0) + PAGE, 0xff);
+    assert!(matches!(store.get(id(0), 0..LEN).await, Err(DiskError::Corrupt)));
+    for number in 1..CHUNKS {
+        store.inspect(id(number)).await.unwrap();
+    }
+    close(store).await;
+}
+
+#[tokio::test]
+async fn a_rebuild_discards_torn_partly_punched_and_truncated_records() {
+    let (dir, disk, store) = filled().await;
+    close(store).await;
+    disk.open(1).unwrap().punch(record(1) + PAGE, PAGE).unwrap();
+    disk.open(2).unwrap().truncate(record(2) + PAGE).unwrap();
+    for segment in [5, 6] {
+        overwrite_page(&disk, segment, record(2) + PAGE, 0);
+    }
+    let report = rebuild_index(dir.path(), options(&disk)).unwrap();
+    assert_eq!((report.records, report.torn), (u64::from(CHUNKS) - 4, 4));
+}
+
+#[tokio::test]
+async fn an_index_elsewhere_is_rebuilt_there_and_its_parent_is_never_created() {
+    let (dir, ssd) = (sim::tempdir(), sim::tempdir());
+    let (index, unmounted) = (ssd.path().join("index"), ssd.path().join("unmounted/index"));
+    let options = || Options { reserve_bytes: 0, ..Options::default() };
+    assert!(!needs_index_rebuild(dir.path(), &index));
+    let store = ChunkStore::open_with_index(dir.path(), &index, options()).unwrap();
+    put(&store, 0).await;
+    close(store).await;
+    assert!(ChunkStore::open_with_index(dir.path(), &unmounted, options()).is_err());
+    assert!(rebuild_index_at(dir.path(), &unmounted, options()).is_err());
+    std::fs::remove_dir_all(&index).unwrap();
+    assert!(needs_index_rebuild(dir.path(), &index));
+    assert_eq!(rebuild_index_at(dir.path(), &index, options()).unwrap().records, 1);
+    assert!(!needs_index_rebuild(dir.path(), &index) && !index_path(dir.path()).exists());
+    assert_eq!(std::fs::read_dir(ssd.path()).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn a_listing_keeps_the_written_order_across_deletes_writes_and_a_restart() {
+    let (dir, disk, store) = filled().await;
+    let mut cursor = store.disk_cursor();
+    assert_eq!(list(&store, &mut cursor, 4), [0, 1, 2, 3]);
+    store.condemn(vec![id(4)]).await.unwrap();
+    assert!(store.drop_condemned(id(4), 0).await.unwrap());
+    maintenance::reap(&store.shared).unwrap();
+    close(store).await;
+    let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
+    put(&store, CHUNKS).await;
+    assert_eq!(list(&store, &mut cursor, usize::MAX), Vec::from_iter(5..CHUNKS));
+    close(store).await;
+}
+
+#[tokio::test]
+async fn a_listing_yields_each_chunk_once_whatever_hides_its_header() {
+    let (_dir, disk, store) = filled().await;
+    overwrite_page(&disk, 1, record(1), 0xff);
+    disk.make_unreadable(2, record(1));
+    disk.open(3).unwrap().truncate(record(1)).unwrap();
+    disk.open(4).unwrap().punch(0, FIRST_RECORD).unwrap();
+    disk.remove(5).unwrap();
+    disk.open(6).unwrap().punch(record(0), record_len(LEN)).unwrap();
+    let mut found = list(&store, &mut store.disk_cursor(), usize::MAX);
+    found.sort_unstable();
+    assert_eq!(found, Vec::from_iter(0..CHUNKS));
+    close(store).await;
+}
