@@ -78,6 +78,27 @@ async fn a_third_copy_that_arrives_soon_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_disks_get_a_longer_wait_and_a_hung_one_gets_it_only_once() {
+    let fake = Fake::new(3);
+    let path = fake.path(DataSettings { third_copy_wait: Duration::from_millis(20), ..settings() });
+    // The delays of the disks, the copies that the commit records, and the upload's duration.
+    for (delays_ms, copies, took_ms) in [
+        ([50, 50, 300], 3, 300),
+        ([50, 50, 20_000], 2, 450),
+        ([50, 50, 20_000], 2, 70),
+        ([300, 50, 50], 3, 300),
+        ([50, 50, 300], 3, 300),
+    ] {
+        for (disk, delay_ms) in (0..).zip(delays_ms) {
+            fake.faults(disk, |faults| faults.put_delay = Duration::from_millis(delay_ms));
+        }
+        let began = Instant::now();
+        let stored = store(&path, 1).await.unwrap();
+        assert_eq!((recorded(&stored.body, 0).0.len(), began.elapsed().as_millis()), (copies, took_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn past_the_budget_the_third_copy_is_waited_for() {
     let fake = Fake::new(3);
     fake.faults(2, |faults| faults.put_delay = Duration::from_millis(1_500));
