@@ -1,6 +1,6 @@
-//! Settings for lease-based reads and the read cache.
+//! Settings for lease-based reads, the election timeout that leases rely on, and the read cache.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use clap::Args;
 use serde::Deserialize;
@@ -18,6 +18,13 @@ pub struct LeaseArgs {
     #[arg(long, env = "CAIRN_LEASES", value_name = "SWITCH", help_heading = section::STORAGE)]
     leases: Option<Switch>,
 
+    /// How long a Raft candidate waits for votes, 600ms to 10s [default: 600ms]
+    ///
+    /// Raise it on every node to four times the slowest fsync of metadata. A failover takes about three times this long.
+    #[arg(long, env = "CAIRN_ELECTION_TIMEOUT", value_name = "TIME", help_heading = section::STORAGE)]
+    #[serde(deserialize_with = "text")]
+    election_timeout: Option<humantime::Duration>,
+
     /// Memory for caching hot small objects and metadata; 0 disables the cache [default: 0]
     ///
     /// A write to a cached object waits up to 200 ms.
@@ -30,6 +37,7 @@ pub struct LeaseArgs {
 #[derive(Debug, Clone, Copy)]
 pub struct Reads {
     pub leases: bool,
+    pub election_timeout_ms: u64,
     /// Size of the read cache in bytes; 0 disables the cache.
     pub cache_bytes: usize,
 }
@@ -37,10 +45,23 @@ pub struct Reads {
 impl LeaseArgs {
     /// Fills unset settings from `other`.
     pub(super) fn or(self, other: Self) -> Self {
-        Self { leases: self.leases.or(other.leases), read_cache: self.read_cache.or(other.read_cache) }
+        Self {
+            leases: self.leases.or(other.leases),
+            election_timeout: self.election_timeout.or(other.election_timeout),
+            read_cache: self.read_cache.or(other.read_cache),
+        }
     }
 
     pub(super) fn resolve(self) -> Result<Reads> {
-        Ok(Reads { leases: self.leases != Some(Switch::Off), cache_bytes: bytes(self.read_cache, 0)? })
+        let timeout_ms = self.election_timeout.map_or(600, |timeout| timeout.as_millis());
+        ensure!(
+            (600..=10_000).contains(&timeout_ms),
+            "--election-timeout must be from 600ms to 10s, not {timeout_ms}ms"
+        );
+        Ok(Reads {
+            leases: self.leases != Some(Switch::Off),
+            election_timeout_ms: timeout_ms as u64,
+            cache_bytes: bytes(self.read_cache, 0)?,
+        })
     }
 }

@@ -120,7 +120,7 @@ impl<'de> Deserialize<'de> for Proposal {
 ///
 /// openraft starts an election when the leader has been silent for its lease (the upper election bound) plus a random
 /// time between the bounds. With bounds of 600 and 900 ms, that is 1.5 to 1.8 seconds. The lower bound is also how long
-/// a candidate waits for a vote, which takes an fsync, so disks whose fsync takes longer cannot elect a leader.
+/// a candidate waits for a vote, which takes an fsync, so slower disks need a longer `--election-timeout`.
 pub(crate) fn config(settings: &Settings) -> Result<openraft::Config, openraft::ConfigError> {
     openraft::Config {
         cluster_name: "cairn".to_owned(),
