@@ -10,6 +10,7 @@ mod conversion;
 mod databases;
 mod drills;
 mod faults;
+mod hard_disks;
 mod history;
 mod join;
 mod leases;

@@ -2,6 +2,7 @@
 //! and directory entries may be lost, but no acknowledged write may be.
 
 pub mod mount;
+pub mod spindle;
 pub mod volume;
 
 use std::time::Duration;

@@ -15,6 +15,7 @@ use fuser::{
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 
+use super::spindle::{Access, Spindle, Timing, Work};
 use super::volume::{Attributes, FsError, PAGE, Volume};
 
 /// How long the kernel caches attributes and entries. Nothing else changes the volume.
@@ -29,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Mounted {
     volume: Arc<Mutex<Volume>>,
     reads_hang: Arc<AtomicBool>,
+    spindle: Arc<Mutex<Option<Spindle>>>,
     session: Option<BackgroundSession>,
     at: PathBuf,
 }
@@ -41,15 +43,26 @@ impl Mounted {
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("powercut".to_owned()), MountOption::NoAtime];
         let reads_hang = Arc::new(AtomicBool::new(false));
-        let disk = Disk { volume: volume.clone(), reads_hang: reads_hang.clone() };
+        let spindle = Arc::new(Mutex::new(None));
+        let disk = Disk { volume: volume.clone(), reads_hang: reads_hang.clone(), spindle: spindle.clone() };
         let session = fuser::spawn_mount(disk, at, &config);
         let session = session.inspect_err(|error| eprintln!("nothing can be mounted: {error}")).ok()?;
-        Some(Self { volume, reads_hang, session: Some(session), at: at.to_owned() })
+        Some(Self { volume, reads_hang, spindle, session: Some(session), at: at.to_owned() })
     }
 
     /// Cuts the power: every later call fails. Returns the state that survives on the disk.
     pub fn cut(&self, random: &mut StdRng) -> Volume {
         self.volume.lock().cut(random)
+    }
+
+    /// Delays reads and fsyncs from now on.
+    pub fn set_timing(&self, timing: Timing) {
+        *self.spindle.lock() = Some(Spindle::new(timing));
+    }
+
+    /// Returns the work done since [`Mounted::set_timing`].
+    pub fn work(&self) -> Work {
+        self.spindle.lock().as_ref().expect("a timing is set").work
     }
 
     /// Blocks all reads until the returned guard is dropped. Other operations are unaffected.
@@ -99,6 +112,7 @@ impl Drop for HungReads {
 struct Disk {
     volume: Arc<Mutex<Volume>>,
     reads_hang: Arc<AtomicBool>,
+    spindle: Arc<Mutex<Option<Spindle>>>,
 }
 
 impl From<FsError> for Errno {
@@ -140,6 +154,14 @@ fn permissions(mode: u32) -> u16 {
 }
 
 impl Disk {
+    /// Calls `reply` after the time that `access` takes.
+    fn after(&self, access: Access, reply: impl FnOnce() + Send + 'static) {
+        match &mut *self.spindle.lock() {
+            Some(spindle) => spindle.serve(access, Box::new(reply)),
+            None => reply(),
+        }
+    }
+
     fn entry(&self, inode: Result<u64, FsError>) -> Result<FileAttr, FsError> {
         let inode = inode?;
         Ok(attr(inode, &self.volume.lock().attributes(inode)?))
@@ -245,8 +267,10 @@ impl Filesystem for Disk {
     }
 
     fn open(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        // FUSE drops a file's cached pages at each open, which would cost seeks that a real disk is spared.
+        let flags = if self.spindle.lock().is_some() { FopenFlags::FOPEN_KEEP_CACHE } else { FopenFlags::empty() };
         match self.volume.lock().attributes(inode.0) {
-            Ok(_) => reply.opened(FileHandle(0), FopenFlags::empty()),
+            Ok(_) => reply.opened(FileHandle(0), flags),
             Err(refusal) => reply.error(refusal.into()),
         }
     }
@@ -268,7 +292,7 @@ impl Filesystem for Disk {
             Err(refusal) => reply.error(refusal.into()),
         };
         if !reads_hang.load(Ordering::Relaxed) {
-            return answer();
+            return self.after(Access::Read { inode: inode.0, offset, len: size.into() }, answer);
         }
         // Wait on another thread, so that other requests are still served.
         std::thread::spawn(move || {
@@ -292,6 +316,9 @@ impl Filesystem for Disk {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        if let Some(spindle) = &mut *self.spindle.lock() {
+            spindle.write(inode.0, data.len() as u64);
+        }
         match self.volume.lock().write(inode.0, offset, data) {
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
             Err(refusal) => reply.error(refusal.into()),
@@ -303,11 +330,13 @@ impl Filesystem for Disk {
     }
 
     fn fsync(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        send_result(reply, self.volume.lock().sync_file(inode.0));
+        let volume = self.volume.clone();
+        self.after(Access::Fsync { inode: inode.0 }, move || send_result(reply, volume.lock().sync_file(inode.0)));
     }
 
     fn fsyncdir(&self, _: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        send_result(reply, self.volume.lock().sync_directory(inode.0));
+        let volume = self.volume.clone();
+        self.after(Access::Fsync { inode: inode.0 }, move || send_result(reply, volume.lock().sync_directory(inode.0)));
     }
 
     fn readdir(&self, _: &Request, inode: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {

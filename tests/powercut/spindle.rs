@@ -1,0 +1,90 @@
+//! Models the timing of a hard disk: one head that serves reads and fsyncs in their order of arrival.
+//!
+//! A read seeks unless it is near the previous access of the same file. Writes cost nothing until their file's fsync,
+//! which seeks to the data and then to the journal. The model is slower than a real disk in two ways: it does not
+//! reorder requests, and FUSE blocks the writes to a file during its fsync.
+
+use std::collections::HashMap;
+use std::sync::mpsc::{Sender, channel};
+use std::time::{Duration, Instant};
+
+const BYTES_PER_SECOND: f64 = 150e6;
+/// The distance in bytes within which the drive's track buffer saves the seek.
+const TRACK: u64 = 1 << 20;
+
+type Reply = Box<dyn FnOnce() + Send>;
+
+#[derive(Clone, Copy)]
+pub enum Timing {
+    /// Seeks take 8 ms.
+    HardDisk,
+    /// Every fsync takes this long, however many run at once. Reads are free.
+    SlowFsync(Duration),
+}
+
+pub enum Access {
+    Read { inode: u64, offset: u64, len: u64 },
+    Fsync { inode: u64 },
+}
+
+/// The work that a modelled hard disk has done.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Work {
+    pub seeks: u32,
+    pub busy: Duration,
+}
+
+pub struct Spindle {
+    timing: Timing,
+    /// The inode and offset at which the last read ended.
+    head: Option<(u64, u64)>,
+    /// The bytes written to each inode since its last fsync.
+    dirty: HashMap<u64, u64>,
+    idle_at: Instant,
+    replies: Sender<(Instant, Reply)>,
+    pub work: Work,
+}
+
+impl Spindle {
+    pub fn new(timing: Timing) -> Self {
+        let (replies, queue) = channel::<(Instant, Reply)>();
+        std::thread::spawn(move || {
+            for (due, reply) in queue {
+                #[expect(clippy::disallowed_methods, reason = "this thread is no worker of the runtime")]
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                reply();
+            }
+        });
+        Self { timing, head: None, dirty: HashMap::new(), idle_at: Instant::now(), replies, work: Work::default() }
+    }
+
+    pub fn write(&mut self, inode: u64, len: u64) {
+        *self.dirty.entry(inode).or_default() += len;
+    }
+
+    /// Calls `reply` once the disk has served `access`.
+    pub fn serve(&mut self, access: Access, reply: Reply) {
+        self.idle_at = match (self.timing, access) {
+            (Timing::HardDisk, access) => self.idle_at.max(Instant::now()) + self.move_head(access),
+            (Timing::SlowFsync(delay), Access::Fsync { .. }) => Instant::now() + delay,
+            (Timing::SlowFsync(_), Access::Read { .. }) => return reply(),
+        };
+        self.replies.send((self.idle_at, reply)).expect("the thread runs");
+    }
+
+    fn move_head(&mut self, access: Access) -> Duration {
+        let (seeks, bytes) = match access {
+            Access::Read { inode, offset, len } => {
+                let previous = self.head.replace((inode, offset + len));
+                (u32::from(previous.is_none_or(|(file, end)| file != inode || end.abs_diff(offset) > TRACK)), len)
+            }
+            Access::Fsync { inode } => {
+                self.head = None;
+                self.dirty.remove(&inode).map_or((1, 0), |bytes| (2, bytes))
+            }
+        };
+        let time = Duration::from_millis(8) * seeks + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
+        self.work = Work { seeks: self.work.seeks + seeks, busy: self.work.busy + time };
+        time
+    }
+}
