@@ -25,8 +25,11 @@ impl Settings {
             "chunk_size is {} bytes; it must be from 64KiB to 8MiB",
             self.chunk_size
         );
-        ensure!(self.body_pool >= 32 << 20, "body_pool is {} bytes; it must be at least 32MiB", self.body_pool);
-        ensure!(self.cache >= 8 << 20, "cache is {} bytes; it must be at least 8MiB", self.cache);
+        for (name, size, min_mib) in [("body_pool", self.memory.body_pool, 32), ("cache", self.memory.cache, 8)] {
+            if let Some(size) = size {
+                ensure!(size >> 20 >= min_mib, "{name} is {size} bytes; it must be at least {min_mib}MiB");
+            }
+        }
         ensure!(
             !self.gc_grace.is_some_and(|grace| grace.is_zero()),
             "gc_grace must be greater than 0, because it protects uploads in progress"
@@ -34,7 +37,7 @@ impl Settings {
         ensure!(self.lifecycle_day >= Duration::from_secs(1), "lifecycle_day must be at least a second");
         ensure!(self.repair_rate > 0, "repair_rate must be greater than 0");
         ensure!(self.audit.max_file_len >= 64 << 10, "audit_max_size must be at least 64KiB");
-        ensure!(self.connections > 0, "connections must be greater than 0");
+        ensure!(self.memory.connections != Some(0), "connections must be greater than 0");
         let both = self.website_domains.iter().find(|name| self.domains.contains(name));
         ensure!(
             both.is_none(),

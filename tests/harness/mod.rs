@@ -241,6 +241,8 @@ pub fn cairn_at(binary: impl AsRef<std::ffi::OsStr>) -> Command {
         .env("CAIRN_ROOT_ACCESS_KEY", ROOT_ACCESS_KEY)
         .env("CAIRN_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
         .env("CAIRN_CLUSTER_SECRET", CLUSTER_SECRET)
+        // A read from a gateway's cache would hide a lost chunk.
+        .env("CAIRN_RECENT_CHUNKS", "0")
         .env("CAIRN_RESERVE", "16MiB")
         .stdin(Stdio::null());
     command

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::BoxError;
 use axum::body::{Body, BodyDataStream};
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_base::memory::{self, Part};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use http::Response;
@@ -29,7 +30,8 @@ use super::listing::{Entry, list};
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_LEN`] plus five copies of its object key.
 const USER_MEMORY_BUDGET: usize = 96 << 20;
-static MEMORY_BUDGET: Semaphore = Semaphore::const_new(256 << 20);
+static MEMORY_BUDGET: LazyLock<Arc<Semaphore>> =
+    LazyLock::new(|| memory::semaphore(Part::Queues, memory::scaled(256 << 20, 0), 1));
 const ENTRY_LEN: usize = 600;
 
 /// Reserves `len` bytes of a user's [`USER_MEMORY_BUDGET`].
@@ -38,7 +40,8 @@ fn take_share(arn: &str, len: u32) -> Result<OwnedSemaphorePermit, Code> {
     let mut shares = SHARES.lock();
     // Drop the semaphores of users without a download. Every permit in use holds a reference to its semaphore.
     shares.retain(|_, share| Arc::strong_count(share) > 1);
-    let share = shares.entry(arn.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(USER_MEMORY_BUDGET))).clone();
+    let capacity = memory::scaled(USER_MEMORY_BUDGET, 0);
+    let share = shares.entry(arn.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(capacity))).clone();
     share.try_acquire_many_owned(len).map_err(|_| Code::SlowDown)
 }
 

@@ -5,9 +5,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN};
 use parking_lot::Mutex;
 
 /// The length and alignment of the pieces in which a chunk is cached, in bytes. A chunk's last piece may be shorter.
@@ -17,25 +19,38 @@ const OVERHEAD: usize = 256;
 /// The cache remembers one missed read for each this many bytes of its memory, within [`REMEMBERED_MISSES`].
 const BYTES_PER_MISS: usize = 16 << 10;
 const REMEMBERED_MISSES: (usize, usize) = (1 << 10, 1 << 20);
+/// Uploads that nobody has read may take the capacity divided by this, or free capacity for one chunk.
+const PROBATION_DIVISOR: usize = 8;
+const MAX_CHUNK_COST: usize = MAX_CHUNK_LEN / PIECE * (PIECE + OVERHEAD);
 
 /// A chunk, its stored length, and the number of one of its pieces. The length determines where shards begin, so a
 /// reader that guesses it wrongly, as a backup may, gets other bytes. Those must not reach other readers.
 type PieceKey = (ChunkId, usize, usize);
 
 /// A chunk cache with second-chance (CLOCK) eviction. A range that is read from a disk enters it only when it is read
-/// again, so that a scan neither evicts hot data nor pays for a copy.
+/// again, so that a scan neither evicts hot data nor pays for a copy. Uploads enter on probation, and stay only if they
+/// are read, so that bulk ingest evicts little. The cache shrinks when requests bring the process near its budget.
 pub(crate) struct RecentChunks {
     /// Maximum memory use of the pieces, in bytes. 0 disables the cache.
     capacity: usize,
     hasher: RandomState,
-    state: Mutex<CacheState>,
+    state: Arc<Mutex<CacheState>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Upload,
+    Read,
 }
 
 #[derive(Default)]
 struct CacheState {
     pieces: HashMap<PieceKey, Piece>,
-    /// The cached pieces, the next candidate for eviction first.
+    /// The pieces that are not on probation, the next candidate for eviction first.
     order: VecDeque<PieceKey>,
+    /// The pieces on probation, the oldest first, and their part of `cost`.
+    probation: VecDeque<PieceKey>,
+    probation_cost: usize,
     /// The memory use of all pieces, in bytes.
     cost: usize,
     /// Hashes of recently missed reads. Each has one possible slot, and replaces its previous occupant.
@@ -53,13 +68,15 @@ impl RecentChunks {
     pub(super) fn new(memory: usize) -> Self {
         let slots = (memory / BYTES_PER_MISS).clamp(REMEMBERED_MISSES.0, REMEMBERED_MISSES.1);
         let capacity = memory - (slots - REMEMBERED_MISSES.0) * size_of::<u64>();
-        let state = CacheState { misses: vec![0; slots], ..CacheState::default() };
-        Self { capacity, hasher: RandomState::new(), state: Mutex::new(state) }
+        let state = Arc::new(Mutex::new(CacheState { misses: vec![0; slots], ..CacheState::default() }));
+        memory::meter(Part::ChunkCache, &state, |state| state.lock().cost);
+        memory::on_pressure_change(&state, move |state| state.lock().shrink(memory::cache_allowance(capacity)));
+        Self { capacity, hasher: RandomState::new(), state }
     }
 
     /// Caches a chunk that is being written.
     pub(super) fn keep(&self, id: ChunkId, pieces: &[Bytes]) {
-        self.insert(id, pieces.iter().map(Bytes::len).sum(), 0, pieces);
+        self.insert(id, pieces.iter().map(Bytes::len).sum(), 0, pieces, Origin::Upload);
     }
 
     /// Records that `pieces` were read from a disk, starting at byte `start` of a chunk of `chunk_len` bytes. Caches
@@ -74,15 +91,16 @@ impl RecentChunks {
         let is_repeated = std::mem::replace(&mut state.misses[slot], hash) == hash;
         drop(state);
         if is_repeated {
-            self.insert(id, chunk_len as usize, start as usize, pieces);
+            self.insert(id, chunk_len as usize, start as usize, pieces, Origin::Read);
         }
     }
 
     /// Caches the whole pieces among `bytes`, which start at byte `start` of a chunk. The bytes are copied because the
     /// originals count against the memory budgets of uploads and responses.
-    fn insert(&self, id: ChunkId, chunk_len: usize, start: usize, bytes: &[Bytes]) {
+    fn insert(&self, id: ChunkId, chunk_len: usize, start: usize, bytes: &[Bytes], origin: Origin) {
         let end = start + bytes.iter().map(Bytes::len).sum::<usize>();
-        if end - start + OVERHEAD > self.capacity {
+        let capacity = memory::cache_allowance(self.capacity);
+        if end - start + OVERHEAD > capacity {
             return;
         }
         for number in start.div_ceil(PIECE)..end.div_ceil(PIECE) {
@@ -90,7 +108,7 @@ impl RecentChunks {
             let key = (id, chunk_len, number);
             if from < to && to <= end && !self.state.lock().pieces.contains_key(&key) {
                 let copy = copy_range(bytes, from - start..to - start);
-                self.state.lock().insert(key, copy, self.capacity);
+                self.state.lock().insert(key, copy, origin, capacity);
             }
         }
     }
@@ -122,23 +140,50 @@ impl CacheState {
         Some(piece.bytes.clone())
     }
 
-    fn insert(&mut self, key: PieceKey, bytes: Bytes, capacity: usize) {
-        if self.pieces.contains_key(&key) {
+    fn insert(&mut self, key: PieceKey, bytes: Bytes, origin: Origin, capacity: usize) {
+        let cost = OVERHEAD + bytes.len();
+        if cost > capacity || self.pieces.contains_key(&key) {
             return;
         }
-        let cost = OVERHEAD + bytes.len();
-        while self.cost + cost > capacity
-            && let Some(oldest) = self.order.pop_front()
-        {
-            if self.pieces.get_mut(&oldest).is_some_and(|piece| std::mem::take(&mut piece.was_read)) {
-                self.order.push_back(oldest);
-            } else if let Some(piece) = self.pieces.remove(&oldest) {
-                self.cost -= OVERHEAD + piece.bytes.len();
-            }
+        if origin == Origin::Upload {
+            let max_cost = (capacity / PROBATION_DIVISOR).max(MAX_CHUNK_COST);
+            while self.probation_cost + cost > max_cost && self.end_probation() {}
+            self.probation_cost += cost;
         }
         self.cost += cost;
-        self.order.push_back(key);
+        self.shrink(capacity);
+        match origin {
+            Origin::Upload => self.probation.push_back(key),
+            Origin::Read => self.order.push_back(key),
+        }
         self.pieces.insert(key, Piece { bytes, was_read: false });
+    }
+
+    /// Evicts pieces until the rest fit into `capacity`.
+    fn shrink(&mut self, capacity: usize) {
+        while self.cost > capacity {
+            if (self.probation_cost > capacity / PROBATION_DIVISOR || self.order.is_empty()) && self.end_probation() {
+                continue;
+            }
+            let Some(oldest) = self.order.pop_front() else { return };
+            self.evict_unless_read(oldest);
+        }
+    }
+
+    /// Promotes or evicts the oldest piece on probation. Returns false if there is none.
+    fn end_probation(&mut self) -> bool {
+        let Some(oldest) = self.probation.pop_front() else { return false };
+        self.probation_cost -= self.pieces.get(&oldest).map_or(0, |piece| OVERHEAD + piece.bytes.len());
+        self.evict_unless_read(oldest);
+        true
+    }
+
+    fn evict_unless_read(&mut self, key: PieceKey) {
+        if self.pieces.get_mut(&key).is_some_and(|piece| std::mem::take(&mut piece.was_read)) {
+            self.order.push_back(key);
+        } else if let Some(piece) = self.pieces.remove(&key) {
+            self.cost -= OVERHEAD + piece.bytes.len();
+        }
     }
 }
 
@@ -198,6 +243,21 @@ mod tests {
             recent.keep(id(number), &FOUR);
             assert!(recent.read(&id(0), 4, &(0..4)).is_some());
         }
+    }
+
+    #[test]
+    fn bulk_ingest_evicts_only_uploads_that_were_never_read() {
+        let recent = RecentChunks::new(16 * (OVERHEAD + 4));
+        let is_cached = |number| recent.read(&id(number), 4, &(0..4)).is_some();
+        (0..24).for_each(|miss| recent.note_miss(id(miss / 2), 4, 0, &FOUR));
+        recent.keep(id(12), &FOUR);
+        assert!(is_cached(12));
+        (13..=255).for_each(|number| recent.keep(id(number), &FOUR));
+        assert!((0..=12).all(is_cached) && !is_cached(13) && is_cached(255));
+
+        let mut state = recent.state.lock();
+        state.shrink(0);
+        assert_eq!((state.cost, state.probation_cost, state.pieces.len()), (0, 0, 0));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_base::layout::BLOCK;
+use cairn_storage_base::memory::{self, Part};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -53,13 +54,13 @@ impl ResponseBudget {
         let fallback_bytes = u32::try_from(capacity / 2 - degraded_bytes).unwrap_or(u32::MAX);
         let primary_bytes = (capacity / 2).saturating_sub(copies * UNIT as usize);
         Arc::new(Self {
-            primary: Arc::new(Semaphore::new(primary_bytes)),
+            primary: memory::semaphore(Part::Responses, primary_bytes, 1),
             primary_bytes,
-            fallback: Arc::new(Semaphore::new(fallback_bytes as usize)),
-            degraded: Arc::new(Semaphore::new(degraded_bytes)),
+            fallback: memory::semaphore(Part::Responses, fallback_bytes as usize, 1),
+            degraded: memory::semaphore(Part::Responses, degraded_bytes, 1),
             degraded_bytes,
             fallback_bytes,
-            copies: Arc::new(Semaphore::new(copies)),
+            copies: memory::semaphore(Part::Responses, copies, UNIT as usize),
             buffered_waiters: Semaphore::new(MAX_BUFFERED_WAITERS),
         })
     }

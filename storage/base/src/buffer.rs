@@ -1,26 +1,37 @@
 //! A pool of reusable buffers for large chunks. Fresh memory costs a page fault per 4 KiB, about as much as copying the
-//! bytes. The process keeps at most [`MAX_IDLE_BUFFERS`] idle buffers.
+//! bytes. The process keeps at most [`max_idle_buffers`] idle buffers.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use memmap2::{Advice, MmapMut};
 use parking_lot::Mutex;
 
 use crate::direct::ALIGNMENT;
+use crate::memory::{self, Part};
 
 /// The length of a buffer, in bytes: large enough that a system call does not matter, small enough that its checksum
 /// is computed while it is still in the processor's cache.
 pub const BUFFER: usize = 256 << 10;
-/// The maximum number of idle buffers (64 MiB).
-const MAX_IDLE_BUFFERS: usize = 256;
 const HUGE_PAGE: usize = 2 << 20;
 
 /// Idle buffers. Huge-page buffers are at the back and taken first; heap buffers are at the front and freed first.
-static FREE: LazyLock<Mutex<VecDeque<Memory>>> = LazyLock::new(|| Mutex::new(in_huge_pages().unwrap_or_default()));
+static FREE: LazyLock<Arc<Mutex<VecDeque<Memory>>>> = LazyLock::new(|| {
+    let free = Arc::new(Mutex::new(in_huge_pages().unwrap_or_default()));
+    memory::meter(Part::IdleBuffers, &free, |free| free.lock().len().saturating_sub(UNTOUCHED.load(Relaxed)) * BUFFER);
+    free
+});
+/// The number of idle buffers that were never taken, and so are not resident.
+static UNTOUCHED: AtomicUsize = AtomicUsize::new(usize::MAX);
+
+/// This pool has half of the memory for idle buffers, and the gateway's upload pool has the rest.
+fn max_idle_buffers() -> usize {
+    memory::limit(Part::IdleBuffers) / 2 / BUFFER
+}
 
 enum Memory {
     /// A slice of a memory mapping that lasts as long as the process.
@@ -29,15 +40,15 @@ enum Memory {
     Heap(Box<[u8]>),
 }
 
-/// Maps [`MAX_IDLE_BUFFERS`] buffers, which use no memory until they are touched. Direct I/O pins each page and passes
+/// Maps [`max_idle_buffers`] buffers, which use no memory until they are touched. Direct I/O pins each page and passes
 /// it to the disk, which is faster with fewer, larger pages.
 fn in_huge_pages() -> io::Result<VecDeque<Memory>> {
-    let mapping = MmapMut::map_anon((MAX_IDLE_BUFFERS * (BUFFER + ALIGNMENT)).next_multiple_of(HUGE_PAGE))?;
+    let mapping = MmapMut::map_anon((max_idle_buffers() * (BUFFER + ALIGNMENT)).next_multiple_of(HUGE_PAGE))?;
     // A kernel without huge pages gives small ones.
     let _ = mapping.advise(Advice::HugePage);
     Ok(Box::leak(Box::new(mapping))
         .chunks_exact_mut(BUFFER + ALIGNMENT)
-        .take(MAX_IDLE_BUFFERS)
+        .take(max_idle_buffers())
         .map(Memory::Huge)
         .rev()
         .collect())
@@ -49,7 +60,10 @@ pub struct Buffer(Memory);
 impl Buffer {
     /// Takes a buffer from the pool, with its old contents, or allocates a new one.
     pub fn take() -> Self {
-        let kept = FREE.lock().pop_back();
+        let mut free = FREE.lock();
+        let kept = free.pop_back();
+        UNTOUCHED.fetch_min(free.len(), Relaxed);
+        drop(free);
         Self(kept.unwrap_or_else(|| Memory::Heap(vec![0; BUFFER + 2 * ALIGNMENT].into_boxed_slice())))
     }
 
@@ -100,7 +114,7 @@ fn keep(free: &mut VecDeque<Memory>, memory: Memory) -> Option<Memory> {
         Memory::Huge(_) => free.push_back(memory),
         Memory::Heap(_) => free.push_front(memory),
     }
-    if free.len() > MAX_IDLE_BUFFERS { free.pop_front() } else { None }
+    if free.len() > max_idle_buffers() { free.pop_front() } else { None }
 }
 
 /// Assembles a chunk from pieces of any length, with the same page alignment as on disk. Each piece is copied while it
@@ -170,13 +184,13 @@ mod tests {
             surplus.extend(keep(&mut free, Memory::Heap(Box::default())));
             assert!(matches!(free.back(), Some(Memory::Huge(_))));
         }
-        assert_eq!((free.len(), surplus.len()), (MAX_IDLE_BUFFERS, MAX_IDLE_BUFFERS));
+        assert_eq!((free.len(), surplus.len()), (max_idle_buffers(), max_idle_buffers()));
         assert!(free.iter().all(|memory| matches!(memory, Memory::Huge(_))));
     }
 
     #[test]
     fn more_buffers_than_are_kept_are_aligned_and_share_no_byte() {
-        let mut buffers: Vec<_> = (0..MAX_IDLE_BUFFERS + 8).map(|_| Buffer::take()).collect();
+        let mut buffers: Vec<_> = (0..max_idle_buffers() + 8).map(|_| Buffer::take()).collect();
         buffers.sort_by_key(|buffer| buffer.as_ref().as_ptr());
         let mut end = 0;
         for buffer in &mut buffers {

@@ -8,6 +8,7 @@ pub mod direct;
 pub mod durable;
 pub mod layout;
 pub mod lease;
+pub mod memory;
 pub mod placement;
 pub mod probe;
 pub mod queue;

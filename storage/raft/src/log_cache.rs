@@ -2,20 +2,45 @@
 //! log's size in bytes, so that it can be purged by size.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::consensus::Entry;
+use cairn_storage_base::memory::{self, Charge, Part};
+
+use crate::consensus::{Entry, Payload};
+
+/// The number of caches in the process, which have equal shares of [`Part::RaftLog`].
+static CACHES: AtomicUsize = AtomicUsize::new(0);
+
+/// Estimates the memory of an entry that encodes to `len` bytes. It holds its commands both encoded and decoded.
+fn memory_of(entry: &Entry, len: u64) -> usize {
+    let decoded = match &entry.payload {
+        // Boxed fields take about as much again as the envelopes.
+        Payload::Normal(proposal) => proposal.encoded().len() + 2 * size_of_val(&proposal.batch().envelopes[..]),
+        _ => 0,
+    };
+    size_of::<Entry>() + len as usize + decoded
+}
 
 /// The newest entries of a log, without gaps. Entries that are not yet fsynced are never evicted.
 pub(crate) struct LogCache {
-    entries: VecDeque<(Entry, u64)>,
+    /// Each entry with its encoded length and its memory.
+    entries: VecDeque<(Entry, u64, Charge)>,
     /// The index of the first of `entries`.
     first: u64,
+    /// The memory of all entries.
     bytes: u64,
     max_bytes: u64,
 }
 
+impl Drop for LogCache {
+    fn drop(&mut self) {
+        CACHES.fetch_sub(1, Relaxed);
+    }
+}
+
 impl LogCache {
     pub(crate) fn new(max_bytes: u64) -> Self {
+        CACHES.fetch_add(1, Relaxed);
         Self { entries: VecDeque::new(), first: 0, bytes: 0, max_bytes }
     }
 
@@ -37,20 +62,22 @@ impl LogCache {
             self.bytes = 0;
             self.first = index;
         }
-        self.bytes += bytes;
-        self.entries.push_back((entry, bytes));
+        let charge = Charge::new(Part::RaftLog, memory_of(&entry, bytes));
+        self.bytes += charge.bytes() as u64;
+        self.entries.push_back((entry, bytes, charge));
     }
 
     /// Evicts the oldest entries until the cache is within its size limit, but none after index `flushed`.
     pub(crate) fn shrink(&mut self, flushed: Option<u64>) {
-        while self.bytes > self.max_bytes && flushed.is_some_and(|flushed| self.first <= flushed) {
+        let max_bytes = self.max_bytes.min((memory::limit(Part::RaftLog) / CACHES.load(Relaxed).max(1)) as u64);
+        while self.bytes > max_bytes && flushed.is_some_and(|flushed| self.first <= flushed) {
             self.pop_front();
         }
     }
 
     fn pop_front(&mut self) {
-        if let Some((_, bytes)) = self.entries.pop_front() {
-            self.bytes -= bytes;
+        if let Some((_, _, charge)) = self.entries.pop_front() {
+            self.bytes -= charge.bytes() as u64;
             self.first += 1;
         }
     }
@@ -58,8 +85,8 @@ impl LogCache {
     /// Drops the entries from `index` on.
     pub(crate) fn truncate(&mut self, index: u64) {
         while self.next() > index && !self.entries.is_empty() {
-            if let Some((_, bytes)) = self.entries.pop_back() {
-                self.bytes -= bytes;
+            if let Some((_, _, charge)) = self.entries.pop_back() {
+                self.bytes -= charge.bytes() as u64;
             }
         }
         if self.entries.is_empty() {
@@ -83,7 +110,7 @@ impl LogCache {
     pub(crate) fn copy(&self, start: u64, end: u64, mut taken: u64, limit: u64, out: &mut Vec<Entry>) -> u64 {
         let skip = start.saturating_sub(self.first);
         let count = end.min(self.next()).saturating_sub(start);
-        for (entry, bytes) in self.entries.iter().skip(skip as usize).take(count as usize) {
+        for (entry, bytes, _) in self.entries.iter().skip(skip as usize).take(count as usize) {
             if taken >= limit {
                 break;
             }
@@ -154,7 +181,7 @@ mod tests {
     use openraft::vote::RaftLeaderId;
 
     use super::*;
-    use crate::consensus::{LeaderId, LogId, Payload};
+    use crate::consensus::{LeaderId, LogId};
 
     fn entry(index: u64) -> Entry {
         Entry { log_id: LogId::new(LeaderId::new(1, ReplicaId(1)), index), payload: Payload::Blank }
@@ -168,7 +195,7 @@ mod tests {
 
     #[test]
     fn only_flushed_entries_are_evicted() {
-        let mut cache = LogCache::new(30);
+        let mut cache = LogCache::new(3 * memory_of(&entry(0), 10) as u64);
         (5..15).for_each(|index| cache.push(entry(index), 10));
         cache.shrink(None);
         assert_eq!(cache.first(), 5);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{Batch, Envelope, Outcome, Rejection};
+use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId, now_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -107,7 +108,10 @@ impl Proposer {
             statistics: statistics.clone(),
         };
         tokio::spawn(task.run());
-        Self { queue, leases, bytes: Arc::default(), max_bytes: settings.queued_bytes, statistics }
+        let bytes = Arc::new(AtomicUsize::new(0));
+        // A queued command is held both encoded and decoded.
+        memory::meter(Part::Queues, &bytes, |bytes| 2 * bytes.load(Ordering::Relaxed));
+        Self { queue, leases, bytes, max_bytes: settings.queued_bytes, statistics }
     }
 
     /// Queues a command and waits until it is committed and applied. `encoded` is the envelope's encoding.

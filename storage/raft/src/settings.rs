@@ -29,7 +29,7 @@ pub struct Settings {
     pub queued_bytes: usize,
     /// The maximum number of queries waiting per group. Further queries get `Busy`.
     pub queued_queries: usize,
-    /// The maximum encoded size of the recent log entries that a replica keeps in memory, in bytes.
+    /// The maximum memory of the recent log entries that a replica keeps, both encoded and decoded, in bytes.
     pub log_cache_bytes: u64,
     /// A log that exceeds both this size and `log_entries` entries is purged down to half of both.
     pub log_bytes: u64,

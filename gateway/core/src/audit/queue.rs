@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cairn_storage_base::memory;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ impl Queue {
         waiting.len += line.len();
         waiting.lines.push_back(line);
         let before = waiting.dropped;
-        while waiting.len > MAX_LEN
+        while waiting.len > memory::scaled(MAX_LEN, MAX_LEN / 4)
             && let Some(oldest) = waiting.lines.pop_front()
         {
             waiting.len -= oldest.len();

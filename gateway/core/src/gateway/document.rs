@@ -11,6 +11,7 @@ use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::limits;
+use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::types::UserId;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
@@ -42,7 +43,8 @@ pub struct Documents {
 
 impl Default for Documents {
     fn default() -> Self {
-        Self { all: Arc::new(Semaphore::new(UNITS)), of_users: Mutex::default() }
+        let units = memory::scaled(UNITS, 2 * UNITS_PER_USER);
+        Self { all: memory::semaphore(Part::Queues, units, 1 << 10), of_users: Mutex::default() }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP server: accepts connections, enforces their limits, and shuts down. It knows nothing about operations.
 
+mod buffers;
 mod http2;
 mod slots;
 pub(crate) mod stream;

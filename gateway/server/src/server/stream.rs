@@ -13,6 +13,7 @@ use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
+use super::buffers::ReadShare;
 use crate::pace::Pace;
 use crate::socket::Duplex;
 
@@ -63,6 +64,7 @@ pub(super) type ErrorRenderer = Box<dyn Fn(StatusCode) -> Bytes + Send>;
 
 pub(crate) struct Stream {
     inner: Box<dyn Duplex>,
+    share: ReadShare,
     /// Minimum transfer rate in bytes per second.
     min_rate: u64,
     notes: Arc<ConnectionState>,
@@ -89,7 +91,8 @@ impl Stream {
         notes: Arc<ConnectionState>,
         refusal: ErrorRenderer,
     ) -> Self {
-        Self { inner, min_rate, notes, clean_after: Some(0), refusal, in_place: Bytes::new(), lingering: None }
+        let share = ReadShare::new();
+        Self { inner, share, min_rate, notes, clean_after: Some(0), refusal, in_place: Bytes::new(), lingering: None }
     }
 
     /// Returns the number of requests started so far, or `None` while a request is active.
@@ -164,7 +167,8 @@ impl Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buf)
+        let Self { inner, share, .. } = &mut *self;
+        share.poll_read(Pin::new(inner), cx, buf)
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_base::lease::{KEY_LEASE, Moment};
+use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::types::{DiskId, GroupId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -51,11 +52,18 @@ pub struct Generations {
     /// The remaining budget of `current`, in bytes.
     budget: usize,
     max_bytes: usize,
+    /// The bytes that `previous` has used.
+    previous_bytes: usize,
 }
 
 impl Generations {
     pub fn new(max_bytes: usize, now: Moment) -> Self {
-        Self { current: HashMap::new(), previous: HashMap::new(), began: now, budget: max_bytes / 2, max_bytes }
+        let (current, previous) = (HashMap::new(), HashMap::new());
+        Self { current, previous, began: now, budget: max_bytes / 2, max_bytes, previous_bytes: 0 }
+    }
+
+    fn current_bytes(&self) -> usize {
+        self.max_bytes / 2 - self.budget
     }
 
     pub fn find(&mut self, key: &Key, now: Moment) -> Found {
@@ -63,6 +71,7 @@ impl Generations {
         if age >= KEY_LEASE {
             let ended = std::mem::replace(self, Self::new(self.max_bytes, now));
             if age < 2 * KEY_LEASE {
+                self.previous_bytes = ended.current_bytes();
                 self.previous = ended.current;
             }
         }
@@ -105,16 +114,21 @@ impl Generations {
 
 pub(super) struct Cache {
     groups: Arc<dyn MetaService>,
-    generations: Mutex<Generations>,
+    generations: Arc<Mutex<Generations>>,
     hits: metrics::Counter,
     misses: metrics::Counter,
 }
 
 impl Cache {
     pub(super) fn new(groups: Arc<dyn MetaService>, max_bytes: usize) -> Self {
+        let generations = Arc::new(Mutex::new(Generations::new(max_bytes, Moment::now())));
+        memory::meter(Part::ReadCache, &generations, |generations| {
+            let generations = generations.lock();
+            generations.current_bytes() + generations.previous_bytes
+        });
         Self {
             groups,
-            generations: Mutex::new(Generations::new(max_bytes, Moment::now())),
+            generations,
             hits: metrics::counter!("cairn_read_cache_hits_total"),
             misses: metrics::counter!("cairn_read_cache_misses_total"),
         }

@@ -1,8 +1,10 @@
 //! Lanes limit the number of concurrent requests of one kind and the total size of their bodies. Each kind has its own,
 //! so a stalled kind does not block the others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::memory::{self, Part};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -15,7 +17,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Lane {
     places: Semaphore,
-    units: Semaphore,
+    units: Arc<Semaphore>,
 }
 
 /// A slot in a lane and the memory budget for a body, held until dropped.
@@ -27,7 +29,7 @@ pub(super) struct LanePermit<'a> {
 impl Lane {
     /// Creates a lane for `places` concurrent requests whose bodies total at most `bytes`.
     pub(super) fn new(places: usize, bytes: usize) -> Self {
-        Self { places: Semaphore::new(places), units: Semaphore::new(bytes / UNIT) }
+        Self { places: Semaphore::new(places), units: memory::semaphore(Part::Queues, bytes / UNIT, UNIT) }
     }
 
     /// Admits a request with a body of up to `len` bytes. Fails as busy: immediately if the lane has no free slot, or

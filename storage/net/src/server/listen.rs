@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use cairn_storage_api::cluster::StartError;
+use cairn_storage_base::memory;
 use cairn_storage_base::types::now_ms;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -232,10 +233,12 @@ async fn serve(
     };
     let (stream, service) = (TokioIo::new(stream), TowerToHyperService::new(Extension(guest).layer(router)));
     if is_http2 {
+        // A request that waits for memory buffers this much of its body.
+        let stream_window = memory::scaled(protocol::STREAM_WINDOW as usize, protocol::FRAME_LEN as usize);
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(protocol::MAX_STREAMS)
-            .initial_stream_window_size(protocol::STREAM_WINDOW)
+            .initial_stream_window_size(stream_window as u32)
             .initial_connection_window_size(protocol::CONNECTION_WINDOW)
             .max_frame_size(protocol::FRAME_LEN)
             .max_header_list_size(protocol::MAX_HEADERS_LEN)

@@ -25,6 +25,7 @@ use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError}
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::cluster::{Secret, report};
 use cairn_storage_api::status::{LevelReport, Overview};
+use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::queue::Permits;
 use cairn_storage_base::types::{DiskId, Level, Levels};
 use futures::FutureExt;
@@ -48,8 +49,7 @@ const SMALL_REQUESTS: (usize, usize) = (1024, 128 << 20);
 const DISK_REQUESTS: (usize, usize) = (1024, 64 << 20);
 /// Maximum number of concurrent chunk uploads.
 const CHUNKS: usize = 1024;
-/// Memory budget for chunks in flight in either direction, in units of 4 KiB: 256 MiB.
-const CHUNK_PERMITS: usize = (256 << 20) / CHUNK_UNIT;
+/// The unit in which the memory for chunks in flight in either direction is counted, in bytes.
 const CHUNK_UNIT: usize = 4096;
 
 /// The node operations that the handlers call.
@@ -145,15 +145,19 @@ struct State {
 
 /// Builds the router of a running node.
 pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
+    let lane = |(places, bytes), max_len: usize| Lane::new(places, memory::scaled(bytes, 2 * max_len));
+    let units = memory::limit(Part::PeerChunks) / CHUNK_UNIT;
+    let chunk_units = Permits::new(units);
+    memory::meter(Part::PeerChunks, &chunk_units, move |permits| (units - permits.available()) * CHUNK_UNIT);
     let state = Arc::new(State {
         backend,
         verifier: Verifier::new(secret),
-        heartbeats: Lane::new(HEARTBEATS.0, HEARTBEATS.1),
-        raft_messages: Lane::new(RAFT_MESSAGES.0, RAFT_MESSAGES.1),
-        small_requests: Lane::new(SMALL_REQUESTS.0, SMALL_REQUESTS.1),
-        disk_requests: Lane::new(DISK_REQUESTS.0, DISK_REQUESTS.1),
+        heartbeats: lane(HEARTBEATS, message::MAX_REQUEST_LEN),
+        raft_messages: lane(RAFT_MESSAGES, message::MAX_RAFT_LEN),
+        small_requests: lane(SMALL_REQUESTS, message::MAX_REQUEST_LEN),
+        disk_requests: lane(DISK_REQUESTS, message::MAX_REQUEST_LEN),
         chunks: Semaphore::new(CHUNKS),
-        chunk_units: Permits::new(CHUNK_PERMITS),
+        chunk_units,
     });
     let challenge = state.verifier.challenge();
     let heartbeats = Router::new()

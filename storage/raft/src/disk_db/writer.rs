@@ -10,6 +10,7 @@ use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
+use cairn_storage_base::memory;
 use cairn_storage_base::types::DiskId;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, WriteBatch};
@@ -142,7 +143,7 @@ impl Writer {
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let written = self.written.notified();
-            if self.queue.lock().bytes < MAX_QUEUED_BYTES {
+            if self.queue.lock().bytes < memory::scaled(MAX_QUEUED_BYTES, 4 << 20) {
                 return;
             }
             written.await;
@@ -266,7 +267,7 @@ impl Writer {
         for request in requests {
             bytes += request.bytes;
             batch.push(request);
-            if bytes >= BATCH_BYTES {
+            if bytes >= memory::scaled(BATCH_BYTES, 1 << 20) {
                 self.write_batch(db, mem::take(&mut batch), scratch);
                 bytes = 0;
             }

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
+use cairn_storage_base::memory;
 use cairn_storage_base::types::{BucketId, UserId};
 
 /// Maximum number of bytes buffered or being delivered, across all buckets.
@@ -24,7 +25,7 @@ impl Budget {
     /// Reserves `len` bytes for a bucket. Returns how many more bytes the bucket's share allows, or `None` if `len`
     /// bytes do not fit.
     pub(super) fn reserve(&mut self, owner: UserId, bucket: BucketId, len: usize) -> Option<usize> {
-        let free = MAX_LEN.checked_sub(self.total + len)?;
+        let free = memory::scaled(MAX_LEN, MAX_LEN / 4).checked_sub(self.total + len)?;
         let free = free.checked_sub(self.by_owner.get(&owner).unwrap_or(&0) + len)?;
         let free = free.checked_sub(self.by_bucket.get(&bucket).unwrap_or(&0) + len)?;
         self.total += len;

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_storage_base::memory::{self, Charge, Part};
 use h2::Reason;
 use http::{Request, Response};
 use http_body::Body;
@@ -35,9 +36,9 @@ const MAX_STREAMS: u32 = 100;
 /// Maximum number of request body bytes per stream that have been received but not yet read.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// A stream counts as one connection (takes one slot) per this many request bytes that it can make the server buffer.
-/// This is the size of an HTTP/1.1 connection's buffers.
-const BYTES_PER_SLOT: u64 = 2 * BUFFER_BYTES as u64;
+/// A stream whose request can fill its window counts as this many connections (takes this many slots), and a shorter one
+/// as proportionally fewer. A slot then stands for the size of an HTTP/1.1 connection's buffers.
+const SLOTS_PER_WINDOW: usize = STREAM_WINDOW as usize / (2 * BUFFER_BYTES);
 
 /// Maximum number of concurrent streams per connection that are beyond the connection limit and still get a response.
 /// Further ones get `REFUSED_STREAM`.
@@ -154,17 +155,19 @@ impl Connection {
     /// Counts a stream against the connection limit, according to the `length` of its body, if known. Returns `None` if
     /// the stream must be refused.
     fn admit(&self, length: Option<u64>, own_slot: &Arc<Semaphore>, without_slot: &Arc<Semaphore>) -> Option<Admitted> {
-        let buffered = length.unwrap_or(u64::MAX).clamp(1, STREAM_WINDOW.into());
+        let window = stream_window(&self.limits);
+        let buffered = length.unwrap_or(u64::MAX).clamp(1, window.into()) as usize;
+        let _charge = Charge::new(Part::Connections, buffered);
         // Cap the cost so that one upload always fits, however low the limits are.
-        let needed = (buffered.div_ceil(BYTES_PER_SLOT) as usize).min(self.slots.max_per_address());
+        let needed = (buffered * SLOTS_PER_WINDOW).div_ceil(window as usize).min(self.slots.max_per_address());
         let own = own_slot.clone().try_acquire_owned().ok();
         let further = (usize::from(own.is_some())..needed).map(|_| self.slots.take(self.address));
         if let Some(slots) = further.collect() {
-            return Some(Admitted { manner: ServiceLevel::Full, _permit: own, _slots: slots });
+            return Some(Admitted { manner: ServiceLevel::Full, _permit: own, _slots: slots, _charge });
         }
         metrics::counter!("cairn_s3_streams_refused_total").increment(1);
         let permit = without_slot.clone().try_acquire_owned().ok()?;
-        Some(Admitted { manner: ServiceLevel::HealthOnly, _permit: Some(permit), _slots: Vec::new() })
+        Some(Admitted { manner: ServiceLevel::HealthOnly, _permit: Some(permit), _slots: Vec::new(), _charge })
     }
 }
 
@@ -173,6 +176,13 @@ struct Admitted {
     manner: ServiceLevel,
     _permit: Option<OwnedSemaphorePermit>,
     _slots: Vec<Slot>,
+    _charge: Charge,
+}
+
+/// Returns the largest window, in bytes, with which all slots together fit into the memory for connections.
+fn stream_window(limits: &Limits) -> u32 {
+    let window = (memory::limit(Part::Connections) / limits.connections.max(1)).saturating_mul(SLOTS_PER_WINDOW);
+    window.clamp(STREAM_WINDOW as usize / 4, STREAM_WINDOW as usize) as u32
 }
 
 fn settings(limits: &Limits) -> h2::server::Builder {
@@ -183,7 +193,7 @@ fn settings(limits: &Limits) -> h2::server::Builder {
         .max_concurrent_streams(MAX_STREAMS)
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
-        .initial_window_size(STREAM_WINDOW)
+        .initial_window_size(stream_window(limits))
         // With a smaller window, uploads waiting for buffers could starve those that hold them. Slots bound the memory.
         .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW)
         .data_frame_budget(STREAM_WINDOW as usize);

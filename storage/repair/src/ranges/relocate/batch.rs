@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cairn_storage_api::client::{DiskError, MAX_PIECES, RepairService};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{PieceInfo, Release};
+use cairn_storage_base::memory;
 use cairn_storage_base::shard::{Trailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, Table};
 use cairn_storage_erasure::locate::{Located, Search, locate};
@@ -329,5 +330,5 @@ impl Batch<'_> {
 
 fn concurrency(jobs: &[Job]) -> usize {
     let longest = jobs.iter().map(|job| max_chunk_len(&job.piece) as usize).max().unwrap_or(0);
-    (MEMORY_BYTES / (3 * longest).max(1)).clamp(1, MAX_TRANSFERS)
+    (memory::scaled(MEMORY_BYTES, 0) / (3 * longest).max(1)).clamp(1, MAX_TRANSFERS)
 }

@@ -1,0 +1,72 @@
+//! Shares the memory for connections among the open HTTP/1.1 connections.
+//!
+//! hyper doubles a connection's read buffer whenever a read fills it. Shortening the reads therefore keeps the buffers
+//! small while there are many connections, and costs nothing while there are few.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+
+use cairn_storage_base::memory::{self, Charge, Part};
+use tokio::io::{AsyncRead, ReadBuf};
+
+/// The estimated bytes of a connection's task and request, without read buffers.
+const OVERHEAD: usize = 16 << 10;
+/// An upload that waits for memory holds this many read buffers: hyper's, one in the body's channel, and its own.
+const BUFFERS: usize = 3;
+const MIN_BUFFER_LEN: usize = 16 << 10;
+
+static OPEN: AtomicUsize = AtomicUsize::new(0);
+
+/// One connection's share of the memory.
+pub(super) struct ReadShare(Charge);
+
+impl ReadShare {
+    pub(super) fn new() -> Self {
+        OPEN.fetch_add(1, Relaxed);
+        Self(Charge::new(Part::Connections, OVERHEAD))
+    }
+
+    pub(super) fn poll_read(
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if OVERHEAD + buf.capacity() > self.0.bytes() {
+            self.0 = Charge::new(Part::Connections, OVERHEAD + buf.capacity());
+        }
+        let max_len = max_read_len(memory::limit(Part::Connections), OPEN.load(Relaxed));
+        if buf.remaining() <= max_len {
+            return stream.poll_read(cx, buf);
+        }
+        let mut short = ReadBuf::new(buf.initialize_unfilled_to(max_len));
+        ready!(stream.poll_read(cx, &mut short))?;
+        let len = short.filled().len();
+        buf.advance(len);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for ReadShare {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Returns a length just below a power of two, at which hyper's buffer stops growing.
+fn max_read_len(memory: usize, connections: usize) -> usize {
+    let buffer_len = (memory / connections.max(1)).saturating_sub(OVERHEAD) / BUFFERS;
+    (1 << buffer_len.max(MIN_BUFFER_LEN).ilog2()) - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_shorten_as_connections_open() {
+        assert_eq!([32, 256, 100_000].map(|open| (max_read_len(32 << 20, open) + 1) >> 10), [256, 32, 16]);
+    }
+}

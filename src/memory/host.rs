@@ -1,0 +1,117 @@
+//! Reads the machine's RAM, the cgroup's memory limit and the resident size from the kernel. Sizes are in bytes.
+
+use std::path::Path;
+
+use cairn_storage::text_file;
+
+/// The largest default budget without a cgroup limit, where other processes probably share the machine.
+const MAX_SHARE_OF_RAM: usize = 4 << 30;
+/// The default budget if `/proc` is not mounted.
+const FALLBACK_BUDGET: usize = 2 << 30;
+
+pub struct Host {
+    ram: Option<usize>,
+    /// The cgroup's limit, if it is below the RAM. Version 1 reports no limit as a huge number.
+    limit: Option<usize>,
+}
+
+impl Host {
+    pub fn detect() -> Self {
+        Self::from_files(&read)
+    }
+
+    fn from_files(read: &dyn Fn(&Path) -> Option<String>) -> Self {
+        let ram = read(Path::new("/proc/meminfo")).and_then(|text| size_field(&text, "MemTotal:"));
+        Self { ram, limit: cgroup_limit(read).filter(|limit| *limit < ram.unwrap_or(1 << 60)) }
+    }
+
+    pub fn available(&self) -> Option<usize> {
+        self.limit.or(self.ram)
+    }
+
+    /// Leaves memory for the page cache and socket buffers, which a cgroup is charged for too.
+    pub fn default_budget(&self) -> usize {
+        match (self.limit, self.ram) {
+            (Some(limit), _) => limit / 4 * 3,
+            (None, Some(ram)) => (ram / 2).min(MAX_SHARE_OF_RAM),
+            (None, None) => FALLBACK_BUDGET,
+        }
+    }
+}
+
+pub fn resident() -> Option<usize> {
+    size_field(&read(Path::new("/proc/self/status"))?, "VmRSS:")
+}
+
+fn read(path: &Path) -> Option<String> {
+    text_file::read(path).ok().map(|text| text.to_string())
+}
+
+/// Parses a line such as `MemTotal: 1024 kB`.
+fn size_field(text: &str, name: &str) -> Option<usize> {
+    text.split_once(name)?.1.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)
+}
+
+/// Returns the lowest limit of the process's cgroup and its visible ancestors; see cgroups(7) and proc_pid_mountinfo(5).
+fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
+    let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+    let limit_in = |mount: &str| {
+        let (location, file_system) = mount.split_once(" - ")?;
+        let (controller, files): (_, &[&str]) = match file_system.split(' ').next()? {
+            "cgroup2" => ("", &["memory.max", "memory.high"]),
+            "cgroup" => ("memory", &["memory.limit_in_bytes"]),
+            _ => return None,
+        };
+        let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        let (_, group) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
+        let mut fields = location.split(' ').skip(3);
+        let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
+        // A container may have only its own cgroup mounted.
+        let group = Path::new(group).strip_prefix(root).unwrap_or(Path::new(""));
+        let paths =
+            group.ancestors().flat_map(|group| files.iter().map(move |file| mount_point.join(group).join(file)));
+        paths.filter_map(|path| read(&path)?.trim().parse::<usize>().ok()).min()
+    };
+    mounts.lines().filter_map(limit_in).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V2: &str = "30 20 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw";
+
+    fn budget(groups: &str, mounts: &str, limits: &[(&str, &str)]) -> usize {
+        let proc = [
+            ("/proc/meminfo", "MemTotal:  1000 kB\n"),
+            ("/proc/self/cgroup", groups),
+            ("/proc/self/mountinfo", mounts),
+        ];
+        let files = [&proc, limits].concat();
+        let read = |path: &Path| files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned());
+        Host::from_files(&read).default_budget()
+    }
+
+    #[test]
+    fn the_lowest_limit_of_a_cgroup_and_its_ancestors_applies() {
+        assert_eq!(budget("0::/", V2, &[("/cg/memory.max", "400\n")]), 300);
+        assert_eq!(budget("0::/a/b", V2, &[("/cg/a/b/memory.max", "max"), ("/cg/a/memory.max", "800")]), 600);
+        assert_eq!(budget("0::/a", V2, &[("/cg/a/memory.max", "800"), ("/cg/a/memory.high", "400")]), 300);
+    }
+
+    #[test]
+    fn a_version_1_limit_is_found_on_the_host_and_in_a_container() {
+        for (root, file) in [("/", "/v1/docker/x/memory.limit_in_bytes"), ("/docker/x", "/v1/memory.limit_in_bytes")] {
+            let mounts = format!("{V2}\n40 36 0:36 {root} /v1 rw - cgroup cgroup rw,memory");
+            let groups = "5:cpu:/other\n4:memory:/docker/x\n0::/";
+            assert_eq!(budget(groups, &mounts, &[(file, "400")]), 300);
+            assert_eq!(budget(groups, &mounts, &[(file, "9223372036854771712")]), 512_000);
+        }
+    }
+
+    #[test]
+    fn missing_or_malformed_files_leave_a_default() {
+        assert_eq!(budget("nonsense", " - cgroup2", &[]), 512_000);
+        assert_eq!(Host::from_files(&|_| None).default_budget(), FALLBACK_BUDGET);
+    }
+}

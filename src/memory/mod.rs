@@ -1,0 +1,65 @@
+//! Installs the memory budget of a server process, watches its resident size, and exports both as metrics.
+
+mod host;
+mod plan;
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytesize::ByteSize;
+use cairn_gateway::server::Limits;
+use cairn_storage::memory::{self, Part};
+use metrics::gauge;
+
+use self::host::Host;
+pub use self::plan::{MemorySettings, Process};
+
+/// Intervals between samples of the resident size, below and above half of the budget.
+const SLOW_INTERVAL: Duration = Duration::from_millis(500);
+const FAST_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Installs the budget. Must run after the metrics recorder is installed, and before any pool is created.
+///
+/// # Errors
+/// `--memory` is too small for this process.
+pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
+    let host = Host::detect();
+    let budget = settings.plan(process, host.default_budget())?;
+    let (total, size) = (budget.total, ByteSize(budget.total as u64));
+    match host.available().filter(|available| *available < total) {
+        Some(available) => tracing::warn!(
+            budget = %size, available = %ByteSize(available as u64),
+            "the memory budget exceeds the available memory, so the process may be killed under load; \
+             add memory or lower the memory settings"
+        ),
+        None => tracing::info!(budget = %size, "set the memory budget"),
+    }
+    gauge!("cairn_memory_budget_bytes").set(total as f64);
+    for part in Part::ALL {
+        gauge!("cairn_memory_limit_bytes", "part" => part.name()).set(budget.limit(part) as f64);
+    }
+    ensure!(budget.install(), "the memory budget is already set");
+    tokio::spawn(watch(total));
+    Ok(())
+}
+
+/// Returns the maximum number of S3 connections under the installed budget.
+pub fn max_connections(settings: &MemorySettings) -> usize {
+    let affordable = memory::limit(Part::Connections) / plan::PER_CONNECTION;
+    settings.connections.unwrap_or(affordable.min(Limits::default().connections))
+}
+
+async fn watch(total: usize) {
+    let used = Part::ALL.map(|part| gauge!("cairn_memory_used_bytes", "part" => part.name()));
+    loop {
+        let usage = memory::usage();
+        used.iter().zip(usage).for_each(|(gauge, bytes)| gauge.set(bytes as f64));
+        let resident = host::resident();
+        if let Some(resident) = resident {
+            gauge!("cairn_memory_resident_bytes").set(resident as f64);
+            gauge!("cairn_memory_unaccounted_bytes").set(resident.saturating_sub(usage.iter().sum()) as f64);
+            gauge!("cairn_memory_pressure").set(memory::adjust(resident));
+        }
+        tokio::time::sleep(if resident > Some(total / 2) { FAST_INTERVAL } else { SLOW_INTERVAL }).await;
+    }
+}

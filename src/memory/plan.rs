@@ -1,0 +1,143 @@
+//! Divides a memory budget into its parts. Pure; sizes are in bytes.
+
+use anyhow::{Result, ensure};
+use cairn_storage::memory::{Budget, Part};
+
+const MIB: usize = 1 << 20;
+/// Set aside for the program's code and the runtime.
+const PER_PROCESS: usize = 64 * MIB;
+/// Set aside for a disk's threads, open tables and compactions.
+const PER_DISK: usize = 4 * MIB;
+/// With less than this for each disk, RocksDB flushes continuously.
+const MIN_WRITE_BUFFERS_PER_DISK: usize = 4 * MIB;
+const MAX_WRITE_BUFFERS: usize = 128 * MIB;
+/// The memory of a connection whose buffers have their smallest size.
+pub(super) const PER_CONNECTION: usize = 64 << 10;
+
+/// The roles of a process.
+#[derive(Debug, Clone, Copy)]
+pub struct Process {
+    pub serves_s3: bool,
+    pub disks: usize,
+}
+
+/// `--memory`, and the settings that override a part of it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MemorySettings {
+    pub total: Option<usize>,
+    pub body_pool: Option<usize>,
+    pub recent_chunks: Option<usize>,
+    pub cache: Option<usize>,
+    pub read_cache: usize,
+    pub connections: Option<usize>,
+}
+
+impl MemorySettings {
+    /// Divides `--memory`, or else `default_total`. Overrides take their memory from the other parts of an explicit
+    /// budget. A default budget grows instead, so that it never prevents a start.
+    ///
+    /// # Errors
+    /// `--memory` is below the minimum, which the message gives.
+    pub fn plan(&self, process: Process, default_total: usize) -> Result<Budget> {
+        let Some(total) = self.total else {
+            let budget = self.budget(process, Self::default().largest_share(process, default_total));
+            return Ok(Budget { total: budget.total.max(default_total), ..budget });
+        };
+        let minimum = self.budget(process, 0).total;
+        let has_overrides = minimum > Self::default().budget(process, 0).total;
+        ensure!(
+            total >= minimum,
+            "memory is {total} bytes; it must be at least {}MiB for this process{}",
+            minimum.div_ceil(MIB),
+            if has_overrides {
+                ", unless you lower body_pool, cache, recent_chunks, read_cache or connections"
+            } else {
+                ""
+            }
+        );
+        Ok(Budget { total, ..self.budget(process, self.largest_share(process, total)) })
+    }
+
+    /// Finds by bisection the largest share whose budget fits into `total`, or 0.
+    fn largest_share(&self, process: Process, total: usize) -> usize {
+        (0..40).rev().fold(0, |share, bit| {
+            let larger = share | (1 << bit);
+            if self.budget(process, larger).total <= total { larger } else { share }
+        })
+    }
+
+    fn budget(&self, process: Process, share: usize) -> Budget {
+        let parts = Part::ALL.map(|part| self.limit(part, process, share));
+        let sum = parts.into_iter().fold(0, usize::saturating_add);
+        // A third more covers the allocator's rounding, and freed memory that it has not returned yet.
+        Budget { total: sum.saturating_add(sum / 3 + PER_PROCESS + PER_DISK * process.disks), parts }
+    }
+
+    /// Gives a part a number of shares, within the range in which more memory helps it. The caches have no upper bound.
+    fn limit(&self, part: Part, Process { serves_s3, disks }: Process, share: usize) -> usize {
+        let shares = |count: usize, min_mib: usize, max_mib: usize| (count * share).clamp(min_mib * MIB, max_mib * MIB);
+        // Beyond 256 MiB, memory for bodies helps only on large machines.
+        let bodies = |count, min_mib| shares(count, min_mib, 256).max(shares(2, 0, 4096));
+        let min_write_buffers = MIN_WRITE_BUFFERS_PER_DISK * disks;
+        let cache = self.cache.unwrap_or((28 * share).max(min_write_buffers + 8 * MIB));
+        let write_buffers = (cache / 2).min(MAX_WRITE_BUFFERS).max(min_write_buffers);
+        match part {
+            Part::Uploads | Part::Responses | Part::Connections | Part::ChunkCache | Part::ReadCache if !serves_s3 => 0,
+            Part::BlockCache | Part::WriteBuffers | Part::RaftLog | Part::PeerChunks if disks == 0 => 0,
+            Part::Uploads => self.body_pool.map_or(bodies(22, 16), |pool| pool / 2),
+            Part::Responses => self.body_pool.map_or(bodies(12, 16), |pool| pool / 2),
+            Part::Connections => shares(14, 20, 1024).max(self.connections.unwrap_or(0).saturating_mul(PER_CONNECTION)),
+            Part::ChunkCache => self.recent_chunks.unwrap_or(if disks == 0 { 28 * share } else { 0 }),
+            Part::ReadCache => self.read_cache,
+            Part::BlockCache => cache.saturating_sub(write_buffers).max(4 * MIB),
+            Part::WriteBuffers => write_buffers,
+            Part::RaftLog => shares(5, 4, 256),
+            // The minimum holds two chunks of the largest size.
+            Part::PeerChunks => bodies(if serves_s3 { 12 } else { 22 }, 18),
+            Part::IdleBuffers => shares(8, 4, 256),
+            Part::Queues => shares(4, 4, 256),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const SERVER: Process = Process { serves_s3: true, disks: 3 };
+
+    fn explicit(mib: usize) -> MemorySettings {
+        MemorySettings { total: Some(mib * MIB), ..MemorySettings::default() }
+    }
+
+    #[test]
+    fn an_override_shrinks_the_other_parts_of_an_explicit_budget() {
+        let plain = explicit(1024).plan(SERVER, 0).unwrap();
+        let budget = MemorySettings { cache: Some(512 * MIB), ..explicit(1024) }.plan(SERVER, 0).unwrap();
+        assert_eq!(budget.limit(Part::BlockCache) + budget.limit(Part::WriteBuffers), 512 * MIB);
+        assert!(budget.total == plain.total && budget.limit(Part::Uploads) < plain.limit(Part::Uploads));
+    }
+
+    #[test]
+    fn a_default_budget_grows_to_the_minimum_and_by_overrides() {
+        assert!(MemorySettings::default().plan(SERVER, MIB).unwrap().limit(Part::Uploads) >= 16 * MIB);
+        for pool in [4096 * MIB, usize::MAX] {
+            let settings = MemorySettings { body_pool: Some(pool), ..MemorySettings::default() };
+            let budget = settings.plan(SERVER, 256 * MIB).unwrap();
+            assert!(budget.total >= pool && budget.limit(Part::Uploads) == pool / 2);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_parts_fit_and_only_a_gateway_without_disks_caches_chunks(
+            mib in prop_oneof![384..2048usize, 384..1_000_000usize], disks in 0..16usize, serves_s3: bool,
+        ) {
+            let budget = explicit(mib).plan(Process { serves_s3: serves_s3 || disks == 0, disks }, 0).unwrap();
+            prop_assert!((mib * MIB / 3..mib * MIB / 4 * 3).contains(&budget.parts.iter().sum::<usize>()));
+            prop_assert_eq!(budget.limit(Part::ChunkCache) > 0, disks == 0);
+        }
+    }
+}

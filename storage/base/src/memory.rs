@@ -1,0 +1,230 @@
+//! The memory budget of the process: the limit and the use of each part, and the response to memory pressure.
+//!
+//! The budget is global, like the resident size that it bounds. A server installs it before it creates any pool.
+//! Without one, as in tests and offline commands, each part has a fixed default.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+/// The budget, in bytes, from which queues and windows have their full size.
+const FULL_SCALE: u64 = 2 << 30;
+/// The number of steps in which caches shrink to nothing under pressure.
+const MAX_PRESSURE: usize = 8;
+
+static BUDGET: OnceLock<Budget> = OnceLock::new();
+static PRESSURE: AtomicUsize = AtomicUsize::new(0);
+static CHARGED: [AtomicUsize; Part::ALL.len()] = [const { AtomicUsize::new(0) }; Part::ALL.len()];
+static METERS: Mutex<Vec<(Part, Callback<usize>)>> = Mutex::new(Vec::new());
+static CACHES: Mutex<Vec<Callback<()>>> = Mutex::new(Vec::new());
+
+/// Returns `None` once its owner has been dropped.
+type Callback<T> = Box<dyn Fn() -> Option<T> + Send>;
+
+/// A use of memory that has its own share of the budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Uploads,
+    Responses,
+    /// The buffers of S3 connections and HTTP/2 streams.
+    Connections,
+    ChunkCache,
+    ReadCache,
+    /// RocksDB's cached data, index and filter blocks.
+    BlockCache,
+    /// RocksDB's memtables.
+    WriteBuffers,
+    RaftLog,
+    /// Chunks that a node is receiving from or reading for other processes.
+    PeerChunks,
+    /// Buffers that are kept for reuse.
+    IdleBuffers,
+    /// Queues that are nearly empty unless something stalls. Each has its own [`scaled`] limit, and those limits add up
+    /// to more than this part.
+    Queues,
+}
+
+impl Part {
+    pub const ALL: [Self; 11] = [
+        Self::Uploads,
+        Self::Responses,
+        Self::Connections,
+        Self::ChunkCache,
+        Self::ReadCache,
+        Self::BlockCache,
+        Self::WriteBuffers,
+        Self::RaftLog,
+        Self::PeerChunks,
+        Self::IdleBuffers,
+        Self::Queues,
+    ];
+
+    /// The value of the `part` label in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Uploads => "uploads",
+            Self::Responses => "responses",
+            Self::Connections => "connections",
+            Self::ChunkCache => "chunk_cache",
+            Self::ReadCache => "read_cache",
+            Self::BlockCache => "block_cache",
+            Self::WriteBuffers => "write_buffers",
+            Self::RaftLog => "raft_log",
+            Self::PeerChunks => "peer_chunks",
+            Self::IdleBuffers => "idle_buffers",
+            Self::Queues => "queues",
+        }
+    }
+
+    fn default_limit(self) -> usize {
+        match self {
+            Self::ChunkCache | Self::ReadCache => 0,
+            Self::BlockCache | Self::WriteBuffers | Self::IdleBuffers => 128 << 20,
+            Self::Uploads | Self::Responses | Self::PeerChunks | Self::Queues => 256 << 20,
+            Self::Connections | Self::RaftLog => 1 << 30,
+        }
+    }
+}
+
+/// A resident size and its division into parts, in bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Budget {
+    pub total: usize,
+    /// The limits, in the order of [`Part::ALL`].
+    pub parts: [usize; Part::ALL.len()],
+}
+
+impl Budget {
+    pub fn limit(&self, part: Part) -> usize {
+        self.parts[part as usize]
+    }
+
+    /// Makes this the budget of the process. Returns false if it already has one.
+    #[must_use]
+    pub fn install(self) -> bool {
+        BUDGET.set(self).is_ok()
+    }
+}
+
+/// Returns the limit of a part, in bytes.
+pub fn limit(part: Part) -> usize {
+    BUDGET.get().map_or(part.default_limit(), |budget| budget.limit(part))
+}
+
+/// Scales the limit of a queue or window: `full` from a budget of 2 GiB, and proportionally less below it. `min` must
+/// admit the largest single item.
+pub fn scaled(full: usize, min: usize) -> usize {
+    let total = BUDGET.get().map_or(FULL_SCALE, |budget| FULL_SCALE.min(budget.total as u64));
+    (((full as u64).saturating_mul(total) / FULL_SCALE) as usize).max(min)
+}
+
+/// Scales the size of a memtable with [`Part::WriteBuffers`], down to a sixteenth. Memtables
+/// that exhaust their shared limit make RocksDB flush even the nearly empty ones.
+pub fn write_buffer(full: usize) -> usize {
+    full / 16 * (limit(Part::WriteBuffers) / (Part::WriteBuffers.default_limit() / 16)).clamp(1, 16)
+}
+
+/// Bytes that count as used by a part until this is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    part: Part,
+    bytes: usize,
+}
+
+impl Charge {
+    pub fn new(part: Part, bytes: usize) -> Self {
+        CHARGED[part as usize].fetch_add(bytes, Relaxed);
+        Self { part, bytes }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        CHARGED[self.part as usize].fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+fn callback<T: Send + Sync + 'static, R>(owner: &Arc<T>, call: impl Fn(&T) -> R + Send + 'static) -> Callback<R> {
+    let owner = Arc::downgrade(owner);
+    Box::new(move || owner.upgrade().map(|owner| call(&owner)))
+}
+
+/// Counts the bytes that `used` returns towards `part`, for as long as `owner` lives. It must not wait for I/O.
+pub fn meter<T: Send + Sync + 'static>(part: Part, owner: &Arc<T>, used: impl Fn(&T) -> usize + Send + 'static) {
+    if BUDGET.get().is_some() {
+        METERS.lock().push((part, callback(owner, used)));
+    }
+}
+
+/// Creates a semaphore whose acquired permits count towards `part`, at `unit` bytes each.
+pub fn semaphore(part: Part, permits: usize, unit: usize) -> Arc<Semaphore> {
+    let semaphore = Arc::new(Semaphore::new(permits));
+    meter(part, &semaphore, move |semaphore| permits.saturating_sub(semaphore.available_permits()) * unit);
+    semaphore
+}
+
+/// Returns the bytes that each part holds or has reserved, in the order of [`Part::ALL`].
+pub fn usage() -> [usize; Part::ALL.len()] {
+    let mut usage = CHARGED.each_ref().map(|bytes| bytes.load(Relaxed));
+    METERS.lock().retain(|(part, used)| used().map(|bytes| usage[*part as usize] += bytes).is_some());
+    usage
+}
+
+/// Calls `resize` whenever [`cache_allowance`] changes, for as long as `cache` lives.
+pub fn on_pressure_change<T: Send + Sync + 'static>(cache: &Arc<T>, resize: impl Fn(&T) + Send + 'static) {
+    if BUDGET.get().is_some() {
+        CACHES.lock().push(callback(cache, resize));
+    }
+}
+
+/// Returns how much of its `capacity` a cache may use under the current pressure.
+pub fn cache_allowance(capacity: usize) -> usize {
+    capacity - capacity / MAX_PRESSURE * PRESSURE.load(Relaxed)
+}
+
+/// Whether the caches have shrunk as far as they can, so that requests must use less memory.
+pub fn is_exhausted() -> bool {
+    PRESSURE.load(Relaxed) == MAX_PRESSURE
+}
+
+/// Moves the pressure by one step according to the `resident` bytes of the process, and resizes the caches. Returns the
+/// pressure, from 0 to 1.
+pub fn adjust(resident: usize) -> f64 {
+    let old = PRESSURE.load(Relaxed);
+    let new = BUDGET.get().map_or(0, |budget| next_pressure(old, resident, budget.total));
+    if new != old {
+        PRESSURE.store(new, Relaxed);
+        CACHES.lock().retain(|resize| resize().is_some());
+    }
+    new as f64 / MAX_PRESSURE as f64
+}
+
+fn next_pressure(pressure: usize, resident: usize, total: usize) -> usize {
+    match resident / (total / 100).max(1) {
+        ..80 => pressure.saturating_sub(1),
+        80..85 => pressure,
+        _ => (pressure + 1).min(MAX_PRESSURE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_listed_in_the_order_of_their_indexes() {
+        assert!(Part::ALL.into_iter().enumerate().all(|(index, part)| part as usize == index));
+    }
+
+    #[test]
+    fn pressure_rises_near_the_budget_and_falls_only_well_below_it() {
+        assert_eq!([790, 820, 850, 5000].map(|resident| next_pressure(3, resident, 1000)), [2, 3, 4, 4]);
+        assert_eq!((next_pressure(0, 0, 1000), next_pressure(MAX_PRESSURE, 999, 1000)), (0, MAX_PRESSURE));
+    }
+}

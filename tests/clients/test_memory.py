@@ -1,0 +1,56 @@
+"""The memory budget: the resident size under load, the minimum, the metrics and the chunk cache."""
+
+# ruff: noqa: F811
+
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+import pytest
+from conftest import BINARY, free_port
+from test_server_flags import gateway, metric  # noqa: F401
+from tools import eventually
+
+SOAK = pathlib.Path(__file__).parents[2] / "scripts" / "soak-memory"
+LONG = "--seconds 45 --objects 10000"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        pytest.param("server --memory 256 --seconds 2 --objects 500 --burst 64", id="short"),
+        pytest.param(f"server {LONG}", id="server", marks=pytest.mark.full),
+        pytest.param(f"cluster {LONG}", id="cluster", marks=pytest.mark.full),
+    ],
+)
+def test_a_mixed_load_stays_within_the_budget(arguments):
+    done = subprocess.run([sys.executable, SOAK, BINARY, *arguments.split()], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_too_small_a_budget_is_refused_with_a_minimum_that_works(gateway, cluster, bucket):
+    def minimum(*flags):
+        command = [BINARY, "gateway", "--join", f"127.0.0.1:{cluster.rpc}", "--listen", "127.0.0.1:0", *flags]
+        done = subprocess.run(command, env=cluster.environment, capture_output=True, text=True, timeout=30)
+        assert done.returncode == 1, done.stderr
+        return int(re.findall(r"must be at least (\d+)MiB", done.stderr)[0])
+
+    mib = minimum("--memory", "384")
+    assert minimum("--memory", f"{mib - 1}MiB") == mib
+    assert minimum("--memory", "1GiB", "--body-pool", "1GiB") > 1024
+    s3, body = gateway("--memory", f"{mib}MiB").client(), os.urandom(9 << 20)
+    s3.put_object(Bucket=bucket, Key="a", Body=body)
+    assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == body
+
+
+def test_a_gateway_caches_chunks_by_default_and_reports_their_memory(gateway, bucket):
+    port, body = free_port(), os.urandom(1_000_000)
+    s3 = gateway("--metrics", f"127.0.0.1:{port}").client()
+    s3.put_object(Bucket=bucket, Key="a", Body=body)
+    assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == body
+    assert metric(port, "cairn_recent_chunk_reads_total") == 1
+    eventually(lambda: len(body) <= metric(port, 'cairn_memory_used_bytes{part="chunk_cache"}') < 1.01 * len(body))
+    assert 0 < metric(port, "cairn_memory_limit_bytes") < metric(port, "cairn_memory_budget_bytes")
+    assert metric(port, "cairn_memory_unaccounted_bytes") > 0
