@@ -99,9 +99,17 @@ impl MetadataMove {
             link.path = relative(&data, &root.join(link::name(&link.path)));
             MetadataDir { data: data.clone(), link: Some(link) }
         });
+        let is_unlinked = current.link.is_none() && !current.database().try_exists().map_err(failed)?;
         let (kind, source) = match (current.verify(), at_root.filter(|found| found.verify().is_ok())) {
             (Err(_), Some(found)) => (MoveKind::Adopt, found),
             (Ok(()), Some(found)) if found.path() == directory::resolved(&current.path()) => (MoveKind::Adopt, found),
+            (Ok(()), _) if is_unlinked => {
+                let why = format!("{META}/{LINK_FILE}, which locates its metadata, is missing");
+                if !is_lost {
+                    return Err(refusal(&data, format!("{why}; restore it, or give up the metadata with --lost")));
+                }
+                (MoveKind::Replace { why }, current)
+            }
             (Ok(()), _) if is_lost => {
                 let path = current.path();
                 let why = format!("its metadata is present in {}; omit --lost, or unmount that volume", path.display());
@@ -184,11 +192,21 @@ impl MetadataMove {
     /// Returns the copies that interrupted moves of this disk have left at the destination.
     fn unfinished_copies(&self) -> io::Result<Vec<PathBuf>> {
         let (prefix, current) = (format!("{}.", self.identity.disk), self.source.path());
-        let unopened = link::list(&self.root)?.into_iter().filter(|(_, openings)| *openings == 0).map(|(path, _)| path);
-        Ok(unopened
-            .filter(|it| link::name(it).starts_with(&prefix) && link::name(it) != link::name(&current))
-            .collect())
+        let mut copies = Vec::new();
+        for entry in fs::read_dir(&self.root)? {
+            let path = entry?.path();
+            if link::name(&path).starts_with(&prefix) && link::name(&path) != link::name(&current) && is_unused(&path) {
+                copies.push(path);
+            }
+        }
+        Ok(copies)
     }
+}
+
+/// Whether a metadata directory was never opened. One without an identity is unused only if it has no database either.
+fn is_unused(path: &Path) -> bool {
+    matches!(link::read_identity(path), Ok(0))
+        || [IDENTITY_FILE, META, INDEX].iter().all(|name| matches!(path.join(name).try_exists(), Ok(false)))
 }
 
 fn refusal(path: &Path, why: impl Into<String>) -> StartError {

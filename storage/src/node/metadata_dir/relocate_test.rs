@@ -1,7 +1,10 @@
+use std::time::Instant;
+
 use cairn_storage_base::types::Levels;
 use cairn_storage_net::cluster::{Founding, claim};
 
 use super::*;
+use crate::node::metadata_dir::volume::{MetadataVolume, RENEWAL_INTERVAL};
 
 /// Returns a disk with stand-ins for its databases, and two empty destinations.
 fn disk_at(level: Level) -> (tempfile::TempDir, [PathBuf; 3]) {
@@ -30,7 +33,7 @@ fn assert_complete(disk: &Path) {
 
 #[test]
 fn a_move_that_stops_after_any_step_leaves_complete_metadata_and_a_repeat_cleans_up() {
-    for step in 0..4 {
+    for step in 0..5 {
         let (_parent, [disk, a, b]) = disk_at(Level::V5);
         for (to, other) in [(&a, &b), (&b, &a)] {
             let planned = plan(&disk, to).unwrap();
@@ -38,6 +41,7 @@ fn a_move_that_stops_after_any_step_leaves_complete_metadata_and_a_repeat_cleans
                 0 => fs::create_dir(link::create(to, planned.identity.disk).unwrap().join(META)).unwrap(),
                 1 => drop(planned.switch().unwrap()),
                 2 => link::write_identity(&planned.switch().unwrap().path(), 1).unwrap(),
+                3 => fs::remove_file(link::create(to, planned.identity.disk).unwrap().join(IDENTITY_FILE)).unwrap(),
                 _ => planned.switch().unwrap().count_opening().unwrap(),
             }
             drop(planned);
@@ -62,6 +66,31 @@ fn a_stale_copy_is_refused_and_a_new_mount_point_is_adopted() {
     assert!(MetadataDir::locate(&disk).unwrap_err().to_string().ends_with("is a stale copy"));
     assert_eq!(plan(&disk, &b).unwrap().run().unwrap(), remounted);
     assert_complete(&disk);
+}
+
+#[test]
+fn a_snapshot_of_a_directory_in_use_becomes_stale() {
+    let (_parent, [disk, a, b]) = disk_at(Level::V5);
+    let planned = plan(&disk, &a).unwrap();
+    let (id, path) = (planned.identity.disk, planned.run().unwrap());
+    let volume = MetadataVolume::open(MetadataDir::locate(&disk).unwrap(), id, 1 << 20).unwrap().unwrap();
+    copy_tree(&path, &b).unwrap();
+    for intervals in 1..=3 {
+        volume.renew_if_due(Instant::now() + RENEWAL_INTERVAL * intervals).unwrap();
+        volume.check_identity().unwrap();
+        assert_complete(&disk);
+    }
+    fs::remove_dir_all(&path).unwrap();
+    durable::rename(&b, &path).unwrap();
+    assert!(MetadataDir::locate(&disk).unwrap_err().to_string().ends_with("is a stale copy"));
+}
+
+#[test]
+fn a_disk_that_has_lost_its_link_is_not_moved_to_an_empty_directory() {
+    let (_parent, [disk, a, _]) = disk_at(Level::V5);
+    plan(&disk, &a).unwrap().run().unwrap();
+    fs::remove_dir_all(disk.join(META)).unwrap();
+    assert!(plan(&disk, &a).err().unwrap().contains("is missing"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_base::ballast::{self, Ballast};
@@ -10,12 +11,18 @@ use cairn_storage_base::probe::Probe;
 use cairn_storage_base::types::DiskId;
 use cairn_storage_net::cluster::directory;
 use metrics::{Gauge, gauge};
+use parking_lot::Mutex;
 
 use super::{MetadataDir, link};
 
+/// How often a directory in use counts a further opening. A snapshot of its volume would otherwise pass as current until
+/// the next start, and undo votes and acknowledged writes.
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+
 /// A separate metadata directory that is in use.
 pub struct MetadataVolume {
-    directory: MetadataDir,
+    /// The directory, and when it last counted an opening. Not locked during I/O.
+    current: Mutex<(MetadataDir, Instant)>,
     probe: Probe,
     ballast: Ballast,
     /// The figures that do not change while the disk is open.
@@ -39,7 +46,7 @@ impl MetadataVolume {
         let (file_system, capacity) = (std::fs::metadata(&path)?.dev(), directory::capacity(&path).unwrap_or(0));
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
-            directory,
+            current: Mutex::new((directory, Instant::now())),
             probe: Probe::new(&path),
             ballast: Ballast::new(&path, reserve),
             fixed: DiskSpace {
@@ -58,16 +65,35 @@ impl MetadataVolume {
 
     /// Fails with `NotFound` if the directory has disappeared, and otherwise if it is unreadable or was replaced.
     pub fn check_identity(&self) -> io::Result<()> {
-        self.directory.verify()
+        self.directory().verify()
     }
 
     pub fn probe(&self) -> io::Result<()> {
-        self.probe.run().map_err(|error| self.directory.error(error.kind(), &format!("failed its I/O probe: {error}")))
+        let result = self.probe.run().and_then(|()| self.renew_if_due(Instant::now()));
+        result.map_err(|error| self.directory().error(error.kind(), &format!("failed its I/O probe: {error}")))
+    }
+
+    pub(super) fn renew_if_due(&self, now: Instant) -> io::Result<()> {
+        let (mut directory, renewed) = self.current.lock().clone();
+        if now.duration_since(renewed) < RENEWAL_INTERVAL {
+            return Ok(());
+        }
+        match directory.count_opening() {
+            Ok(()) => *self.current.lock() = (directory, now),
+            // A full disk still serves reads. The next attempt writes the same count.
+            Err(error) if ballast::is_out_of_space(&error.to_string()) => self.current.lock().1 = now,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn directory(&self) -> MetadataDir {
+        self.current.lock().0.clone()
     }
 
     /// Measures the free space, and adjusts the ballast to it. The health check reports a missing directory.
     pub fn measure(&self) {
-        if let Ok(free) = ballast::free(&self.directory.path()) {
+        if let Ok(free) = ballast::free(&self.directory().path()) {
             let free = self.ballast.keep(free);
             self.free.store(free, Ordering::Relaxed);
             self.free_gauge.set(free as f64);
