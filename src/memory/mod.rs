@@ -32,7 +32,7 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
             "the memory budget exceeds the available memory, so the process may be killed under load; \
              add memory or lower the memory settings"
         ),
-        None => tracing::info!(budget = %size, "set the memory budget"),
+        None => tracing::debug!(budget = %size, "set the memory budget"),
     }
     gauge!("cairn_memory_budget_bytes").set(total as f64);
     for part in Part::ALL {

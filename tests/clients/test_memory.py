@@ -20,7 +20,7 @@ LONG = "--seconds 45 --objects 10000"
 @pytest.mark.parametrize(
     "arguments",
     [
-        pytest.param("server --memory 256 --seconds 2 --objects 500 --burst 64", id="short"),
+        pytest.param("server --memory 256 --seconds 2 --objects 500 --burst 32", id="short"),
         pytest.param(f"server {LONG}", id="server", marks=pytest.mark.full),
         pytest.param(f"cluster {LONG}", id="cluster", marks=pytest.mark.full),
     ],

@@ -10,6 +10,10 @@ use crate::consensus::{Entry, Payload};
 
 /// The number of caches in the process, which have equal shares of [`Part::RaftLog`].
 static CACHES: AtomicUsize = AtomicUsize::new(0);
+/// A busy cache keeps this many entries even beyond its share, because replication and apply are about to read them.
+const ENTRIES_IN_USE: usize = 4;
+/// A cache is idle after this many rounds of maintenance without an append.
+const IDLE_ROUNDS: u8 = 4;
 
 /// Estimates the memory of an entry that encodes to `len` bytes. It holds its commands both encoded and decoded.
 fn memory_of(entry: &Entry, len: u64) -> usize {
@@ -30,6 +34,7 @@ pub(crate) struct LogCache {
     /// The memory of all entries.
     bytes: u64,
     max_bytes: u64,
+    idle_rounds: u8,
 }
 
 impl Drop for LogCache {
@@ -41,7 +46,7 @@ impl Drop for LogCache {
 impl LogCache {
     pub(crate) fn new(max_bytes: u64) -> Self {
         CACHES.fetch_add(1, Relaxed);
-        Self { entries: VecDeque::new(), first: 0, bytes: 0, max_bytes }
+        Self { entries: VecDeque::new(), first: 0, bytes: 0, max_bytes, idle_rounds: 0 }
     }
 
     /// Returns the index of the oldest cached entry. All later entries are cached too.
@@ -62,6 +67,7 @@ impl LogCache {
             self.bytes = 0;
             self.first = index;
         }
+        self.idle_rounds = 0;
         let charge = Charge::new(Part::RaftLog, memory_of(&entry, bytes));
         self.bytes += charge.bytes() as u64;
         self.entries.push_back((entry, bytes, charge));
@@ -69,10 +75,22 @@ impl LogCache {
 
     /// Evicts the oldest entries until the cache is within its size limit, but none after index `flushed`.
     pub(crate) fn shrink(&mut self, flushed: Option<u64>) {
-        let max_bytes = self.max_bytes.min((memory::limit(Part::RaftLog) / CACHES.load(Relaxed).max(1)) as u64);
-        while self.bytes > max_bytes && flushed.is_some_and(|flushed| self.first <= flushed) {
+        self.shrink_to((memory::limit(Part::RaftLog) / CACHES.load(Relaxed).max(1)) as u64, flushed);
+    }
+
+    fn shrink_to(&mut self, share: u64, flushed: Option<u64>) {
+        let kept = if self.idle_rounds < IDLE_ROUNDS { ENTRIES_IN_USE } else { 0 };
+        while (self.bytes > self.max_bytes || (self.bytes > share && self.entries.len() > kept))
+            && flushed.is_some_and(|flushed| self.first <= flushed)
+        {
             self.pop_front();
         }
+    }
+
+    /// Counts a round of maintenance, so that an idle cache returns to its share.
+    pub(crate) fn age(&mut self, flushed: Option<u64>) {
+        self.idle_rounds = self.idle_rounds.saturating_add(1);
+        self.shrink(flushed);
     }
 
     fn pop_front(&mut self) {
@@ -203,6 +221,17 @@ mod tests {
         assert_eq!(cache.first(), 8);
         cache.shrink(Some(14));
         assert_eq!(indexes(&cache, 12, 100), [12, 13, 14]);
+    }
+
+    #[test]
+    fn only_a_busy_cache_keeps_its_newest_entries_beyond_its_share() {
+        let mut cache = LogCache::new(1 << 20);
+        (0..10).for_each(|index| cache.push(entry(index), 10));
+        cache.shrink_to(0, Some(9));
+        assert_eq!(cache.first(), 6);
+        (0..IDLE_ROUNDS).for_each(|_| cache.age(Some(9)));
+        cache.shrink_to(0, Some(9));
+        assert_eq!((cache.first(), cache.bytes), (10, 0));
     }
 
     #[test]

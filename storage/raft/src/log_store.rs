@@ -177,6 +177,12 @@ impl Log {
         self.shared.state.lock().last
     }
 
+    /// Runs the cache's periodic maintenance.
+    pub(crate) fn age_cache(&self) {
+        let state = &mut *self.shared.state.lock();
+        state.cache.age(state.flushed);
+    }
+
     /// Bytes of the entries in the log, to within a mebibyte.
     pub fn bytes(&self) -> u64 {
         self.shared.state.lock().size.bytes()

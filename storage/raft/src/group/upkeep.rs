@@ -48,6 +48,7 @@ async fn maintain(inner: &Weak<Inner>) {
                 // Keep logs shorter on a disk that is short of space.
                 let short = inner.rooms.of(replica.disk.disk()) != SpaceLevel::Ample;
                 purge_if_too_long(&replica, if short { &tight } else { &inner.settings }).await;
+                replica.log.age_cache();
                 note_leader(&replica, &mut leaders);
             }
         }
