@@ -10,7 +10,7 @@ use cairn_storage_api::client::place_in_page;
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::queue::{Permits, Size};
 use cairn_storage_base::shard::{payload_len, shard_len};
-use cairn_storage_base::types::Form;
+use cairn_storage_base::types::{Form, MAX_CHUNK_LEN};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -40,8 +40,7 @@ impl Pool {
         if bytes > self.capacity {
             return None;
         }
-        // Near the process's budget, wait until half of the pool would stay free. One upload can always proceed.
-        let margin = if memory::is_exhausted() { (self.capacity / 2).min(self.capacity - bytes) } else { 0 };
+        let margin = if memory::is_exhausted() { self.margin(bytes) } else { 0 };
         let permits = u32::try_from(bytes + margin).unwrap_or(u32::MAX);
         let mut permit = match self.permits.try_acquire(permits) {
             Some(permit) => permit,
@@ -51,6 +50,12 @@ impl Pool {
             }
         };
         Some(Reservation { permit: permit.split(bytes)?, place: place_in_page(bytes) })
+    }
+
+    /// Returns the bytes that must stay free beside a reservation of `bytes` near the process's budget: half of the pool,
+    /// but never so much that one slow client's chunk blocks all other uploads.
+    fn margin(&self, bytes: usize) -> usize {
+        (self.capacity / 2).min(self.capacity.saturating_sub(bytes + MAX_CHUNK_LEN))
     }
 
     /// Reserves a chunk of `bytes` that will be stored in `form`, together with its parity if it has any: an upload
@@ -212,6 +217,11 @@ mod tests {
     use super::*;
 
     const LONG: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn the_margin_under_pressure_leaves_memory_for_a_second_chunk() {
+        assert_eq!([8, 16, 24, 64].map(|mib| Pool::new(mib << 20).margin(MAX_CHUNK_LEN) >> 20), [0, 0, 8, 32]);
+    }
 
     #[tokio::test]
     async fn a_block_is_released_with_its_last_reference() {
