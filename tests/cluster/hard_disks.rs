@@ -147,7 +147,7 @@ async fn the_other_disks_serve_while_a_lost_index_is_rebuilt() {
     let Some((volume, mut server)) = with_segments_on_a_volume(3, 1, LEN).await else { return };
     std::fs::remove_dir_all(server.disks()[0].join("chunks/index")).expect("the index is removed");
     let hung = volume.hang_reads();
-    server.restart().await;
+    tokio::time::timeout(TIMEOUT, server.restart()).await.expect("the start does not wait for the rebuild");
     assert!(server.s3().get(BUCKET, "0").await == Some(body(0, LEN)));
     let status = server.status_when("a report", |status| status.to_string().contains("index is being repaired")).await;
     assert!(status.to_string().contains("It returns when the repair is done"), "{status:#}");

@@ -228,7 +228,8 @@ impl Writer {
         if rest.is_empty() {
             return;
         }
-        let wait = self.stragglers.lock().wait_for(&pending, Instant::now());
+        let are_up = pending.iter().all(|disk| self.client.is_up(*disk));
+        let wait = if are_up { self.stragglers.lock().wait_for(&pending, Instant::now()) } else { Duration::ZERO };
         if timeout(wait.max(min_wait), futures::future::join_all(rest)).await.is_err() && !wait.is_zero() {
             let late = pending_disks(chunks);
             self.stragglers.lock().record_timeout(&late, Instant::now());
