@@ -76,8 +76,12 @@ mod tests {
         let family = db.family("meta_current").unwrap();
         (0..=DELETED).for_each(|key| db.db.put_cf(&family, key.to_be_bytes(), b"").unwrap());
         (0..DELETED).for_each(|key| db.db.delete_cf(&family, key.to_be_bytes()).unwrap());
+        // Every apply ends with its marker, and every query reads a snapshot. RocksDB needs both: it moves a file that
+        // overlaps no other to the last level, and compacts it there when a newer snapshot is released.
+        db.db.put_cf(&db.family("meta_general").unwrap(), b"marker", b"").unwrap();
         let list = || {
-            assert_eq!(db.count_tombstones(|| db.db.iterator_cf(&family, IteratorMode::Start).count()), 1);
+            let snapshot = db.db.snapshot();
+            assert_eq!(db.count_tombstones(|| snapshot.iterator_cf(&family, IteratorMode::Start).count()), 1);
             PerfContext::default().metric(PerfMetric::InternalDeleteSkippedCount)
         };
         for _ in 0..SKIPS_PER_FLUSH / DELETED {
