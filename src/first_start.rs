@@ -30,7 +30,7 @@ impl FirstStart {
     /// Inspects `directories`, and turns the bucket directories of a new cluster into markers.
     ///
     /// # Errors
-    /// The keys are invalid, or a bucket's directory cannot be renamed.
+    /// Other root keys are invalid, or a bucket's directory cannot be renamed.
     pub async fn prepare(directories: &[PathBuf], settings: &Settings) -> Result<Self> {
         let is_alone = settings.join.is_empty() && !settings.mdns && settings.bootstrap_expect.unwrap_or(1) <= 1;
         if !(is_alone && (image::is_active() || invocation::is_minio())) {
@@ -44,7 +44,7 @@ impl FirstStart {
         let contents = survey::each(directories, survey::contents);
         let is_new = contents.iter().all(|found| matches!(found, Some(Contents::Unused { .. } | Contents::Unformed)));
         let needs_keys = is_new && image::is_active() && credentials::root()?.is_none();
-        let root = if needs_keys { credentials::deprecated_root()? } else { None };
+        let root = if needs_keys { usable_deprecated_root() } else { None };
         let mut responsive = Vec::new();
         for (directory, found) in directories.iter().zip(contents) {
             responsive.extend(found.is_some().then(|| directory.clone()));
@@ -69,8 +69,8 @@ impl FirstStart {
             tracing::info!("MINIO_ACCESS_KEY and MINIO_SECRET_KEY are the root user's keys of this new cluster");
         } else if image::is_active() && credentials::deprecated_keys_differ(effective) {
             tracing::warn!(
-                "ignoring MINIO_ACCESS_KEY and MINIO_SECRET_KEY: the pair applies only to a new single server without \
-                 other root keys; to change the root user's keys, set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"
+                "ignoring MINIO_ACCESS_KEY and MINIO_SECRET_KEY: only a valid pair applies, to a new single server \
+                 without other root keys; to change root's keys, set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"
             );
         }
         Ok(())
@@ -82,6 +82,14 @@ impl FirstStart {
             std::fs::remove_dir(marker).with_context(|| format!("failed to remove {}", marker.display()))
         })
     }
+}
+
+/// Invalid values do not stop the server, because they may be meant for an application that shares its environment.
+fn usable_deprecated_root() -> Option<RootCredentials> {
+    credentials::deprecated_root().unwrap_or_else(|error| {
+        tracing::warn!(%error, "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are not valid keys for the root user");
+        None
+    })
 }
 
 fn mark(directory: &Path, bucket: &str) -> Result<()> {

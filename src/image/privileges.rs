@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::errln;
 use cairn_storage::cluster::identity;
-use rustix::fs::FileType;
+use cairn_storage::text_file;
+use rustix::fs::{Access, FileType};
 use rustix::process::{getegid, geteuid};
 
 use crate::arguments::Command;
@@ -22,11 +23,15 @@ use crate::survey::{self, Contents};
 /// The user id and group id of the image's unprivileged user.
 const IMAGE_ID: u32 = 10_001;
 
+/// The bit of `CAP_NET_BIND_SERVICE`, which hardened services often add back. It gives no access to files.
+const NET_BIND_SERVICE: u64 = 1 << 10;
+
 /// Replaces this process with the same command, run by the owner of its data or else by the image's user. Returns
-/// successfully only if the process is not the image's initial user, or if root owns the data.
+/// successfully only if the process is not the image's initial user, if root owns the data, or if the container
+/// has dropped its capabilities and no other user owns the data.
 ///
 /// # Errors
-/// The container is not allowed to change its user.
+/// The container must change its user, but is not allowed to.
 pub fn drop_for(command: &Command) -> Result<()> {
     if !(super::is_active() && geteuid().is_root() && getegid().as_raw() == IMAGE_ID) {
         return Ok(());
@@ -36,7 +41,9 @@ pub fn drop_for(command: &Command) -> Result<()> {
     let identities = survey::each(directories, |path| path.join(identity::FILE).symlink_metadata().ok());
     let is_new = identities.iter().all(|found| matches!(found, Some(None)));
     let existing = identities.into_iter().flatten().flatten().find(Metadata::is_file);
-    let (user, group) = existing.as_ref().map_or((IMAGE_ID, IMAGE_ID), |file| (file.uid(), file.gid()));
+    // The files of the image's user may have inherited another group from their directory.
+    let foreign = existing.as_ref().filter(|file| file.uid() != IMAGE_ID);
+    let (user, group) = foreign.map_or((IMAGE_ID, IMAGE_ID), |file| (file.uid(), file.gid()));
     if user == 0 {
         errln!("cairn: running as root, because root owns the existing data");
         return Ok(());
@@ -47,11 +54,21 @@ pub fn drop_for(command: &Command) -> Result<()> {
         command.args([&format!("--reuid={user}"), &format!("--regid={group}"), "--keep-groups", "--"]);
         command
     };
-    ensure!(
-        setpriv().arg("/bin/true").status().context("failed to run setpriv")?.success(),
-        "cannot switch to user {user} without the capabilities SETUID and SETGID; start the container with \
-         `--user {user}:{group}`"
-    );
+    if !setpriv().arg("/bin/true").output().context("failed to run setpriv")?.status.success() {
+        let are_writable = survey::each(directories, is_writable).iter().all(|found| *found == Some(true));
+        ensure!(
+            is_new && are_writable && has_dropped_capabilities(),
+            "cannot switch to user {user} without the capabilities SETUID and SETGID; start the container with \
+             `--user {user}:{group}`"
+        );
+        if !directories.is_empty() || matches!(command, Command::Server(_) | Command::Gateway(_)) {
+            errln!(
+                "cairn: running as user 0 without capabilities, because the container cannot switch users; to avoid \
+                 that, create it and its volumes with `--user {user}:{group}`"
+            );
+        }
+        return Ok(());
+    }
     let mut results = survey::each(directories, move |path| prepare(path, is_new, user, group));
     results.extend(survey::each(&metadata_directories, move |path| prepare(path, false, user, group)));
     for (path, result) in directories.iter().chain(&metadata_directories).zip(results) {
@@ -71,6 +88,19 @@ pub fn drop_for(command: &Command) -> Result<()> {
         command.env("HOME", "/");
     }
     Err(command.args(std::env::args_os()).exec()).context("failed to run setpriv")
+}
+
+/// Returns whether the container runs under `cap_drop: [ALL]`, where file permissions apply to user 0 too.
+fn has_dropped_capabilities() -> bool {
+    let Ok(status) = text_file::read(Path::new("/proc/self/status")) else { return false };
+    let permitted = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapPrm:")?.trim(), 16).ok());
+    permitted.is_some_and(|bits| bits & !NET_BIND_SERVICE == 0)
+}
+
+/// Returns whether this process can write to the directory `path`, or create it.
+fn is_writable(path: &Path) -> bool {
+    let nearest = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }
 
 /// Returns the data directories of `command`, with ranges unexpanded, and its metadata directories.
@@ -95,7 +125,11 @@ fn directories_of(command: &Command) -> (&[PathBuf], Vec<PathBuf>) {
 /// otherwise it is a disk that was not mounted.
 fn prepare(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<()> {
     if is_new {
+        // New parents belong to the user too, who may keep a log or another disk in them.
+        let is_missing = |path: &&Path| path.file_name().is_some() && matches!(path.try_exists(), Ok(false));
+        let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
         std::fs::create_dir_all(path)?;
+        missing.into_iter().try_for_each(|created| lchown(created, Some(user), Some(group)))?;
     }
     let Contents::Unused { buckets } = survey::contents(path) else { return Ok(()) };
     let is_open_to_all = path.metadata()?.mode() & 0o007 == 0o007;

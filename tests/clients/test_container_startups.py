@@ -128,9 +128,47 @@ def test_an_explicit_user_is_kept_and_its_data_keeps_its_owner(container, user):
 
 
 @pytest.mark.full
-def test_a_container_without_capabilities_is_told_to_set_its_user(container):
-    assert container.start({"entrypoint": "setpriv --bounding-set=-all cairn server /data"}).wait(60) == 1
+def test_a_container_without_capabilities_starts_on_a_new_volume_and_restarts(container):
+    cairn = "setpriv --bounding-set=-all cairn"
+    service = {"entrypoint": f"{cairn} server /data", "healthcheck": {"test": ["CMD-SHELL", f"{cairn} health"]}}
+    for _ in range(2):
+        server = container.up(service)
+        assert status(server, "CapPrm") == {"0" * 16}
+        stop(server)
+    assert "running as user 0 without capabilities" in container.log.read_text()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("obstacle", ["existing data", "private directory", "other capabilities"])
+def test_a_container_that_must_switch_users_but_cannot_is_told_to_set_its_user(container, obstacle):
+    if obstacle == "existing data":
+        stop(container.up({}))
+    elif obstacle == "private directory":
+        os.chown(container.bind_mount("/data"), 10001, 10001)
+    dropped = "setuid" if obstacle == "other capabilities" else "all"
+    assert container.start({"entrypoint": f"setpriv --bounding-set=-{dropped} cairn server /data"}).wait(60) == 1
     assert "--user 10001:10001" in container.log.read_text()
+
+
+@pytest.mark.full
+def test_invalid_deprecated_keys_are_ignored_with_a_warning(container):
+    container.up({"environment": APPLICATION | {"MINIO_SECRET_KEY": "short"}})
+    assert "MINIO_SECRET_KEY must have 8" in container.log.read_text()
+    assert "application" not in (container.root / "data/root-credentials").read_text()
+
+
+@pytest.mark.full
+def test_new_parents_of_a_data_directory_belong_to_the_images_user(container):
+    stop(container.up({"command": "server /data/cairn/disk"}))
+    assert owners(container.root / "data/cairn") == {10001}
+
+
+@pytest.mark.full
+def test_a_volumes_inherited_group_does_not_replace_the_images(container):
+    os.chown(container.root / "data", 0, 2000)
+    (container.root / "data").chmod(0o2777)
+    stop(container.up({}))
+    assert status(container.up({}), "Gid") == {"10001"}
 
 
 @pytest.mark.full
