@@ -4,6 +4,7 @@ import html
 import json
 import re
 
+import boto3
 import pytest
 import requests
 from conftest import Cluster, Keys, Service
@@ -67,6 +68,30 @@ def test_a_key_has_only_the_chosen_access(site):
     page = site.console.get("keys")
     for text in ["Gallery 100%", "Reads photos", "2099-01-31T23:59:59", "Reads and writes later, photos"]:
         assert text in page
+
+
+@pytest.mark.full
+def test_an_expiring_key_cannot_create_a_longer_lived_one(site):
+    keys = site.console.new_key(access="all", until="2098-01-31")
+    with error("AccessDenied", 403):
+        client_of(site, "iam", keys).create_access_key()
+    console = Console(site.url, keys)
+    for until in ["", "2098-02-01"]:
+        response = console.post("keys", do="key", access="all", until=until)
+        assert response.status_code == 403 and "expires at 2098-01-31" in response.text
+    console.new_key(access="all", until="2098-01-31")
+
+
+@pytest.mark.full
+def test_a_session_has_the_restrictions_of_its_key(site):
+    keys = site.console.new_key(access="read", bucket="photos")
+    session = client_of(site, "sts", keys).get_session_token()["Credentials"]
+    s3 = boto3.Session(session["AccessKeyId"], session["SecretAccessKey"], session["SessionToken"], "us-east-1").client(
+        "s3", endpoint_url=site.url
+    )
+    s3.head_object(Bucket="photos", Key="a")
+    with error("AccessDenied", 403):
+        s3.get_object(Bucket="photos-private", Key="a")
 
 
 def test_a_mistake_in_the_form_creates_no_key(site):

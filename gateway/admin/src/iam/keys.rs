@@ -3,7 +3,7 @@
 use cairn_gateway_policy::Kind;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::Document;
+use cairn_gateway_protocol::xml::{Document, iso_8601};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{AccessKey, KeyChange, MAX_DESCRIPTION_LEN};
 use cairn_storage_base::types::now_ms;
@@ -39,6 +39,22 @@ pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
         document.text("UserName", &name).text("AccessKeyId", &key.access_key).text("Status", "Active");
         document.text("SecretAccessKey", &key.secret_key).time("CreateDate", created_ms);
     }))
+}
+
+/// Refuses a command that gives the caller a key which would outlive `signing_key`.
+pub(super) fn check_lifetime(input: &CallInput<'_>, signing_key: &str, command: &RootCommand) -> Result<(), S3Error> {
+    let RootCommand::CreateKey { key } = command else { return Ok(()) };
+    let signer = input.table.keys.iter().find(|signer| signer.access_key == signing_key);
+    let Some(limit_ms) = signer.and_then(|signer| signer.expires_ms) else { return Ok(()) };
+    // Keys for other users are an administrator's work, and must outlast the administrator's own key.
+    if key.user != input.caller.id || key.expires_ms.is_some_and(|expires_ms| expires_ms <= limit_ms) {
+        return Ok(());
+    }
+    let problem = format!(
+        "Your access key expires at {}. Give the new key an expiry no later than that, or use a key without an expiry.",
+        iso_8601(limit_ms)
+    );
+    Err(S3Error::with(Code::AccessDenied, problem))
 }
 
 /// Handles `ListAccessKeys`. The list includes the user's first key, which was created with the user. A key that cannot

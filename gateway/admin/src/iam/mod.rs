@@ -198,6 +198,7 @@ async fn respond_unboxed(gateway: &Gateway, call: &Call, request: &Request, sign
             }
             let change = decide(row, &input, &mut document)?;
             if let Some(change) = &change {
+                keys::check_lifetime(&input, &signer.access_key, &change.command)?;
                 request.trail.command(&table, &change.command);
             }
             (change, details::authorized_entity(&input))
