@@ -33,12 +33,14 @@ struct Batch {
     keys: std::vec::IntoIter<Listed>,
     has_versions: bool,
     is_last: bool,
+    /// The error that ended the listing after these keys.
+    error: Option<anyhow::Error>,
 }
 
 /// A listing that reads ahead. Dropping it stops its task.
 struct ReadAhead {
     batch: Batch,
-    batches: mpsc::Receiver<Result<Batch>>,
+    batches: mpsc::Receiver<Batch>,
     _task: JoinSet<()>,
 }
 
@@ -52,8 +54,8 @@ impl ReadAhead {
             let mut lister = lister.with_metadata(scan.with_metadata);
             loop {
                 let batch = read_batch(&mut lister).await;
-                let has_more = batch.as_ref().is_ok_and(|batch| !batch.is_last);
-                if sender.send(batch).await.is_err() || !has_more {
+                let is_last = batch.is_last;
+                if sender.send(batch).await.is_err() || is_last {
                     break;
                 }
             }
@@ -64,21 +66,25 @@ impl ReadAhead {
     async fn next(&mut self) -> Result<Option<Listed>> {
         if self.batch.keys.as_slice().is_empty() && !self.batch.is_last {
             // A task that panicked must not pass for the end of the bucket.
-            self.batch = self.batches.recv().await.context("the listing stopped before its end")??;
+            self.batch = self.batches.recv().await.context("the listing stopped before its end")?;
         }
-        Ok(self.batch.keys.next())
+        self.batch.keys.next().map(Ok).or_else(|| self.batch.error.take().map(Err)).transpose()
     }
 }
 
-async fn read_batch(lister: &mut Lister<'_>) -> Result<Batch> {
-    let (mut keys, mut versions) = (Vec::new(), 0);
-    while versions < BATCH_VERSIONS
-        && let Some(listed) = lister.next().await?
-    {
-        versions += listed.1.len();
-        keys.push(listed);
+async fn read_batch(lister: &mut Lister<'_>) -> Batch {
+    let (mut keys, mut versions, mut error) = (Vec::new(), 0, None);
+    while versions < BATCH_VERSIONS && error.is_none() {
+        match lister.next().await {
+            Ok(Some(listed)) => {
+                versions += listed.1.len();
+                keys.push(listed);
+            }
+            Ok(None) => break,
+            Err(cause) => error = Some(cause),
+        }
     }
-    Ok(Batch { keys: keys.into_iter(), has_versions: lister.has_versions(), is_last: versions < BATCH_VERSIONS })
+    Batch { keys: keys.into_iter(), has_versions: lister.has_versions(), is_last: versions < BATCH_VERSIONS, error }
 }
 
 /// Cross-checks a source's version listing with its object listing, because some stores silently skip keys between two
