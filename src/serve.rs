@@ -429,7 +429,9 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
 fn limits(settings: &Settings) -> Limits {
     Limits {
         connections: crate::memory::max_connections(&settings.memory),
-        connections_per_address: settings.connections_per_address,
+        connections_per_address: settings
+            .connections_per_address
+            .unwrap_or_else(|| crate::memory::default_connections_per_address(&settings.memory)),
         min_rate: settings.min_rate,
         ..settings.limits.server
     }

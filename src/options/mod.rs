@@ -318,7 +318,8 @@ pub struct SettingArgs {
 
     /// Maximum concurrent connections per IPv4 address or IPv6 /64; 0 is unlimited [default: 1024]
     ///
-    /// Behind a proxy, all clients share the proxy's address: allow as many as the proxy may open.
+    /// Behind a proxy, all clients share the proxy's address: allow as many as the proxy may open. Under a small
+    /// `--memory`, the default is at most seven eighths of all connections.
     #[arg(long, env = "CAIRN_CONNECTIONS_PER_ADDRESS", value_name = "N", help_heading = section::LIMITS)]
     pub connections_per_address: Option<usize>,
 

@@ -77,7 +77,7 @@ pub struct Settings {
     pub join: Vec<String>,
     pub tls: TlsCertificates,
     pub tls_options: TlsOptions,
-    pub connections_per_address: usize,
+    pub connections_per_address: Option<usize>,
     pub trusted_proxies: Vec<Network>,
     /// Minimum bytes per second that a client must send or receive; 0 disables the check.
     pub min_rate: u64,
@@ -281,7 +281,7 @@ impl SettingArgs {
             join: self.join.unwrap_or_default(),
             tls,
             tls_options,
-            connections_per_address: self.connections_per_address.unwrap_or(1_024),
+            connections_per_address: self.connections_per_address,
             trusted_proxies: networks("trusted_proxy", &self.trusted_proxy.unwrap_or_default())?,
             min_rate: self.min_rate.map_or(4 << 10, |size| size.as_u64()),
             requests_per_key: self.requests_per_key.unwrap_or(0),

@@ -2,6 +2,8 @@
 
 # ruff: noqa: F811
 
+import contextlib
+import http.client
 import os
 import pathlib
 import re
@@ -43,6 +45,21 @@ def test_too_small_a_budget_is_refused_with_a_minimum_that_works(gateway, cluste
     s3, body = gateway("--memory", f"{mib}MiB").client(), os.urandom(9 << 20)
     s3.put_object(Bucket=bucket, Key="a", Body=body)
     assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == body
+
+
+def test_one_address_cannot_take_all_connections_of_a_small_budget(gateway):
+    port = gateway("--memory", "144MiB").port
+    with contextlib.ExitStack() as connections:
+
+        def is_served(address):
+            connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30, source_address=(address, 0))
+            connections.callback(connection.close)
+            with contextlib.suppress(ConnectionError):
+                connection.request("GET", "/_cairn/health/live")
+                return connection.getresponse().status == 200
+
+        assert not all(is_served("127.0.0.1") for _ in range(400))
+        assert is_served("127.0.0.2")
 
 
 def test_a_gateway_caches_chunks_by_default_and_reports_their_memory(gateway, bucket):
