@@ -316,10 +316,10 @@ pub struct SettingArgs {
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]
     pub connections: Option<usize>,
 
-    /// Maximum concurrent connections per IPv4 address or IPv6 /64; 0 is unlimited [default: 1024]
+    /// Maximum concurrent connections per IPv4 address or IPv6 /64; 0 is unlimited
+    /// [default: seven eighths of those that --memory allows, up to 1024]
     ///
-    /// Behind a proxy, all clients share the proxy's address: allow as many as the proxy may open. Under a small
-    /// `--memory`, the default is at most seven eighths of all connections.
+    /// Behind a proxy, all clients share the proxy's address: allow as many as the proxy may open.
     #[arg(long, env = "CAIRN_CONNECTIONS_PER_ADDRESS", value_name = "N", help_heading = section::LIMITS)]
     pub connections_per_address: Option<usize>,
 
