@@ -262,8 +262,9 @@ def test_config_shows_each_source_and_no_secret(cairn):
     env = {"CAIRN_RACK": "e", "CAIRN_REGION": "e", "CAIRN_CLUSTER_SECRET": "hush" * 16, "CAIRN_CONFIG": "c.toml"}
     command = ["config", "show", "server", "--rack", "r", "--master-key-command", "echo hush"]
     [shown] = cairn.json(*command, env=env)
-    found = [(shown[name]["source"], shown[name]["value"]) for name in ["rack", "region", "domain", "cache"]]
-    assert found == [("flag", "r"), ("environment", "e"), ("file", "a,b"), ("default", "256MiB")]
+    found = [(shown[name]["source"], shown[name]["value"]) for name in ["rack", "region", "domain", "reserve"]]
+    assert found == [("flag", "r"), ("environment", "e"), ("file", "a,b"), ("default", "1GiB")]
+    assert shown["cache"]["value"] == "a share of --memory"
     assert "CAIRN_CLUSTER_SECRET" in shown and "hush" not in str(shown) + cairn(*command, env=env).decode()
     assert b"valid" in cairn("config", "check", env=env)
     assert "chunk_size" in cairn.fails("config", "check", "--chunk-size", "1")

@@ -55,8 +55,8 @@ def test_one_address_cannot_take_all_connections_of_a_small_budget(gateway):
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30, source_address=(address, 0))
             connections.callback(connection.close)
             with contextlib.suppress(ConnectionError):
-                connection.request("GET", "/_cairn/health/live")
-                return connection.getresponse().status == 200
+                connection.request("GET", "/")
+                return connection.getresponse().status == 403
 
         assert not all(is_served("127.0.0.1") for _ in range(400))
         assert is_served("127.0.0.2")
