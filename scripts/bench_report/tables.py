@@ -1,4 +1,4 @@
-"""Formats results as the Markdown tables of docs/performance.md."""
+"""Formats results as the Markdown tables of docs/reference/performance.md."""
 
 import statistics
 from itertools import accumulate

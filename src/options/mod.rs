@@ -1,7 +1,7 @@
 //! The settings of `cairn server`, `storage` and `gateway`. Each is a flag, an environment variable and a TOML key,
 //! in that order of precedence.
 //!
-//! A setting's doc comment is its `--help` text and its row in `docs/configuration.md`. The first paragraph is a
+//! A setting's doc comment is its `--help` text and its row in `docs/reference/configuration.md`. The first paragraph is a
 //! summary that ends with `[default: VALUE]` if there is a default; `cairn config show server` prints that value, and a
 //! test checks it against the code unless it contains a space. Keep each paragraph to one line: clap does not wrap.
 

@@ -1,4 +1,4 @@
-//! Generates the reference in `docs/configuration.md` from the clap definitions, and checks the page against the code.
+//! Generates the reference in `docs/reference/configuration.md` from the clap definitions, and checks the page against the code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{SettingArgs, Settings, section};
 use crate::arguments::Gateway;
 use crate::config::{SECRETS, documented_default};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md");
 const REGENERATE: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=configuration_reference";
 
 /// Separates the hand-written head of the page from the generated rest.
@@ -134,7 +134,7 @@ fn check_head(head: &str) {
     }
     variables.remove("CAIRN_WRITE_DOCS");
     assert!(variables.remove(super::fallback::DEFAULT_LISTEN));
-    assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/configuration.md");
+    assert_eq!(variables, BTreeSet::from(SECRETS), "the variables without a flag in docs/reference/configuration.md");
 
     let (example, _) = head.split_once("```toml\n").unwrap().1.split_once("```").unwrap();
     toml::from_str::<SettingArgs>(example).unwrap().resolve().unwrap();
@@ -143,11 +143,11 @@ fn check_head(head: &str) {
 #[test]
 fn the_configuration_reference_is_current() {
     let page = std::fs::read_to_string(PAGE).unwrap();
-    let (head, written) = page.split_once(MARKER).expect("docs/configuration.md has the marker line");
+    let (head, written) = page.split_once(MARKER).expect("docs/reference/configuration.md has the marker line");
     if std::env::var_os("CAIRN_WRITE_DOCS").is_some() {
         std::fs::write(PAGE, format!("{head}{MARKER}{}", reference())).unwrap();
     } else {
-        assert!(written == reference(), "docs/configuration.md is out of date; run `{REGENERATE}`");
+        assert!(written == reference(), "docs/reference/configuration.md is out of date; run `{REGENERATE}`");
     }
     check_head(head);
 }

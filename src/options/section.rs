@@ -1,4 +1,4 @@
-//! Headings that group the settings in `--help` and in `docs/configuration.md`.
+//! Headings that group the settings in `--help` and in `docs/reference/configuration.md`.
 //!
 //! Every role accepts every setting, so that one file can serve them all. A heading names the roles that use its
 //! settings. Settings without a heading are used by all roles.

@@ -1,5 +1,5 @@
 //! The floor of the gateway path: the same bytes over one bare TLS hop, without parsing at the proxy, metadata,
-//! checksums or disks. `scripts/bench` runs it as the server `floor`. See docs/performance.md.
+//! checksums or disks. `scripts/bench` runs it as the server `floor`. See docs/reference/performance.md.
 //!
 //!     floor origin LISTEN
 //!     floor proxy LISTEN ORIGIN

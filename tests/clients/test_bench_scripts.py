@@ -94,7 +94,7 @@ def line(workload, size, rate, cpu):
 @pytest.fixture
 def saved(tmp_path):
     """Three rounds in which the gateway's median is 200, and only MinIO on three nodes is faster."""
-    for directory in (results.SHORT, results.LONG, results.LARGE, "docs/pictures"):
+    for directory in (results.SHORT, results.LONG, results.LARGE, "docs/pictures", "docs/reference"):
         (tmp_path / directory).mkdir(parents=True)
     for position, server in enumerate(results.SERVERS):
         rate, cpu = {"cluster": (200, 3), "minio3": (400, 1), "floor": (900, 2)}.get(server, (100, 1))
@@ -113,7 +113,7 @@ def saved(tmp_path):
     about = dict.fromkeys(["date", "cairn", "peers", "machine", "duration"], "x") | {"rounds": "3"}
     about["working_set_mib"] = "4096"
     (tmp_path / results.DESCRIPTION).write_text(json.dumps(about))
-    shutil.copy(ROOT / "docs/performance.md", tmp_path / "docs")
+    shutil.copy(ROOT / "docs/reference/performance.md", tmp_path / "docs/reference")
     return tmp_path
 
 
@@ -123,7 +123,7 @@ def render(saved):
 
 def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
     assert render(saved).returncode == 0
-    page = (saved / "docs/performance.md").read_text()
+    page = (saved / "docs/reference/performance.md").read_text()
     assert page.count("| GET 64 MiB, MiB/s | 200 (3.0) | 100 (1.0) | 100 (1.0) | 400 (1.0) |") == 1
     assert page.count("| **0.50** |") == len(results.CASES) and page.count("| GET 64 MiB, MiB/s |") == 3
     assert "| GET 1 MiB, MiB/s | 60 (5.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | **0.75** |" in page
@@ -146,5 +146,5 @@ def test_failed_or_incomplete_results_change_no_document(saved, spoil, cause):
     file.write_text(spoil(file.read_text()))
     done = render(saved)
     assert done.returncode == 1 and cause in done.stderr
-    assert (saved / "docs/performance.md").read_text() == (ROOT / "docs/performance.md").read_text()
+    assert (saved / "docs/reference/performance.md").read_text() == (ROOT / "docs/reference/performance.md").read_text()
     assert not list((saved / "docs/pictures").iterdir())

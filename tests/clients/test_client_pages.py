@@ -69,7 +69,7 @@ def test_a_page_that_is_wrong_fails(text, home):
 
 @pytest.mark.needs("curl")
 def test_the_first_steps_work(variables, home):
-    text = section("start.md", "Store and share a file") + section("start.md", "Look inside")
+    text = section("guide/start.md", "Store and share a file") + section("guide/start.md", "Look inside")
     follow(text, home, variables | {"CAIRN_ENDPOINT": variables["AWS_ENDPOINT_URL"]})
 
 

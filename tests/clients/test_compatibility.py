@@ -11,7 +11,7 @@ from test_hostile import send
 
 
 def test_every_operation_of_botocore_has_a_line(s3):
-    page = (DOCS / "s3-compatibility.md").read_text()
+    page = (DOCS / "reference/s3-compatibility.md").read_text()
     assert [name for name in s3.meta.service_model.operation_names if f"| {name} |" not in page] == []
 
 

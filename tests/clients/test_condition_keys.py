@@ -48,7 +48,7 @@ def guest(service):
 
 def operations():
     """Name, method, target and marking header of each operation on a bucket, from the page that the table generates."""
-    page = (pathlib.Path(__file__).parents[2] / "docs/s3-compatibility.md").read_text()
+    page = (pathlib.Path(__file__).parents[2] / "docs/reference/s3-compatibility.md").read_text()
     rows = re.findall(
         r"^\| (\w+) \| `(\w+) (/BUCKET\S*)`(?: with `(\S+)`)? \| (?!`NotImplemented`)", page, re.MULTILINE
     )

@@ -24,7 +24,7 @@ ENVIRONMENT = {
     "CAIRN_RESERVE": "64MiB",
     "APP_SECRET": SECRET,
 }
-PAGE = (pathlib.Path(__file__).parents[2] / "docs/declared-state.md").read_text()
+PAGE = (pathlib.Path(__file__).parents[2] / "docs/reference/declared-state.md").read_text()
 EXAMPLE = re.search(r"```toml\n(.*?)```", PAGE, re.DOTALL)[1]
 EXAMPLE_CHANGES = int(re.search(r"Dry run: (\d+) changes", PAGE)[1])
 

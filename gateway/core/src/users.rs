@@ -50,7 +50,7 @@ const MAX_FRESH_AGE: Duration = Duration::from_millis(750);
 const REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// Maximum age at which the cached user table is used while the root group is unavailable. Documented in
-/// `docs/access.md`.
+/// `docs/guide/access.md`.
 const MAX_STALE_AGE: Duration = Duration::from_secs(3_600);
 
 /// How long a request waits if it cannot continue without a response from the root group.

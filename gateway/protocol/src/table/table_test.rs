@@ -59,7 +59,7 @@ fn implemented_operations_declare_their_actions() {
 }
 
 /// Read at run time, so that editing the page recompiles nothing.
-const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/s3-compatibility.md");
+const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/s3-compatibility.md");
 
 /// Separates the prose at the top of the page from the generated tables.
 const GENERATED_MARKER: &str =
@@ -121,7 +121,7 @@ fn request(row: &Row) -> String {
     format!("`{} {path}{mark}{}`{header}", row.method, query.join("&"))
 }
 
-/// The generated part of `docs/s3-compatibility.md`.
+/// The generated part of `docs/reference/s3-compatibility.md`.
 fn generated_tables() -> String {
     let mut page = "\n| operation | request | Cairn |\n| --- | --- | --- |\n".to_owned();
     let mut rows: Vec<&Row> = ROWS.iter().collect();
@@ -172,6 +172,6 @@ fn the_operations_page_matches_the_table() {
     }
     assert!(
         page[start..] == generated_tables(),
-        "docs/s3-compatibility.md is out of date: CAIRN_WRITE_DOCS=1 make test-rust TEST=the_operations_page"
+        "docs/reference/s3-compatibility.md is out of date: CAIRN_WRITE_DOCS=1 make test-rust TEST=the_operations_page"
     );
 }

@@ -274,7 +274,7 @@ impl Keyring {
         if secret.corrected().is_some() {
             tracing::warn!(
                 "the cluster secret includes a byte order mark, a comment line or stray blanks, so processes with the \
-                 bare secret cannot connect; see \"Changing the cluster secret\" in docs/encryption.md"
+                 bare secret cannot connect; see \"Changing the cluster secret\" in docs/guide/encryption.md"
             );
         }
         let of_cluster = Self::of_cluster(secret)?;
