@@ -14,7 +14,8 @@ use super::{Switch, section};
 pub struct LeaseArgs {
     /// Let leaders on this node serve reads under a lease [default: on]
     ///
-    /// Leases rely on the rates of clocks. With `off`, each read costs a round trip to a majority.
+    /// Leases rely on the rates of clocks. With `off`, each read costs a round trip to a majority. Set `off` on
+    /// every node if a hypervisor may stop a machine's clocks and resume them at the same value; reads could be stale.
     #[arg(long, env = "CAIRN_LEASES", value_name = "SWITCH", help_heading = section::STORAGE)]
     leases: Option<Switch>,
 
@@ -27,7 +28,9 @@ pub struct LeaseArgs {
 
     /// Memory for caching hot small objects and metadata; 0 disables the cache [default: 0]
     ///
-    /// A write to a cached object waits up to 200 ms.
+    /// A write to a cached object waits up to 200 ms, as does a change to its bucket's settings. Enable the cache for
+    /// objects that are read dozens of times a second and rarely written. It holds no listings, no bodies over 16 KiB,
+    /// and nothing from a bucket with listeners or a leader with `--leases off`.
     #[arg(long, env = "CAIRN_READ_CACHE", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     read_cache: Option<ByteSize>,

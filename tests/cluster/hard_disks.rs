@@ -1,4 +1,10 @@
 //! Runs servers and clusters on modelled hard disks; see [`crate::powercut::spindle`].
+//!
+//! To compare small PUTs with and without an SSD for metadata, run:
+//!
+//! ```text
+//! scripts/cargo test --release --workspace --test end_to_end -- --ignored --nocapture small_puts_with
+//! ```
 
 use std::path::Path;
 use std::time::{Duration, Instant};

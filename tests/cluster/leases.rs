@@ -1,5 +1,7 @@
 //! Checks that reads under leases are linearizable. Writers use the cluster's gateway. Readers use a second, caching
 //! gateway, which keeps using a deposed leader for as long as it responds.
+//!
+//! Each pass isolates, pauses and kills a leader, and restarts a follower. `CAIRN_LEASE_PASSES` sets their number.
 
 use std::path::PathBuf;
 use std::process::{Child, Stdio};

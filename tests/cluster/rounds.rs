@@ -1,6 +1,10 @@
 //! Rounds of faults, drawn from a seed, each followed by the full check of [`post_fault`]. With
 //! `CAIRN_FAULT_REDUNDANCY=4+2`, they run on an erasure-coded cluster.
 //!
+//! `CAIRN_FAULT_ROUNDS` and `CAIRN_FAULT_SEED` set the length and the seed of a run, and
+//! `CAIRN_FAULT_KINDS=PowerCut,Clock` limits it to those kinds. The test needs root to mount file systems, and
+//! `libfaketime` to move clocks.
+//!
 //! [`post_fault`]: super::post_fault
 
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
 //! Makes S3, IAM and admin API calls on behalf of the logged-in user. Each call is authorized like a request that a
 //! client signed with the access key used to log in.
+//!
+//! Revoking that access key ends the login.
 
 use std::sync::Arc;
 

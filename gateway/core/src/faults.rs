@@ -1,5 +1,7 @@
 //! The fault injection rules of a process that was started with `--allow-faults`. They are kept only in memory. The
 //! HTTP server applies their effects.
+//!
+//! Only root manages the rules, and they affect only authenticated S3 operations.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! The replication targets that the operator has named, and the buckets that may use each.
 //!
 //! The targets' keys are not here: only the sender, `cairn-gateway-replication`, has them.
+//!
+//! A version is sent only to a target that the operator allows for its bucket, and only while the bucket's owner may
+//! read it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

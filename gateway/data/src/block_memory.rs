@@ -1,5 +1,7 @@
 //! The memory of upload blocks. Full blocks are reused, which avoids page faults, and lie in huge pages while those
 //! last. A direct write then hands the disk one or two regions for each block, instead of 256 scattered pages.
+//!
+//! This requires the kernel's transparent huge pages to be set to `madvise` or `always`.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};

@@ -1,5 +1,8 @@
 //! Measures elapsed time that must never be underestimated, as the larger of the wall clock's and the monotonic clock's
 //! readings. The monotonic clock stops while the machine is suspended.
+//!
+//! An upload never underestimates how long ago it wrote or touched a chunk, since that age protects the chunk from
+//! collection.
 
 use cairn_storage_base::types::now_ms;
 use tokio::time::Instant;

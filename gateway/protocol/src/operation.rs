@@ -1,4 +1,6 @@
 //! Parses a request's target (bucket, key and query) from the raw URI, and names every S3 operation.
+//!
+//! A request acts on exactly the resource that was signed; the admin API accepts no presigned URLs.
 
 use std::borrow::Cow;
 use std::net::IpAddr;

@@ -3,6 +3,8 @@
 //! Any client can send `X-Forwarded-For` and `X-Forwarded-Proto`, so they are trusted only from proxies that the
 //! operator has configured. RFC 7239's `Forwarded` is never trusted: a proxy that sets the other two headers passes on
 //! whatever the client put in it.
+//!
+//! The one exception is the `Location` of a completed multipart upload, which repeats what the client sent.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 

@@ -1,4 +1,7 @@
 //! Maps a request to its row in the operation table.
+//!
+//! A write with an unknown query parameter that has no value (`PUT /bucket/key?new`) is never treated as a plain write,
+//! because the parameter could name a subresource.
 
 use http::{HeaderMap, Method};
 

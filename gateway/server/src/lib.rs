@@ -1,4 +1,6 @@
 //! The HTTP server: accepts connections, authenticates requests and passes them to the API that they address.
+//!
+//! Malicious input, such as an XML bomb, is refused, changes nothing, and delays no other client.
 
 mod accept;
 pub mod access_log;

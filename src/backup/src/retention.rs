@@ -1,4 +1,6 @@
 //! Decides which backups a prune keeps; pure.
+//!
+//! A partial or damaged backup never displaces the newest complete one in a prune.
 
 use std::collections::HashMap;
 use std::time::Duration;

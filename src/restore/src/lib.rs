@@ -1,5 +1,8 @@
 //! `cairn restore`: forms a new cluster from a backup, puts a bucket, objects or lost chunks back into a running one,
 //! or writes objects as local files.
+//!
+//! A cluster or bucket that is being restored serves nothing until it is complete, unless the operator abandons the
+//! bucket's restore.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod api;

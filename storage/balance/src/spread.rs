@@ -3,6 +3,8 @@
 //! The rule is a lower and an upper bound on the slots of each rack and each node. The rows within these bounds are the
 //! bases of a matroid: any part of such a row can be completed by adding disks one at a time, in any order of
 //! preference, and any other row can be corrected one slot at a time.
+//!
+//! Every settled row has the best node tolerance that the disks allow.
 
 use cairn_storage_base::types::Scheme;
 

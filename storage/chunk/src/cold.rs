@@ -1,6 +1,8 @@
 //! Direct I/O for the first read of a long range. Filling the page cache and copying out of it is the largest cost of a
 //! GET, and is wasted on data that is read once. A direct read leaves one marker page in the cache, and a later read
 //! that finds it goes through the cache. The page cache thus records which ranges were read recently.
+//!
+//! The active segment is always read through the cache, because direct reads and appends block each other on ext4.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};

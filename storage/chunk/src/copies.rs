@@ -1,4 +1,7 @@
 //! Blocking reads of a chunk's copy on this disk, which may be deleted concurrently or turn out to be corrupt.
+//!
+//! A copy that cannot be read is kept until a good one replaces it. It is queued for repair, and does not stop the
+//! scrub.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,6 +4,8 @@
 //! Recovery fsyncs each segment first and reads it with direct I/O. A killed process leaves unsynced records in the
 //! page cache, and a failed fsync may leave pages that the kernel considers clean. Both read correctly from the cache,
 //! but must not be trusted until they are on the disk.
+//!
+//! A segment that is unreadable at one start is kept, and tried again at the next.
 
 use std::cmp::Ordering;
 use std::fs::{File, OpenOptions};

@@ -1,4 +1,6 @@
 //! Tracks a disk's segments: their open files, their live chunk counts, and deleted or truncated files.
+//!
+//! A segment file that is found deleted or truncated receives no more records, and its chunks are queued for repair.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;

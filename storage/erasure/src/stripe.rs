@@ -1,5 +1,7 @@
 //! Encodes a whole chunk into its shards (a stripe), and decodes it, or some of its blocks, from any k of them. Pure,
 //! and takes milliseconds of CPU time for a chunk of 8 MiB. Only parity and restored shards take new memory.
+//!
+//! A reconstructed block is verified before it is served.
 
 use std::ops::Range;
 

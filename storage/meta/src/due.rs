@@ -1,5 +1,8 @@
 //! Lists the chunks whose references the next garbage collection command removes, so that their disks can be told.
 //! It follows the order of `apply::garbage`.
+//!
+//! A group's leader sends hints before it removes references, and a hinted piece stays listed while only deleted
+//! objects reference it.
 
 use cairn_storage_api::meta::query::Answer;
 use cairn_storage_api::meta::record::Body;

@@ -1,5 +1,10 @@
 //! openraft's state machine adapter for a group's store on one disk. Applies committed entries in batches on the
 //! blocking pool, and exports and installs snapshots. The store interprets the commands.
+//!
+//! # Invariants
+//! - A command that meets a bad block is skipped only by a group's sole replica, and no other replica then replays that
+//!   part of the log.
+//! - A failure of a state machine stops only its group, not the disk.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

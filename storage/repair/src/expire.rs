@@ -1,6 +1,8 @@
 //! Applies bucket lifecycle rules once a day, and whenever they change. Runs on the leader of the bucket's Raft group.
 //! Days follow that group's clock, and each deletion applies only if the bucket settings that it was based on are
 //! unchanged.
+//!
+//! Lifecycle processing deletes only what its rules select at the moment of deletion.
 
 use std::collections::HashMap;
 use std::sync::Arc;

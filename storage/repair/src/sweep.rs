@@ -1,5 +1,7 @@
 //! One step of garbage collection on a disk: marks the pieces that no manifest references, deletes those that have been
 //! marked for their Raft group's grace time, and queues damaged ones for repair.
+//!
+//! A delayed commit never references a chunk that was garbage collected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! The scan marks chunks that no manifest references, and deletes them once they have been marked for their Raft
 //! group's grace time. After a cluster change it also checks placement: it queues for repair the chunks that their other
 //! assigned disks ("homes") lack. It likewise queues the chunks of a deleted or truncated segment file.
+//!
+//! When a chunk moves under rendezvous hashing, the old copy is dropped only after the new ones are verified.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

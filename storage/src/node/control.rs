@@ -1,5 +1,9 @@
 //! Reconciles replicas with the cluster map: starts those assigned to local disks, retires those that left their
 //! groups, and changes the membership of groups that this node leads. `root_leader` plans the next cluster map.
+//!
+//! A new replica joins as a learner, becomes a voter when it has caught up, and then replaces the departing one, which
+//! is deleted only after its removal is committed. A deposed leader drops its pending change, which may be outdated,
+//! and the next leader resolves any joint membership to the map's voters.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

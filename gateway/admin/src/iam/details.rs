@@ -1,4 +1,7 @@
 //! Operations shared by users, groups, roles, policies and providers: creation, renaming and tags.
+//!
+//! An IAM command does not change an entity that was moved, replaced or retagged after authorization, and creates no
+//! names that differ only in case.
 
 use cairn_gateway_core::gate::abac::{self, Facts};
 use cairn_gateway_core::identity::arn;

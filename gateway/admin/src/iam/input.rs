@@ -1,4 +1,7 @@
 //! The input of an IAM handler, with helpers for parameters, lookups and pagination.
+//!
+//! IAM authorizes against an entity's stored ARN, path included, however the request spells the name. An entity is
+//! created with its path and tags, or not at all.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,9 @@
 //! and when it expires. Requests are authorized with the current users, keys, roles and policies, so a session ends
 //! when the access key or provider that issued it is removed.
 //!
+//! A session has no more rights than its key or role, and reaches no admin API. Its token works with one access key
+//! only.
+//!
 //! Source: Security Token Service API Reference; IAM User Guide, "Temporary security credentials in IAM".
 
 mod code;

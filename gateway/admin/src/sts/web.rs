@@ -1,4 +1,7 @@
 //! Sessions for users authenticated by an identity provider. They need no access key, only the provider's token.
+//!
+//! An OIDC provider created through IAM gives access only to roles that name it, and cannot make a gateway connect to a
+//! private address that the operator has not allowed.
 
 use cairn_gateway_core::gate::{CLAIMS, admit_to_role};
 use cairn_gateway_core::gateway::Gateway;

@@ -1,5 +1,9 @@
 //! Collects the audit facts of one request as it passes through the gateway. The line is written when the last clone of
 //! the [`Trail`] is dropped, so a request is logged even if its client disconnects.
+//!
+//! # Invariants
+//! - No request waits for the log. If a sink falls too far behind, lines are dropped and counted.
+//! - No log contains a secret, a signature or a query string.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,7 @@
 //! Grants on a bucket's objects: which user may read or write which object keys or prefixes, and until when. No I/O.
+//!
+//! A grant covers only the bucket owner's objects, for the named user, until it expires. Of two concurrent changes to
+//! grants, both are kept.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};

@@ -1,5 +1,7 @@
 //! Attribute-based access control: the condition keys for tags of principals, requests and resources. Does no I/O.
 //!
+//! Session tags come only from a caller with `sts:TagSession` or from the operator's identity provider.
+//!
 //! Source: IAM User Guide, "Controlling access to AWS resources using tags"; S3 User Guide, "Using tags with S3 general
 //! purpose buckets".
 

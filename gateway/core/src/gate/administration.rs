@@ -2,6 +2,8 @@
 //!
 //! Users, access keys, IAM groups and policies are managed through three APIs: IAM, MinIO's admin API and Cairn's own.
 //! An operation has one `iam:` name and one `admin:` name, and a Deny of either name applies in all three.
+//!
+//! A route of the admin API without an action is restricted to root.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Decides whether an identity may perform an action, and why. Does no I/O, but grant expiry reads the clock.
+//!
+//! If a policy depends on an object's tags, nothing is revealed or changed before they are checked; they come from the
+//! same read as the object.
 
 use std::cell::Cell;
 use std::sync::Arc;

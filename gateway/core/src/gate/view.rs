@@ -2,6 +2,8 @@
 //!
 //! A request on a view needs `s3:ReadSnapshot`, and whatever the same request would need on the bucket itself. Both are
 //! evaluated under the bucket's current settings and ARNs.
+//!
+//! No public Allow or ACL gives the actions that read, restore or fork the past.
 
 use std::sync::Arc;
 

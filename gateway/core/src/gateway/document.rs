@@ -1,4 +1,6 @@
 //! Reads small XML and JSON request bodies (documents) into memory, with limits per request, per user and in total.
+//!
+//! An XML or JSON body is read only from an authorized caller, and one caller's bodies cannot block another's.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

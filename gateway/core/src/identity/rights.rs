@@ -1,5 +1,7 @@
 //! The identity policies of a caller: those of its user, its IAM groups, and its access key or session. They are parsed
 //! when their text changes, and evaluated during authorization.
+//!
+//! An unreadable policy denies access.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};

@@ -1,6 +1,10 @@
 //! The read path: finds the form in which a chunk is stored, and reads a range of it.
 //!
 //! Each disk verifies the ranges that it returns; this module also checks their lengths.
+//!
+//! A read tries the current form, copies and retiring schemes, then a newer cluster map, and then all disks. It prefers
+//! a local copy, which saves the network. The cost is that a hot chunk occupies the page cache of each node that serves
+//! it, and that a slow disk that still responds within a second slows all reads on its node.
 
 mod compressed;
 mod copies;

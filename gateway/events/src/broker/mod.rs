@@ -1,5 +1,7 @@
 //! Event targets with persistent connections: message brokers and databases, one file per protocol. A connection
 //! carries one event at a time, so every server response refers to that event. A failed connection is never reused.
+//!
+//! An event for a broker stays queued until the broker acknowledges it, or until it is dropped and counted.
 
 mod address;
 mod amqp;

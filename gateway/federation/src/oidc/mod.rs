@@ -1,5 +1,8 @@
 //! An OpenID Connect provider: fetches its signing keys on demand and verifies its tokens.
 //!
+//! An identity token is accepted only from the configured issuer, signed by its keys, for the configured audience, and
+//! while it is valid.
+//!
 //! Sources: OpenID Connect Core 1.0, "ID Token Validation"; OpenID Connect Discovery 1.0; RFC 7517 (JWK), RFC 7519
 //! (JWT).
 

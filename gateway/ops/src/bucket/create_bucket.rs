@@ -1,5 +1,7 @@
 //! CreateBucket, in three steps: the root Raft group reserves the name, the bucket's Raft group creates the bucket, and
 //! the root group activates the name. An interrupted creation is resumed by the next request for that name.
+//!
+//! If CreateBucket succeeds, the bucket has all the settings that the request asked for.
 
 use axum::body::Body;
 use bytes::Bytes;

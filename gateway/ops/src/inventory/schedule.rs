@@ -2,6 +2,8 @@
 //! by moving the due time an hour ahead, a conditional update that only one gateway can win. When the report is
 //! complete, the gateway moves the due time to the next day or week. If the gateway fails, another restarts the report
 //! within the hour.
+//!
+//! A report is generated with no more rights than the bucket's owner has.
 
 use std::time::Duration;
 

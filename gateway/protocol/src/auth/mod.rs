@@ -4,6 +4,8 @@
 //! [`SignedRequest::verify`] then checks the signature, and returns how to check the body. An `aws-chunked` body goes
 //! through a [`Decoder`]. Client-side signing is in [`sign`], which uses the same canonical form.
 //!
+//! A valid signature is accepted, and is valid for no other request.
+//!
 //! Sources: Amazon S3 API Reference, "Authenticating Requests (AWS Signature Version 4)". The `version2` module lists
 //! its own source.
 

@@ -1,4 +1,6 @@
 //! Authenticates requests and applies the per-caller rate limit.
+//!
+//! Nobody can use up the rate limit of somebody else's access key.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -5,6 +5,8 @@
 //! therefore come from a page of this host: browsers report that in the `Origin` header, which pages cannot set. After
 //! login the request must also carry the login's CSRF token. Objects served from the same host are sandboxed so that
 //! they do not share its origin ([`sandbox`]).
+//!
+//! User content is never rendered as markup.
 
 use std::time::Duration;
 

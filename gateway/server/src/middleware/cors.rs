@@ -1,6 +1,8 @@
 //! CORS handling: responds to unsigned preflight requests and adds CORS headers to cross-origin responses.
 //!
 //! A bucket's own rules always decide. On S3 routes, a bucket without rules follows the server's default.
+//!
+//! A CORS request costs no more than any other anonymous request, and CORS adds no cost for buckets without rules.
 
 use axum::body::Body;
 use cairn_gateway_core::gate;

@@ -6,6 +6,8 @@
 //! request documents. A request with an unknown access key is rejected before its form is read. If an identity provider
 //! or an LDAP directory is configured, unsigned requests may present credentials for that provider or directory, with a
 //! lower size limit and a shorter timeout.
+//!
+//! An unsupported parameter is refused.
 
 use std::collections::HashSet;
 use std::time::Duration;

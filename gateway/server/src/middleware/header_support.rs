@@ -1,5 +1,7 @@
 //! Rejects request headers whose guarantee Cairn cannot provide. A client relies on such headers, so an unsupported one
 //! causes an error and is never silently ignored.
+//!
+//! The one exception is a checksum in the query of a presigned URL, which is signed but not compared with the body.
 
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};

@@ -3,6 +3,8 @@
 //! `minio` is also a valid bucket name. The signature distinguishes the API from such a bucket: MinIO admin clients
 //! sign with an empty region, and S3 clients never do. All object keys of such a bucket therefore stay usable, and a
 //! signature for one of them is not valid for this API. Only the health checks accept unsigned requests.
+//!
+//! Only root can find root's keys, and users who manage their own keys cannot block an administrator.
 
 use std::time::Duration;
 

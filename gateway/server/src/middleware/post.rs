@@ -3,6 +3,8 @@
 //! The browser signs nothing: the form carries a signed policy, or is anonymous. Its fields are therefore read before
 //! authentication, using no more memory than any connection may. The request is then authorized and handled like a
 //! PutObject whose body is the file.
+//!
+//! A form stores only what its signed policy allows, whole or not at all.
 
 use axum::body::Body;
 use cairn_gateway_admin::sts::resolve_signer;

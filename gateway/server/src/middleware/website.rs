@@ -1,6 +1,8 @@
 //! Static website hosting. A request is recognized by its host before anything else is examined. Website hosts have no
 //! signatures, S3 operations or Cairn endpoints; they serve only objects that the bucket's policy or ACLs make public.
 //!
+//! A host name serves either websites or the S3 API, and a website shows only what is public.
+//!
 //! Source: S3 User Guide, "Website endpoints", "Configuring an index document", "Configuring a custom error document".
 
 use axum::body::Body;

@@ -1,4 +1,7 @@
 //! Connection limits, in total and per client address.
+//!
+//! Health checks are served even when all connections are taken. A refusal is an S3 error, which a client can read even
+//! while it is still sending.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,4 +1,6 @@
 //! ACME client (RFC 8555): orders a certificate if there is none, stores it in a file, and renews it before it expires.
+//!
+//! A restart orders no new certificate while the stored one is current.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;

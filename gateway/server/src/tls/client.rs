@@ -1,4 +1,6 @@
 //! Verifies TLS client certificates and extracts the identity from them.
+//!
+//! A client certificate is checked with each request; it never authenticates root, a browser or the clients of a proxy.
 
 use std::path::Path;
 use std::sync::Arc;

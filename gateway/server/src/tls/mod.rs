@@ -1,4 +1,6 @@
 //! TLS termination: selects the certificate to serve, and reloads certificates without dropping connections.
+//!
+//! An invalid certificate never replaces the current one.
 
 mod acme;
 mod certificate;

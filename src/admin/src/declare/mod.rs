@@ -2,6 +2,8 @@
 //!
 //! `parse` validates a file, `current` reads the cluster's state, `plan` compares the two without I/O, and [`converge`]
 //! sends the resulting requests.
+//!
+//! A declared file is checked as a whole before the first change, and applying it again writes nothing.
 
 mod bucket_policy;
 mod client;

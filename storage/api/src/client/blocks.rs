@@ -1,4 +1,6 @@
 //! Reads a chunk block by block from several copies, none of which is intact.
+//!
+//! A chunk is readable, and is rebuilt and checked against its hash, while each of its blocks is good on some disk.
 
 use std::ops::Range;
 

@@ -12,6 +12,12 @@
 //! or else on the racks. Each move lowers a sum of squares without raising an earlier one, so the moves come to an end.
 //! Within a node, voters spread over the devices that hold the metadata, since several disks may share one.
 //! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit.
+//!
+//! # Invariants
+//! - A voter's health is tracked separately from that of its disk. Settings that decide when data is dropped or moved
+//!   come from the cluster map, not from one node's flags.
+//! - A group never grows into one that survives fewer nodes. Surplus voters leave in one change, and only while all
+//!   remaining voters run.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -8,6 +8,8 @@
 //!
 //! Release 0.1.0 misread comments, PEM armor and a BOM as key text. Such keys can always decrypt. One of them encrypts
 //! only while the cluster is at level 1, when other processes may run that release.
+//!
+//! No secret key of a user reaches a disk in plain text; each is encrypted and bound to its access key.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,6 +7,14 @@
 //! | Replacement | A slot's disk accepts no chunks | None |
 //! | Spread | A row is crowded onto too few racks or nodes | One filling slot in a row |
 //! | Balance | All rows are well spread, and a disk is too far from its share | The same |
+//!
+//! For balance, slots move only from a disk above its share to one below it, so no move is undone. Rows store no spare
+//! disks, which keeps the map small: stand-ins for copies are computed, and a shard goes only to its slot.
+//!
+//! The map's size caps a table at 16,384 rows for copies, 8,192 for 4+2 and 4,096 for 8+3. At 4,000 disks, each has
+//! about twelve slots, so one slot is 8% to 9% of a share, and about twelve disks rebuild a lost one.
+//!
+//! A disk that loses its slot stays in the row as a *leaver* until it has handed over its pieces.
 
 mod rebalance;
 mod replace;

@@ -1,6 +1,9 @@
 //! Cluster generations: the history of a cluster's recoveries from the loss of a majority (`cairn recover`). A node
 //! that missed a recovery knows nothing of later changes; a node that went through a different recovery belongs to a
 //! different cluster.
+//!
+//! Epochs and replica ids are never reused, even after a forced recovery; a node that returns with state from before
+//! the recovery is refused.
 
 use serde::{Deserialize, Serialize};
 

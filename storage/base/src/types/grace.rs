@@ -1,4 +1,7 @@
 //! The garbage collection grace period: how it is split among the collection steps, and when it shrinks. No I/O.
+//!
+//! Deleted data frees its space within the grace time, if that is an hour or more. A nearly full disk shortens it, but
+//! never below what requests in flight need.
 
 use std::time::Duration;
 

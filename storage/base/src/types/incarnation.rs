@@ -1,4 +1,6 @@
 //! Disk incarnations, which distinguish a disk from a stale copy of it.
+//!
+//! A disk restored from an older copy neither votes nor acknowledges writes; a disk that runs in two places stops.
 
 use serde::{Deserialize, Serialize};
 

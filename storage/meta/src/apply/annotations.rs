@@ -1,5 +1,7 @@
 //! Annotation commands. Annotations count toward the bucket's quota as bytes of their version. Deleting a version
 //! leaves its annotations to garbage collection, so the cost of a delete does not depend on their number.
+//!
+//! Annotations are never stored in plain text. A copy of an object appears with all of them or not at all.
 
 use std::collections::BTreeSet;
 

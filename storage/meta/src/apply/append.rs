@@ -1,5 +1,8 @@
 //! Appends to objects. Each append adds one part. Existing data does not move, except that an inline body is rewritten
 //! as chunks.
+//!
+//! Of several appends at the same offset, one succeeds. An append changes neither existing bytes nor copies of the
+//! object.
 
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, WriteCondition};
 use cairn_storage_api::meta::record::{Amount, Body, Checksum, ChecksumKind, ETag, VersionRecord, Versioning};

@@ -1,5 +1,7 @@
 //! Event queues. An event is written atomically with the change it describes, and removed once delivered. Commands on a
 //! bucket without notification rules or listeners carry no author, and cost nothing here.
+//!
+//! The events of one object key are sent in order, and no target delays another.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Feeds: the latest events of a bucket, kept only while listeners renew a lease on them.
+//!
+//! A listener gets every event since it connected, or is disconnected. It gets none after losing its permission.
 
 use cairn_storage_api::meta::command::Outcome;
 use cairn_storage_api::meta::record::{Event, FEED_LEASE_MS, Feed, MAX_FEEDS, Setting};

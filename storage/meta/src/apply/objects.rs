@@ -1,4 +1,7 @@
 //! Object commands: put, copy, rename and label. Write conditions are decided here; a gateway can only reject early.
+//!
+//! A renamed object is at exactly one of its two keys at any moment; a retry with the same client token does not rename
+//! again.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{NewBody, Outcome, Rejection, Replaces, WriteCondition};

@@ -1,6 +1,9 @@
 //! Bucket quotas. Usage is updated with each change to an object key. Contents that predate the quota are counted key
 //! by key in byte order; changes to keys not yet reached are ignored, because the count will include them. The
 //! `ledger` module decides which shared bytes count.
+//!
+//! Usage is exact. Concurrent writes cannot take a bucket past its quota, but a restore can, since it stores no new
+//! data.
 
 use std::borrow::Cow;
 

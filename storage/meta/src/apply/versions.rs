@@ -1,6 +1,10 @@
 //! Versioning: deletes, delete markers and locks. An object's newest version is in `Cf::Current` unless it is a delete
 //! marker; all others are in `Cf::Versions`. So a never-versioned bucket uses only `Cf::Current`, and object listings
 //! never step over hidden versions. Versions are ordered by id, which is their log position unless `order` chose it.
+//!
+//! # Invariants
+//! - A key has at most one `null` version, and only a delete marker hides an object.
+//! - Nobody deletes a locked version, and nothing shortens a `COMPLIANCE` retention.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{DeleteTarget, Deletion, LockChange, Outcome, Rejection, WriteCondition};

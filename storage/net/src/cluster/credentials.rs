@@ -1,4 +1,7 @@
 //! Credentials that prove cluster membership: the cluster secret, and an automatically renewed certificate.
+//!
+//! If the operator supplies certificates, the cluster secret alone grants no access. A node reissues its own
+//! certificate immediately after its clock jumps.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

@@ -1,5 +1,8 @@
 //! Coalesces concurrent queries into one request, as a group commit does with writes. A batch accepts no more queries
 //! once it is sent, and each query has its own result, so no result is older than its query.
+//!
+//! An internal request costs more than an object lookup, so batching pays, although a batch returns only when its
+//! slowest query finishes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Connection pool. An HTTP/1.1 request has a connection to itself. With HTTP/2 and HTTP/3, the requests of one class
 //! (lane) to a node share a connection. A disk's HTTP/2 lane also has dedicated connections for long uploads (`bulk`).
+//!
+//! reqwest cannot replace this pool: it keeps one multiplexed connection per host, and its HTTP/3 support is unstable.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Admission control for internal requests: authentication, body size limits and concurrency limits (lanes).
+//!
+//! Without the secret, a caller reaches only the health check and the authentication challenge, and cannot crowd out
+//! real nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Lanes limit the number of concurrent requests of one kind and the total size of their bodies. Each kind has its own,
 //! so a stalled kind does not block the others.
+//!
+//! A stalled transfer, an unresponsive group, or an unresponsive or full disk blocks no unrelated request or repair.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! The messages that transfer a cluster map as its changes (cluster level 3), and the pure functions that compute and
 //! apply them.
+//!
+//! A cluster map that is built from changes equals the sender's.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! Periodic Raft maintenance: purges long logs, detects stopped replicas, publishes metrics and records each disk's
 //! fsynced position in its promise file.
+//!
+//! A lagging replica catches up under load: the leader keeps its log, up to a bound, until the Raft snapshot has
+//! arrived.
 
 use std::collections::HashMap;
 use std::sync::Weak;

@@ -2,6 +2,10 @@
 //! verified copy to those that lack one. A chunk without an intact copy is rebuilt from the good blocks of its damaged
 //! copies. A chunk that cannot be rebuilt stays queued while an object needs it. `coded` handles the chunks of a cluster
 //! that has shards.
+//!
+//! # Invariants
+//! - Known damage keeps the status `degraded` for as long as an object or an upload needs the chunk.
+//! - A queued repair that waits for a down disk reads nothing.
 
 mod coded;
 mod mismatch;

@@ -5,6 +5,9 @@
 //! | `check` | Collects garbage, and finds pieces that are misplaced or whose chunks lack a piece |
 //! | `fill` | Fetches the pieces of rows in which the disk has a new slot |
 //! | `relocate` | Converts and hands over the pieces that do not belong on the disk, then deletes them |
+//!
+//! The chunk's hash selects the holder that converts it, and the others take over if it makes no progress. While a
+//! slot's disk is down, out or full, the chunk keeps its old form.
 
 mod check;
 mod fence;

@@ -4,6 +4,9 @@
 //!
 //! Each group continues from the most complete log of all its survivors. If that log is on another node, the group is
 //! left to a run on that node.
+//!
+//! A recovered group continues from the most complete surviving log, and a recovered map has the newest known placement
+//! tables.
 
 mod peers;
 mod salvage;

@@ -1,5 +1,10 @@
 //! Disk supervisor: one task per data directory that monitors the disk, closes it when it fails or disappears, and
 //! reopens it when it returns.
+//!
+//! # Invariants
+//! - Requests continue while one disk hangs.
+//! - A disk whose metadata is lost or beyond repair keeps its chunks and gets new voters. Its old metadata is set aside
+//!   only if the groups have a majority without it.
 
 mod damage;
 

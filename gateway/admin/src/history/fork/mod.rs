@@ -3,6 +3,8 @@
 //!
 //! The new bucket stores the progress, and refuses S3 requests until every key is copied. A key that cannot be copied
 //! stops the fork at that page, so a finished fork is always whole.
+//!
+//! A finished fork is independent of its source.
 
 mod abort;
 mod create;

@@ -1,5 +1,7 @@
 //! The request context: the values of policy condition keys, other than those that describe the caller.
 //!
+//! A policy may use only condition keys for which the gateway can supply a value.
+//!
 //! Source: Service Authorization Reference, "Condition keys for Amazon S3"; IAM User Guide, "AWS global condition
 //! context keys".
 

@@ -8,6 +8,8 @@
 //! - A retention keeps the later date and the stricter mode.
 //!
 //! Most versions store no lineage, because it follows from their record; see [`Lineage::of`].
+//!
+//! After a resync in both directions, two sites agree and hold every write that either had.
 
 mod compare;
 

@@ -1,4 +1,6 @@
 //! The state machine's records, as sent between nodes. `cairn-storage-meta` versions their stored encodings.
+//!
+//! Users and their policies are bounded so that a gateway can always load all of them.
 
 mod annotation;
 mod chunk;

@@ -1,5 +1,33 @@
-//! A seeded simulation of thirty days of a cluster, in virtual time, with the real planners. `docs/scale.md` gives the
-//! method and its assumptions.
+//! A seeded simulation of thirty days of a cluster, in virtual time, with the real planners.
+//!
+//! This command prints the figures for 100 and 1,000 nodes. They are modelled, and say nothing about throughput.
+//!
+//! ```text
+//! CAIRN_SIMULATE_FULL=1 scripts/cargo test --release -p cairn-storage-balance --lib nothing_is_lost -- --nocapture
+//! ```
+//!
+//! # Scenario
+//!
+//! Each cluster has a billion objects of 1 MiB, four equal disks in each node, and twenty racks. It loses single disks,
+//! then as many disks of one chunk as that tolerates, and then a rack. A tenth more nodes join while another disk
+//! fails, and a node stops for two hours. After each event, every chunk must regain all its pieces. At the end, every
+//! disk must be within 5% or one slot of its share, and hold no piece that belongs elsewhere.
+//!
+//! # Method
+//!
+//! The controller, the balancer, the count of tolerated failures, the order of filling and the choice of heartbeat
+//! targets are the server's code. Disks, the network and Raft are models. The simulator records which disks really hold
+//! each row, and follows 100,000 chunk ids singly. A piece is created only from pieces on disks that are up. Repair
+//! times include the ten minutes before a disk is marked out.
+//!
+//! # Assumptions
+//!
+//! - A disk fetches 100 MB/s, one row at a time, and serves 100 MB/s. Rebuilding a shard reads k shards.
+//! - The network and the CPUs are no limit. Disks never fill up, and clients neither read nor write.
+//! - Every object is one chunk in the chosen form.
+//! - A Raft group changes its members at once if a majority of its voters is up.
+//! - The planners run every five minutes. A real leader runs them every 250 ms for each hundred disks, so a map change
+//!   is counted for each such interval in which a row was finished.
 
 mod cluster;
 mod contents;

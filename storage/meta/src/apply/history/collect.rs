@@ -1,5 +1,7 @@
 //! Garbage collection of history. Each pass visits the buckets that have history, runs their schedules, and sweeps
 //! their rows in mark order up to the start of the window.
+//!
+//! Deleted and expired history releases everything that only it held.
 
 use cairn_storage_base::types::BucketId;
 

@@ -1,5 +1,9 @@
 //! Copies keys from a point in a bucket's history: the step of a restore, a rewind or a fork. A copy shares the body
 //! and the annotations of its source, so its cost does not depend on their size.
+//!
+//! # Invariants
+//! - A restore or rewind removes no locked version, and by default can be undone to before its first attempt.
+//! - Neither a quota nor the limit on snapshots blocks a restore.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Saves the state of a key before it changes, and purges a key from history.
+//!
+//! A snapshot, and each second of the window, shows every key as it was then, whatever is changed or collected later.
+//! Only a purge alters it.
 
 use cairn_storage_api::meta::command::Outcome;
 use cairn_storage_api::meta::record::Amount;

@@ -2,6 +2,8 @@
 //!
 //! A retained bucket is sealed, so no other command or query reaches it. Its window ages as usual, while a snapshot
 //! holds the objects that it had before it was emptied. It still counts toward its owner's quota.
+//!
+//! A new owner of the bucket's name inherits nothing, because the retained bucket keeps its id.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{Outcome, Rejection};

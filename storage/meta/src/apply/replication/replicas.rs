@@ -1,5 +1,7 @@
 //! Receives replicas without a lineage, which are ordered by arrival. Whether one is new is decided here, in log order,
 //! so concurrent repeats add one version.
+//!
+//! A Cairn target stores a repeated replica once, and does not send it on.
 
 use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, Outcome, Rejection, WriteCondition};
 use cairn_storage_api::meta::record::{Attributes, Label, UploadRecord, VersionRecord, VersionSelector, Versioning};

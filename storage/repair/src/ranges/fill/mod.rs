@@ -4,6 +4,12 @@
 //! `sources` decides which disks to list for a row, `listing` pages through them, and `pull` stores the missing pieces.
 //! `audit` finds the chunks of which no disk has a piece.
 //! Progress is kept in memory only. After a restart, unfinished rows are listed again, and stored pieces are skipped.
+//!
+//! # Invariants
+//! - A row is reported filled only after enough complete slots, or all holders that are not out, were listed, and each
+//!   listed chunk is stored, garbage or queued for repair.
+//! - A disk with a new chunk store or index keeps the status `degraded` until it has fetched the pieces of all its
+//!   rows.
 
 mod audit;
 mod budget;
