@@ -1,4 +1,4 @@
-# Start with `make run`, `make dev` and `make test`. docs/testing.md describes the edit loop and the test commands.
+# Start with `make run`, `make dev` and `make test`. CONTRIBUTING.md describes the edit loop and the test commands.
 
 # Outside the clone, so that another clone need not compile RocksDB and the dependencies again.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/cairn/target
