@@ -19,12 +19,18 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 #[serde(default)]
 pub struct Https {
     /// Offer HTTP/2 to S3 clients over TLS [default: off]
+    ///
+    /// HTTP/2 needs fewer connections, but large transfers are slower: one upload moves at most 1 MiB per round trip.
+    /// Each stream counts as one to four connections toward the connection limits.
     #[arg(long, env = "CAIRN_HTTP2", value_name = "on|off", help_heading = section::TLS)]
     pub http2: Option<Switch>,
 
     /// CA certificates (PEM) for authenticating S3 clients by certificate
     ///
     /// The common name of a client's certificate is its user name. Requires TLS.
+    ///
+    /// The file may also hold revocation lists, and is read only at startup. Certificates are ignored for signed
+    /// requests, browsers, trusted proxies, websites, POST forms, the console, IAM, STS and the admin APIs.
     #[arg(long, env = "CAIRN_TLS_CLIENT_CA", value_name = "FILE", help_heading = section::TLS)]
     pub tls_client_ca: Option<PathBuf>,
 
@@ -37,6 +43,9 @@ pub struct Https {
     pub acme_domain: Option<Vec<String>>,
 
     /// Directory that stores the ACME account and certificate
+    ///
+    /// Failed orders are retried at intervals of up to an hour, even across restarts. To order at once, remove
+    /// `backoff.json` below this directory and restart. Remove an unreadable `certificate.pem` to get a new one.
     #[arg(long, env = "CAIRN_ACME_STATE", value_name = "DIR", help_heading = section::TLS)]
     pub acme_state: Option<PathBuf>,
 

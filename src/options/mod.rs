@@ -145,6 +145,9 @@ pub struct SettingArgs {
     /// Serve S3 over TLS with a self-signed certificate, kept in the first data directory [default: false]
     ///
     /// Only for `cairn server`. Cannot be combined with `--tls-certificate`.
+    ///
+    /// It covers loopback, the host name, the listening addresses and `--domain`, and is renewed 30 days before its two
+    /// years end. If the machine's addresses change, delete `tls-certificate.pem` to get a new one.
     #[arg(
         long,
         env = "CAIRN_TLS_SELF_SIGNED",
@@ -176,6 +179,9 @@ pub struct SettingArgs {
     /// HTTP version of requests to nodes [default: 2]
     ///
     /// Version 3 (QUIC) must be set on all nodes. With `--rpc-tls off`, the version is always 1.1.
+    ///
+    /// Restart all nodes together to change to or from version 3, which uses the same port number on UDP and has no
+    /// fallback to TCP. Other changes can be made one process at a time.
     #[arg(long, env = "CAIRN_RPC_HTTP", value_name = "VERSION", help_heading = section::NETWORK)]
     pub rpc_http: Option<rpc::HttpVersion>,
 
@@ -186,6 +192,9 @@ pub struct SettingArgs {
     pub rpc_ca: Option<PathBuf>,
 
     /// Certificate (PEM) of this process, issued by one of those CAs for the name `cairn.internal`
+    ///
+    /// It must be valid for both server and client authentication. Changes to the three files take effect without a
+    /// restart, but open connections last up to 15 minutes.
     #[arg(long, env = "CAIRN_RPC_CERTIFICATE", value_name = "FILE", help_heading = section::NETWORK)]
     pub rpc_certificate: Option<PathBuf>,
 

@@ -18,6 +18,8 @@ pub struct Services {
     pub kes_url: Option<String>,
 
     /// Client certificate and private key for KES, in one PEM file (mode 0600)
+    ///
+    /// It is read only at startup. The API keys of KES are not supported.
     #[arg(long, env = "CAIRN_KES_IDENTITY", value_name = "FILE", help_heading = section::ENCRYPTION)]
     pub kes_identity: Option<PathBuf>,
 

@@ -16,7 +16,7 @@ from botocore.config import Config
 from conftest import BINARY, Keys, Process, Service, free_port
 from tools import run
 
-TLS_PAGE = pathlib.Path(__file__).parents[2] / "docs/tls.md"
+TLS_PAGE = pathlib.Path(__file__).parents[2] / "docs/guide/encryption.md"
 LEAF = "basicConstraints=CA:FALSE\nsubjectAltName=DNS:localhost\n"
 
 
@@ -75,7 +75,7 @@ def nginx(directory, servers, ports):
 
 @pytest.fixture(scope="module")
 def tls(directory, cluster):
-    """What docs/tls.md says of nginx, with this test's port, files and server; and one that takes a path off."""
+    """What the guide says of nginx, with this test's port, files and server; and one that takes a path off."""
     port, other = free_port(), free_port()
     (block,) = re.findall(r"^    server \{\n.*?^    \}\n", TLS_PAGE.read_text(), re.M | re.S)
     for pattern, ours in [
@@ -92,10 +92,10 @@ def tls(directory, cluster):
         yield f"https://localhost:{port}", f"https://localhost:{other}/stones"
 
 
-@pytest.mark.parametrize("file", ["docker/nginx.conf", "docs/tls.md"])
+@pytest.mark.parametrize("file", ["docker/nginx.conf", "docs/guide/encryption.md"])
 def test_the_shipped_nginx_configurations_pass_every_metadata_name(cluster, directory, file):
     port = free_port()
-    (block,) = re.findall(r"^    server \{\n.*?^    \}\n", (TLS_PAGE.parents[1] / file).read_text(), re.M | re.S)
+    (block,) = re.findall(r"^    server \{\n.*?^    \}\n", (TLS_PAGE.parents[2] / file).read_text(), re.M | re.S)
     block = re.sub(r"listen .*;", f"listen 127.0.0.1:{port};", re.sub(r"ssl_cert.*;", "", block))
     block = re.sub(r"proxy_pass \S+;", f"proxy_pass {cluster.server.url};", block)
     keys = Keys(cluster.environment["CAIRN_ROOT_ACCESS_KEY"], cluster.environment["CAIRN_ROOT_SECRET_KEY"])

@@ -6,6 +6,19 @@
 //! Rotating the master key therefore rewrites one setting per bucket and no object data.
 //!
 //! Source: S3 User Guide, "Protecting data with encryption".
+//!
+//! # Deduplication
+//!
+//! Encrypted chunks are named by the hash of their ciphertext, so equal uploads are stored twice. Only a copy within a
+//! bucket shares its source's chunks. Even that copy is stored again if its KMS key is in a key service, if only one of
+//! the two uses SSE-S3, if the source has annotations or several parts, or if the copy needs a checksum that the source
+//! lacks.
+//!
+//! Convergent encryption, which derives a chunk's key from its content and a secret of the bucket, is avoided for two
+//! reasons. It reveals which chunks are equal, so an uploader with access to the disks could confirm a guess at another
+//! object. It would also leave an object readable after the KMS key that it was moved to is revoked. Storing each
+//! chunk's key would fix that, but manifests have no field for keys, and a chunk could not be encrypted before its last
+//! byte arrived.
 
 mod annotated;
 mod bucket;

@@ -3,6 +3,10 @@
 //! It runs before any of the body is read, and returns an [`Access`] or a [`Pass`]. These two types are the only way to
 //! reach the metadata groups, so an operation cannot skip it. An operation that needs further permissions (the source
 //! of a copy, each key of a DeleteObjects) requests them from this module.
+//!
+//! Only forms are read earlier, because they contain the credentials or the signature covers them: a console login (4
+//! KiB), a POST upload's fields (20 KiB), a signed IAM or STS call whose access key exists (128 KiB), and an unsigned
+//! STS call (32 KiB).
 
 pub mod abac;
 mod access;

@@ -1,4 +1,8 @@
 //! Authenticates unsigned S3 requests by the client certificate of their connection.
+//!
+//! The audit log records the certificate's SHA-256 fingerprint. All certificates of a user share one request rate
+//! limit, and condition keys about signatures, such as `s3:authType`, are absent. MinIO's `AssumeRoleWithCertificate`
+//! is not supported.
 
 use std::sync::Arc;
 

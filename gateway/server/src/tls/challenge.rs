@@ -1,4 +1,6 @@
 //! Responds to ACME domain validation challenges: http-01 (RFC 8555, 8.3) and tls-alpn-01 (RFC 8737).
+//!
+//! The dns-01 challenge, IP addresses, external account binding and renewal information (ARI) are not supported.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -2,6 +2,13 @@
 //!
 //! Release 0.1.0 took every non-empty line for a key, with its BOM. Those misread keys are returned too, because
 //! stored data may be sealed under them.
+//!
+//! A comment is a line that starts with `#`, or whose first word is `;` or `//`. Separator lines are ignored, as are
+//! PEM blocks of certificates, public keys and parameters. The joined base64 lines of any other block are one key.
+//!
+//! A generated password can start with `#`, so `#` followed by 15 or more characters without whitespace is a key if the
+//! text has no other. Otherwise it only decrypts. Above the first key it blocks rotation, because it may have been
+//! meant as the new key.
 
 use cairn_storage_base::text_file::{self, BOM};
 use zeroize::Zeroizing;

@@ -6,6 +6,10 @@
 //!
 //! A node is up if it responded recently. Otherwise it is down if calls to it keep failing, and up if any relay says so.
 //! While no relay responds, nodes keep their last state. Handling a heartbeat takes time proportional to its length.
+//!
+//! The relays are the nodes with a replica of the root group. They need no leader, and one is enough. Above 16 nodes,
+//! from cluster level 3, a node calls only the relays, its Raft peers and three random nodes. All nodes learn of a
+//! failure within about six seconds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

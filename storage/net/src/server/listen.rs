@@ -1,6 +1,10 @@
 //! The listener for internal requests. It limits the number and age of connections, the time to send headers, and the
 //! time to finish at shutdown. The connecting process chooses the protocol and, unless the operator provides
 //! certificates, whether to use TLS. Each request is authenticated separately.
+//!
+//! A busy HTTP/2 caller holds four connections to a node, one more per disk, and the node's share of its dedicated
+//! ones. With three nodes of 36 disks that is 56, so about 70 callers reach a node's limit of 4,096. The node then
+//! accepts no more connections, not even for health checks.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;

@@ -1,6 +1,12 @@
 //! Authentication of internal requests with the cluster secret: HMAC-SHA256 over method, path and query, time, nonce,
 //! context, the receiver's challenge and the hash of the body. A chunk's body is not hashed again: its BLAKE3 is in the
 //! path.
+//!
+//! Responses are not signed, so without TLS they can be forged.
+//!
+//! The list of used signatures is bounded. That matters only if it fills in less time than two clocks differ by. Valid
+//! requests from a caller whose clock is behind can then be rejected, and without TLS a recorded request from a caller
+//! whose clock is ahead can be replayed.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,9 @@
 //! The HTTP versions used between processes, and the connection limits that both ends rely on.
+//!
+//! HTTP/1.1 is fastest without packet loss. At 1% loss the multiplexed versions serve more small requests, HTTP/3 with
+//! the shortest tail, but HTTP/3 is the slowest for large objects (`scripts/measure-transports`). Over QUIC, callers
+//! notice a killed process only by a timeout, and a header frame from a certificate holder is bounded in time but not
+//! in length.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! The CA's private key is derived from the cluster secret, so it needs no distribution: each process uses it to sign a
 //! certificate for a key of its own. TLS session keys are ephemeral, so a later leak of the secret does not expose
 //! earlier traffic.
+//!
+//! The unencrypted server name (SNI) identifies the caller: `node-ID`, `gateway` or `joining`, below `cairn.internal`.
+//! Nodes ignore it. It lets a packet capture or a proxy tell callers apart.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;

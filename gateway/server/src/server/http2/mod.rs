@@ -1,6 +1,10 @@
 //! Serves an HTTP/2 connection (RFC 9113): admits streams and decides when to close the connection.
 //!
 //! Uses h2 directly, because hyper sends no `100 Continue` on a stream and waits forever on a closed window.
+//!
+//! A connection is closed after `--header-timeout` without a request; pings and incomplete headers do not count. The
+//! timer starts when the last response is handed to the kernel, so a client that takes longer to drain the socket
+//! buffer can lose the end of that response.
 
 mod batch;
 mod exchange;
