@@ -4,6 +4,9 @@
 #
 # It runs under any user: whoever runs it needs to own the data directory only. To put in a binary that was built
 # elsewhere, for Debian 12 or newer, copy it to ./cairn and add `--target prebuilt`.
+#
+# Cairn never changes the owner of existing data: it runs as that owner, even if that is root. With `--user`, it stays
+# that user. Without capabilities it cannot switch users, so it warns, runs as user 0, and refuses another user's data.
 
 FROM debian:bookworm-slim AS runtime
 # The certificates are for event targets, identity providers and LDAP servers. curl is for health checks.

@@ -1,5 +1,11 @@
 # Builds the archive, the Debian package, the wheel and the image for amd64 and arm64. A tag such as v0.3.0 also creates
-# a draft release with these files; a manual run only keeps them as artifacts. docs/reference/packages.md has the settings.
+# a draft release with these files; a manual run only keeps them as artifacts. `docker load` reads the images.
+# actionlint checks this workflow, but it has not run on GitHub yet. These repository settings are optional:
+#
+# - The variable IMAGE, as REGISTRY/OWNER/NAME, makes a tag also push IMAGE:VERSION for both architectures.
+# - The secrets REGISTRY_USER and REGISTRY_PASSWORD log in to that registry. The default is the workflow's token, which
+#   only GitHub's registry accepts.
+# - The variable DEBEMAIL is the address of the Debian package's maintainer.
 name: Release
 
 on:

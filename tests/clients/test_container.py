@@ -136,7 +136,7 @@ def mount_state(container, service, text):
 
 
 def test_the_documented_service_applies_a_state_file(container):
-    [(_, compose)] = blocks(section("guide/install.md", "Declared state"))
+    compose = (TOP / "docs/examples/declared-state.yaml").read_text()
     service = services_of(compose)["s3"]
     mount_state(container, service, example("docker/state.toml"))
     container.up(service)

@@ -165,7 +165,7 @@ def time_listing(service, bucket, expected):
 @pytest.mark.timeout(3600)
 @both_kinds
 def test_benchmark_of_the_pause(minio, mc, new, bucket, tmp_path):
-    """Prints the figures for docs/guide/migration.md. CAIRN_IMPORT_OBJECTS sets the size."""
+    """Prints the figures for docs/reference/performance.md. CAIRN_IMPORT_OBJECTS sets the size."""
     count = int(os.environ.get("CAIRN_IMPORT_OBJECTS", 1200))
     quarter, chance = count // 400, random.Random(1)
     live, unused = list(range(count)), iter(range(count, 2 * count))

@@ -8,16 +8,16 @@ import boto3
 import botocore.config
 import pytest
 import yaml
-from pages import PATH, blocks, follow, running, section
+from pages import DOCS, PATH, follow, running, section
 from ports import free_port
 from tools import eventually, run
 
 PAGE = "reference/test-server.md"
 
 
-def example(heading, port):
-    """Returns the YAML below a heading, with a free loopback port instead of 9000."""
-    [(_, text)] = blocks(section(PAGE, heading))
+def example(name, port):
+    """Returns a YAML file of docs/examples, with a free loopback port instead of 9000."""
+    text = (DOCS / "examples" / name).read_text()
     for host in ["0.0.0.0", "127.0.0.1", "s3"]:
         text = text.replace(f"{host}:9000", f"127.0.0.1:{port}")
     return yaml.safe_load(text)
@@ -40,7 +40,7 @@ def client(variables):
 
 @pytest.mark.needs("curl")
 def test_the_compose_service_becomes_healthy_and_takes_a_rule_from_curl(tmp_path):
-    services = example("Docker Compose", free_port())["services"]
+    services = example("compose.yaml", free_port())["services"]
     server, variables = services["s3"], services["tests"]["environment"]
     with running("cairn", *shlex.split(server["command"]), env=environment(tmp_path) | server["environment"]):
         eventually(lambda: run(*server["healthcheck"]["test"][1:], env=environment(tmp_path), ok=None).returncode == 0)
@@ -52,7 +52,7 @@ def test_the_compose_service_becomes_healthy_and_takes_a_rule_from_curl(tmp_path
 
 
 def test_the_github_job_starts_a_server_for_its_later_steps(tmp_path):
-    job = example("GitHub Actions", free_port())["jobs"]["test"]
+    job = example("github-actions.yaml", free_port())["jobs"]["test"]
     [script] = [step["run"] for step in job["steps"] if step.get("name") == "Start Cairn"]
     variables = environment(tmp_path) | job["env"] | {"RUNNER_TEMP": str(tmp_path)}
     with running("bash", "-ec", script, env=variables) as step:

@@ -75,10 +75,10 @@ def test_the_documented_examples_pass_in_a_new_virtual_environment(tmp_path):
     pins = [f"boto3=={boto3.__version__}", f"pytest=={pytest.__version__}"]
     run(sys.executable, "-m", "pip", "--python", programs / "python", "install", "--no-compile", wheel, *pins)
 
-    (_, tests), (_, script) = blocks(section("guide/install.md", "Python tests"))
-    [(_, retries)] = blocks(section("reference/test-server.md", "Testing retries"))
+    [(_, tests)] = blocks(section("guide/install.md", "Python tests"))
+    [(_, script)] = blocks(section("reference/test-server.md", "Python"))
     (tmp_path / "test_upload.py").write_text(tests)
-    (tmp_path / "test_retries.py").write_text(retries)
+    shutil.copy(TOP / "tests/clients/retries_example.py", tmp_path / "test_retries.py")
 
     def isolated(*command, **variables):
         """Neither Rust nor another Cairn is on this PATH."""

@@ -1,3 +1,11 @@
+# The chart creates a StatefulSet of storage nodes, a Deployment of gateways behind the Service RELEASE-s3, disruption
+# budgets that allow one eviction of each kind at a time, and a NetworkPolicy. It creates no Ingress and no secrets.
+# Every pod has a writable /tmp. `helm uninstall` leaves the volumes.
+#
+# A storage pod is ready once its metadata replicas have caught up; the chunks that it missed follow in the background.
+# With a metadata voter on a failed disk, it stays unready until the voter has moved. A gateway exits if it finds no
+# cluster within 30 seconds, so it may restart while the first volumes are provisioned.
+
 image:
   # Required: where you pushed the image of docker/Dockerfile.
   repository: ""
@@ -15,11 +23,13 @@ env:
 
 # Buckets, users, groups, keys and policies that the gateways create when they start, as the text of a declared-state
 # file: --set-file state=state.toml. A `secret_env` in it names a key of existingSecret. A change restarts the gateways.
+# Write policies inline. If the file is invalid, the new gateway logs why and exits, and the old ones keep serving.
 state: ""
 
 ports:
   s3: 9000
   rpc: 9001
+  # Scrape this port of all pods as the job `cairn`, and list the scraper in networkPolicy.metricsFrom.
   metrics: 9100
 
 storage:
@@ -28,6 +38,7 @@ storage:
   # The volumes of each node. Kubernetes lets none of these three change later.
   disks: 1
   size: 100Gi
+  # Choose a class of local disks, because Cairn provides its own redundancy.
   storageClass: ""
   # No two nodes share a value of this label. If empty, all copies may be on one machine.
   topologyKey: kubernetes.io/hostname
@@ -46,6 +57,13 @@ gateway:
   nodeSelector: {}
   tolerations: []
 
+# A CronJob that runs `cairn backup`. Keep a copy of backup.key outside Kubernetes. To back up to the claim `backups`:
+#
+#     (umask 077; set -C; openssl rand -hex 32 > backup.key)
+#     kubectl create secret generic cairn-backup --from-file backup.key
+#     helm upgrade cairn docker/helm/cairn --reuse-values --set 'backup.schedule=0 3 * * *' \
+#       --set 'backup.existingSecret=cairn-backup,backup.existingClaim=backups,backup.prune={--keep-last=7}'
+#     kubectl create job first-backup --from cronjob/cairn-backup
 backup:
   # A cron schedule in UTC, such as "0 3 * * *". No CronJob is created without a schedule and a destination.
   schedule: ""
@@ -67,6 +85,7 @@ backup:
   nodeSelector: {}
   tolerations: []
 
+# Only the release's pods can reach the internal port. Egress is unrestricted.
 networkPolicy:
   enabled: true
   # Peers, as in a NetworkPolicy's `from`, that may reach S3. Everybody if empty.

@@ -40,6 +40,8 @@ pub struct Add {
     error: Option<String>,
 
     /// Wait this long first, at most 10m. Can be combined with another effect.
+    ///
+    /// The operation may still run after the client has timed out. Clearing the rule does not end the wait.
     #[arg(long, value_name = "TIME", group = "effect", help_heading = EFFECT)]
     delay: Option<humantime::Duration>,
 
@@ -56,10 +58,14 @@ pub struct Add {
     operation: Vec<String>,
 
     /// Only requests to this bucket.
+    ///
+    /// For a copy, this is the destination.
     #[arg(long, value_name = "NAME", help_heading = SELECTION)]
     bucket: Option<String>,
 
     /// Only keys, and listings of prefixes, that start with this.
+    ///
+    /// The keys in the body of a batch delete are not matched.
     #[arg(long, value_name = "PREFIX", help_heading = SELECTION)]
     prefix: Option<String>,
 

@@ -1,4 +1,8 @@
 //! Applies fault injection rules to authenticated S3 requests. Used only with `--allow-faults`.
+//!
+//! Rules apply before authorization, and also to presigned URLs and signed forms. Shutdown ends a delay. A response
+//! without a body is dropped instead of cut. For a cut or dropped response, logs and metrics show the status that the
+//! operation returned.
 
 use std::io;
 use std::pin::Pin;

@@ -18,8 +18,24 @@ pub struct Import {
 #[derive(Debug, Subcommand)]
 pub enum Kind {
     /// Import buckets with their settings and objects (the default).
+    ///
+    /// The source keys must be allowed to read each bucket's settings, and every version with its tags. Object Lock
+    /// also needs s3:GetObjectRetention and s3:GetObjectLegalHold. A version whose locks cannot be read is not copied.
+    ///
+    /// Notifications and lifecycle rules are applied at the end of the first run, so only later runs trigger events. A
+    /// storage class that the server's --storage-class does not list becomes STANDARD.
+    ///
+    /// Copies that an earlier run wrote without their times are not written again. To correct them, delete all their
+    /// versions in Cairn and repeat the import.
     S3(Options),
     /// Import buckets, and also MinIO's users, groups, service accounts and policies.
+    ///
+    /// All identities are imported, even if you name buckets, except root's own keys, sessions, expired keys, and LDAP
+    /// and OpenID Connect identities, whose service accounts count as failures. Root's service accounts become keys of
+    /// Cairn's root. Members of a disabled group are disabled. An edited built-in policy gets the prefix "minio-".
+    ///
+    /// If a policy or group is rejected, its users are skipped. Those from an earlier run keep their old permissions,
+    /// unless --overwrite is given, which disables them.
     Minio(Options),
 }
 
@@ -37,6 +53,9 @@ pub struct Options {
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
     pub source_region: String,
     /// Treat the source as SeaweedFS, even if a proxy replaces its Server header.
+    ///
+    /// Listings of SeaweedFS are sorted in TMPDIR, and are slow for very large versioned folders. If an object has no
+    /// listed version, its bucket fails: save the object by other means, remove it, and repeat the import.
     #[arg(long)]
     pub seaweedfs: bool,
     /// Number of objects to copy concurrently.
@@ -47,12 +66,18 @@ pub struct Options {
     #[arg(long)]
     pub delete: bool,
     /// Replace objects that are newer in the target, and any metadata, tags, settings and identities that differ.
+    ///
+    /// A single version that was deleted in the source remains in Cairn. If it was the newest, the remaining versions
+    /// are copied on top of it again.
     #[arg(long)]
     pub overwrite: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
     /// Do not import bucket settings. The target buckets must already exist.
+    ///
+    /// Source keys that cannot read a bucket's Object Lock configuration need s3:GetObjectRetention and
+    /// s3:GetObjectLegalHold even if the bucket has no Object Lock.
     #[arg(long)]
     pub without_settings: bool,
     /// Also write to target buckets that belong to another user, who can then read the objects. Use this to restore a
@@ -60,15 +85,24 @@ pub struct Options {
     #[arg(long)]
     pub any_owner: bool,
     /// Compare listings only. Saves three to five requests per version, but misses changes to metadata, tags and locks.
+    ///
+    /// "Not copied" then covers only the versions that this run copied.
     #[arg(long)]
     pub quick: bool,
     /// Read every version already in the target, and copy it again if it is damaged. Use this to restore from a backup.
     #[arg(long)]
     pub repair: bool,
     /// Show what would be imported and deleted, without changing either store.
+    ///
+    /// Lists up to 100 changes of each kind, and exits with 1 if something would fail. It cannot find unreadable
+    /// objects, attributes that a copy would lack, or policies and settings that Cairn would reject.
     #[arg(long, conflicts_with = "report")]
     pub dry_run: bool,
     /// After importing, compare every version in both stores. Write the result to FILE and its signature to FILE.sig.
+    ///
+    /// Each version gets a line of JSON, with "difference" if its copy is missing or unreadable, or has other content,
+    /// metadata, tags or locks. Bucket settings are not compared. The last line has the totals, and "complete" is true
+    /// if nothing differs or failed. An incomplete report is also signed, and the exit status is 1.
     #[arg(long, value_name = "FILE", requires = "signing_key")]
     pub report: Option<PathBuf>,
     /// Private key (ECDSA P-256, PEM) that signs the report.

@@ -1,5 +1,8 @@
 //! The attributes of a version that its copy may lack without failing the import: storage class, checksum and KMS key.
 //! No I/O.
+//!
+//! If the source does not return the checksum type or the part checksums of a multipart object, the copy gets a
+//! CRC64NVME checksum.
 
 use cairn_gateway_protocol::checksum;
 use cairn_storage_api::meta::record::ChecksumAlgorithm;

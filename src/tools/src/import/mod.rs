@@ -1,5 +1,8 @@
 //! `cairn import`: copies the buckets of another S3 store, which stays online. An import can be interrupted and run
 //! again at any time, and does not resend what the target already has.
+//!
+//! Requests that either store rejects with 429 or `SlowDown` are retried for about three minutes. `--delete` confirms
+//! with a HEAD request that the source lacks an object before it deletes the copy.
 
 mod arguments;
 mod attributes;

@@ -1,4 +1,8 @@
 //! Translates MinIO policies to AWS semantics, which Cairn follows. Copied verbatim, some would deny less in Cairn.
+//!
+//! A Deny, and the `NotAction` or `NotResource` of an Allow, are extended to the versions and buckets that they cover
+//! in MinIO. No permission is added, so a translated policy can allow less than it did. `cairn import s3` does not
+//! translate.
 
 use std::collections::BTreeSet;
 

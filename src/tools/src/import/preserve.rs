@@ -1,4 +1,14 @@
 //! Preserves the modification time, ETag and lineage of a version in its copy.
+//!
+//! A time in the target's future becomes the time of the copy. A default retention counts from the time of the copy. If
+//! the source has rewritten an object with the same bytes, `--overwrite` copies it again for its later time, unless
+//! `--quick` is given.
+//!
+//! An ETag is not kept if it does not have the form of an MD5, if the object is empty and multipart or above 5 GiB and
+//! single-part, or if a single-part object's ETag is not its MD5 and the copy does not use SSE-KMS.
+//!
+//! Only a Cairn source at cluster level 5 has lineages, which let an import seed a second site. A copy that covers a
+//! later write (`--overwrite`) or replaces a damaged copy (`--repair`) keeps its time, but is a new version.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Recognizes the copies in the target whose ETags differ from their originals'.
+//!
+//! An SSE-KMS object gets another ETag in a bucket without SSE-KMS default encryption. A repeated run, even with
+//! `--quick` or `--dry-run`, may read it in both stores. That works only if the copy has kept its time.
 
 use std::collections::HashMap;
 

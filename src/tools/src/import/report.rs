@@ -1,6 +1,12 @@
 //! The signed import report: lists both stores again and compares them version by version, without writing to either.
 //!
 //! The report has one JSON value per line. Its signature can be checked with `openssl dgst -sha256 -verify`.
+//!
+//! Each version and delete marker of the source has a line with its version ID, size and ETag in both stores, and with
+//! SHA-256 hashes if both were read. A current object that only the target has is a `difference`, but earlier versions
+//! that only it has are just counted in `only_in_target`. `not_copied` names a time, ETag, storage class, checksum or
+//! KMS key that the copy lacks, and does not affect `complete`. The last line also has the URLs, the buckets, the time,
+//! and the settings that the target rejected or that only it has.
 
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};

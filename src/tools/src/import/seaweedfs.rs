@@ -3,6 +3,10 @@
 //! SeaweedFS 4.18 walks its directories, in which the folder `a/` has the name `a` and the versions of `a` have the
 //! name `a.versions`. ListObjectsV2 returns every key, in that order. ListObjectVersions fills a page in that order
 //! too, but sorts it and continues after its greatest key, so it skips the smaller keys that it had not reached.
+//!
+//! Each 250,000 entries take one open temporary file, with about 150 bytes plus the key per entry. A noncurrent null
+//! version is placed by its time, which is listed in whole seconds, so its order within a second may be wrong. If it is
+//! multipart, its copy may fail, because SeaweedFS evaluates `If-Match` against the newest version.
 
 use std::collections::HashSet;
 

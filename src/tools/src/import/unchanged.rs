@@ -1,5 +1,8 @@
 //! Determines from the listings alone that a copy is up to date, which saves three requests per version. Writers are
 //! stopped during the last run of an import, so these requests would be most of the downtime.
+//!
+//! The requests are still needed for multipart objects, those with SSE-KMS, a storage class or `Expires`, and buckets
+//! with Object Lock; also if MinIO is too old to list tags, or a proxy replaces Cairn's `Server` header.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +37,8 @@ pub fn is_key_unchanged(versions: &[Version], copies: &[Version], quick: bool) -
 
 /// Returns whether the listed metadata shows that `copy` needs no update and lacks nothing. False means unknown.
 ///
-/// MinIO does not list `Expires`, but changing it also changes the modification time.
+/// MinIO does not list `Expires`, but changing it also changes the modification time. Times are compared in whole
+/// seconds, so a rewrite within the same second that only adds `Expires` is missed.
 pub fn is_unchanged(version: &Version, copy: &Version) -> bool {
     let parsed = |version: &Version| parse(version.metadata.as_deref()?);
     let Some(((headers, tags), (copy_headers, copy_tags))) = parsed(version).zip(parsed(copy)) else { return false };
