@@ -2,6 +2,13 @@
 //!
 //! A KMS key has one name and many ids: `NAME`, `alias/NAME`, `key/NAME`, and ARNs in any region and account that end
 //! with one of these. A policy that names a key by one id applies to all of them, so that no spelling avoids a Deny.
+//!
+//! Reading an object's bytes, checksums or annotations, listing parts and completing an upload are checked against
+//! `kms:Decrypt`. Creating an object or an upload is checked against `kms:GenerateDataKey`, also under a bucket's
+//! default encryption. Adding a part, appending and writing an annotation are checked against both.
+//! `UpdateObjectEncryption` checks `kms:Decrypt` and `kms:ReEncryptFrom` on the old key, and `kms:GenerateDataKey`,
+//! `kms:Encrypt` and `kms:ReEncryptTo` on the new one. Without `--kms-key-file`, a request that names no key is checked
+//! against `alias/aws/s3`.
 
 /// The condition key that holds the id of a KMS key.
 pub(crate) const KEY_ID: &str = "s3:x-amz-server-side-encryption-aws-kms-key-id";

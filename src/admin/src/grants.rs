@@ -15,6 +15,12 @@ pub struct Grant {
     #[arg(value_name = "USER")]
     pub user: String,
     /// Access to grant; `write` allows putting, deleting and reading.
+    ///
+    /// Reading includes versions. Neither grant allows listing, deleting a version by ID, or access to ACLs and tags. A
+    /// Deny in any policy overrides a grant.
+    ///
+    /// A bucket can have 10,000 grants, of 256 KiB in total. While disks are full, a change that leaves more than 20
+    /// KiB of grants is rejected, even a revocation.
     #[arg(value_name = "read|write", value_parser = ["read", "write"])]
     pub right: String,
     /// Object to grant access to. A key that ends with `*` matches all keys with that prefix.

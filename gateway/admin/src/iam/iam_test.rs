@@ -545,7 +545,8 @@ async fn a_policy_that_was_stored_before_its_name_was_built_in_keeps_its_meaning
 
 #[test]
 fn the_documentation_names_every_action_that_is_there() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guide/access.md")).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/permissions.md");
+    let page = std::fs::read_to_string(path).unwrap();
     let words: Vec<_> = page.split(|letter: char| !letter.is_alphabetic()).collect();
     let missing: Vec<_> = ACTIONS.iter().filter(|row| !words.contains(&row.name)).collect();
     assert!(missing.is_empty(), "{missing:?}");

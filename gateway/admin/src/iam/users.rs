@@ -2,6 +2,10 @@
 //!
 //! Every user is stored with one access key, the user's first key. For users created here it is an unusable
 //! placeholder: see [`NO_KEY`].
+//!
+//! IAM finds users, groups and roles whatever the case of their names, and rejects a new name that differs from another
+//! only in case. The admin APIs are case-sensitive, so such pairs can exist; IAM then finds each by its exact spelling.
+//! Inline policy names and names in ARNs must match exactly.
 
 use cairn_gateway_admin_types::identities::NewUser;
 use cairn_gateway_core::identity::{ACCOUNT, NO_KEY, NO_KEY_NOR_BUCKETS};

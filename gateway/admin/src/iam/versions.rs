@@ -1,4 +1,7 @@
 //! Versions of a managed policy. Only the default version is in effect.
+//!
+//! A policy has up to five versions, whose numbers are never reused. `cairn policy` and `mc admin policy` show and
+//! overwrite the default version, and remove a policy with all its versions.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::Document;

@@ -2,6 +2,9 @@
 //!
 //! MinIO's service accounts have a name as well as a description. Both are stored in the key's description, as `NAME:
 //! DESCRIPTION`. An unnamed description that would be misread as having a name is prefixed with `: `.
+//!
+//! Users manage their own keys without an Allow, unless the signing key has a policy. In this self-service, a signing
+//! key with an expiry can only list and show keys, and no key can change or remove itself.
 
 use std::collections::BTreeMap;
 

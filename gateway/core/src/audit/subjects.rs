@@ -1,5 +1,12 @@
 //! The users, IAM groups, roles, policies, access keys and snapshots that a request acts on, as the `target_` fields of
 //! its audit line.
+//!
+//! A denied request has these fields too, unless it was rejected before the body with the names was read. For new
+//! temporary credentials, `target_access_key` is the `access_key` of their later requests.
+//!
+//! A request on a bucket's history has its prefix or key in `key`. A restore or rewind adds a line for each key that it
+//! changes or fails to change, and a fork adds one for each key that fails. A read of a snapshot has `BUCKET_at_NAME`
+//! in `bucket`.
 
 use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::meta::RootCommand;

@@ -1,4 +1,7 @@
 //! Webhook sink for the audit log: posts batches of lines as NDJSON.
+//!
+//! A batch has up to 1 MiB, and is retried until the response is 2xx. A line that gets 400, 413 or 422 when sent alone
+//! is dropped.
 
 use std::collections::VecDeque;
 use std::io;

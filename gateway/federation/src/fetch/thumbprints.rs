@@ -1,5 +1,8 @@
 //! TLS for providers created through IAM. A certificate is trusted by its thumbprint or by the system's root CAs.
 //!
+//! The certificate must match the host name. If its own thumbprint is listed, its validity dates are not checked.
+//! Unlike AWS, Cairn never fetches a thumbprint itself.
+//!
 //! Source: IAM User Guide, "Obtain the thumbprint for an OpenID Connect identity provider".
 
 use std::sync::Arc;

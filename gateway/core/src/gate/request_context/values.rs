@@ -1,5 +1,11 @@
 //! The values of the condition keys that only some operations have. A policy sees the same value that the operation
 //! goes on to use.
+//!
+//! A copy has the source's tags unless its tagging directive is `REPLACE`, and an append has those of the existing
+//! object. A rename has the object's tags, ACL, storage class and encryption. Parts and the completion of an upload
+//! have the values that it was created with. For `s3:DeleteObject`, `s3:if-match` is a rename's condition on its
+//! source, or the `ETag` of each entry of `DeleteObjects`. Grants in a body count as `s3:x-amz-grant-*`, in the form
+//! `id=ID,uri=URI`. `s3:max-keys` is at most 1,000.
 
 use cairn_gateway_policy::{Context, key_id_for_conditions};
 use cairn_gateway_protocol::acl::{Acl, Canned};
