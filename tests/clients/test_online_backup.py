@@ -482,8 +482,15 @@ def test_a_listing_of_several_pages_is_read_to_its_end(site, remote):
 @pytest.mark.needs("openssl")
 def test_the_commands_of_the_page_work(site, remote):
     site.put("a")
-    headings = ["Create a backup", "Back up to an S3 store", "Verify", "Prune"]
-    text = "".join(section(PAGE, heading) for heading in headings).replace("/mnt/backup", str(site.dest))
+    local = f"""```sh
+(umask 077; set -C; openssl rand -hex 32 > backup.key)
+cairn backup {site.dest} --key-file backup.key
+cairn backup list {site.dest} --key-file backup.key
+cairn backup verify {site.dest} --key-file backup.key
+cairn backup prune {site.dest} --keep-last 7 --keep-within 30d --dry-run --key-file backup.key
+```
+"""
+    text = local + section(PAGE, "Back up to an S3 store")
     follow(text, site.directory, site.environment | remote.credentials | {"STORE": remote.service.url})
     site.key = site.directory / "backup.key"
     assert len(site.names()) == 1

@@ -5,6 +5,28 @@
 //!
 //! The tasks form a tree, so that ending one ends all below it: one for each metadata group (`group`), one for each
 //! leased bucket (`session`), one for each of its destinations (`queue`), and one for each key in flight (`key`).
+//!
+//! # Copies
+//!
+//! - The target verifies each request against an MD5. Requests are path-style, and redirects are not followed.
+//! - A copy keeps its parts, and its ETag unless it uses SSE-KMS or was appended to. An object without parts keeps a
+//!   CRC, SHA-1 or SHA-256 checksum. Only a Cairn target keeps the modification time.
+//! - The storage class is that of the rule when the version was queued. Without one it is the source's, or the target's
+//!   default if the target lacks that class.
+//! - A key with a `.` or `..` segment is sent only to Cairn, which is recognized by its `Server` header. Another store
+//!   might resolve it to a different key.
+//! - A new replica is not sent on, so two buckets can replicate to each other. At level 5, changes to its tags and lock
+//!   are sent unless the rule disables `ReplicaModifications`; a default retention does not flow back.
+//! - At level 5, a rule for existing objects also sends replicas. Each is first looked up with a HEAD, so a standby
+//!   that `cairn import` filled gets no bytes twice. Copies that were imported below level 5 count as newer.
+//! - A version that arrives beneath a newer one emits no event.
+//!
+//! # Failures
+//!
+//! A transfer fails after two minutes without progress, and has no total deadline. A failed change of tags or lock
+//! holds back no content. A version that the target refuses for good (501, most 400s) leaves the queue; below level 5
+//! it is retried hourly, and holds back its key. Entries of a bucket that `--replication-allow` no longer lists stay
+//! queued. Only the lease holder knows a queue's last error.
 
 mod applied;
 mod deliver;

@@ -50,14 +50,26 @@ pub(crate) enum Action {
     /// List the buckets or objects in one backup. Needs no cluster.
     Ls(Ls),
     /// Check that backups are complete. Exits with status 1 if anything is missing or damaged.
+    ///
+    /// Needs no cluster, and works on read-only media. Prints the master keys and SSE-KMS keys that each backup needs,
+    /// but can check only the master keys.
     Verify(Verify),
     /// Delete backups, and the data that no remaining backup needs.
+    ///
+    /// Also deletes the data of interrupted backups, and without options only that. A damaged backup does not count as
+    /// complete; if all backups of a cluster are damaged, the --keep options keep them all.
+    ///
+    /// A prune does not run together with a backup, a verification or a restore: the later command fails. The lock of a
+    /// killed command is removed by the next command on the same machine, or expires after ten minutes.
     Prune(Prune),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     /// Where to store the backup: a directory, or s3://BUCKET/PREFIX with --s3-endpoint.
+    ///
+    /// It must be empty or absent the first time, and cannot be a bucket of the same cluster. Lists of chunks are
+    /// sorted in TMPDIR, which needs up to 300 bytes for each chunk.
     #[arg(value_name = "DEST", required = true)]
     pub location: Option<String>,
     #[command(flatten)]
@@ -66,6 +78,9 @@ pub(crate) struct Create {
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = value_parser!(u16).range(1..=256))]
     pub workers: u16,
     /// Read the chunks that the destination already has, and copy the damaged ones again.
+    ///
+    /// Missing and truncated chunks are replaced even without this option. Backups share chunks, so both repairs also
+    /// heal earlier backups.
     #[arg(long)]
     pub repair: bool,
     /// Create a repository even if this cluster had one at DEST that is gone, as after a change of drives.

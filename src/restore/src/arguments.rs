@@ -31,6 +31,12 @@ pub struct Restore {
     pub(crate) source: String,
 
     /// Empty data directories of the new cluster, one for each disk.
+    ///
+    /// A server refuses them until the restore has succeeded. To resume, repeat the command with the same backup,
+    /// options, master keys and CAIRN_CLUSTER_SECRET. The server's configuration file is not read.
+    ///
+    /// Root's keys are written to the file root-credentials in each directory, unless CAIRN_ROOT_ACCESS_KEY is set. A
+    /// new secret is written to cluster-secret, unless CAIRN_CLUSTER_SECRET is set.
     #[arg(value_name = "DIR")]
     pub directories: Vec<PathBuf>,
 
@@ -46,6 +52,9 @@ pub struct Restore {
     pub(crate) keep_lifecycle: bool,
 
     /// Restore all the rest if some objects cannot be restored, and name those.
+    ///
+    /// The exit status is then 0, unless none of the selected objects is left. In a whole versioned bucket, a delete
+    /// marker replaces each lost version.
     #[arg(long, conflicts_with_all = ["damaged", "abandon"])]
     pub(crate) allow_missing: bool,
 
@@ -87,6 +96,9 @@ pub struct Restore {
     pub(crate) allow_locked_keys: bool,
 
     /// Put back the chunks that fsck reports as lost, which heals their objects in place.
+    ///
+    /// The objects keep their version ids. Damaged metadata, and chunks that no backup has, are listed, and the exit
+    /// status is then 1.
     #[arg(long, help_heading = RUNNING_CLUSTER)]
     pub(crate) damaged: bool,
 
@@ -99,6 +111,9 @@ pub struct Restore {
     pub(crate) bucket: Option<String>,
 
     /// With --bucket: give the restored bucket another name, or put the objects into this bucket.
+    ///
+    /// A restored bucket is also renamed in its own policy. Restoring objects requires this option if the bucket's
+    /// owner has changed since the backup.
     #[arg(long = "as", value_name = "NEW", conflicts_with_all = ["directories", "damaged"])]
     #[arg(help_heading = RUNNING_CLUSTER)]
     pub(crate) new_name: Option<String>,
@@ -108,6 +123,9 @@ pub struct Restore {
     pub(crate) owner: Option<String>,
 
     /// With --bucket: give up its unfinished restore, and open the bucket with what it has.
+    ///
+    /// The bucket then lacks its Object Lock configuration, lifecycle rules, inventories and quota, and its versioning
+    /// may be suspended. The locks of its versions stay in force.
     #[arg(long, conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) abandon: bool,
 
@@ -133,6 +151,9 @@ pub struct ObjectOptions {
     pub(crate) version_id: Option<String>,
 
     /// Write files named DIR/KEY, which needs no cluster. `-` prints one object.
+    ///
+    /// Files get mode 0600 and the object's time. A key gets no file if it has an empty, `.`, `..` or overlong segment,
+    /// leads through a symbolic link, or is also a folder. Read such a key with `--to -`.
     #[arg(long, value_name = "DIR", conflicts_with = "new_name", help_heading = OBJECTS)]
     pub(crate) to: Option<PathBuf>,
 
@@ -150,6 +171,8 @@ pub struct ObjectOptions {
     pub(crate) yes: bool,
 
     /// Show the totals, and change nothing.
+    ///
+    /// Checks that the chunks exist, without reading them.
     #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
     pub(crate) dry_run: bool,
 

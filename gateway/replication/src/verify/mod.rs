@@ -3,6 +3,15 @@
 //! A page reads the source, then the queue, then the target. A version that the source listed and the queue did not
 //! was therefore sent before the target was listed, if ever. Each difference is then confirmed against the source, which
 //! rules out the writes that were made meanwhile. Between pages, all state is in the cursor that the client holds.
+//!
+//! Noncurrent versions that only the target has are not differences, and neither are delete markers that hide nothing.
+//! These cases do count as differences:
+//!
+//! - A version that only the target's lifecycle expired is missing, as is an object deleted at an unordered target.
+//! - A version whose tags or hold changed before the target reached level 5 is changed, until one resync.
+//! - In a two-way pair, a write at the target that is slow to come back is extra or newer, until the next run.
+//!
+//! At an unordered target, `newer` relies on the two clocks.
 
 mod confirm;
 mod cursor;

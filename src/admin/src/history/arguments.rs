@@ -12,6 +12,10 @@ pub enum Command {
     /// Take, compare and restore snapshots of a bucket.
     ///
     /// Any S3 client can read a snapshot as the read-only bucket `BUCKET_at_NAME`.
+    ///
+    /// Such a bucket supports reading, listing and copying from it, with the original's CORS rules. It is not listed
+    /// among the buckets or served as a website. If a client refuses its long name, give the moment a shorter one with
+    /// `cairn snapshot create --at`.
     #[command(subcommand)]
     Snapshot(Snapshot),
     /// Show a bucket's history, set how far back it can be rewound, or purge a key from it.
@@ -35,12 +39,20 @@ pub enum Command {
     /// Create a writable, independent copy of a bucket without copying its data.
     ///
     /// If the fork is interrupted, run the same command again to resume it.
+    ///
+    /// Until it is complete, S3 requests to the fork fail with 409. It can be resumed for 7 days.
+    ///
+    /// The fork belongs to the caller, and stays in the source's metadata group. Objects keep their modification times
+    /// and encryption. A chain of encrypted forks of forks can be 48 long.
     Fork(Fork),
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
     /// Take a snapshot of a bucket.
+    ///
+    /// A snapshot holds the current version of each key, with its metadata, tags, ACL and annotations. Its name can
+    /// have up to 63 characters.
     Create {
         #[arg(value_parser = bucket_name)]
         bucket: String,
@@ -72,6 +84,8 @@ pub enum Snapshot {
         endpoint: Endpoint,
     },
     /// List the keys that were added, removed or modified between two moments.
+    ///
+    /// A key is modified if its content or its metadata differs. With --json, prints one object for each key.
     Diff {
         /// Bucket to compare. With a prefix, only the keys that start with it.
         #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Target::parse)]
@@ -88,6 +102,12 @@ pub enum Snapshot {
     /// Make a bucket, folder or object match a snapshot, deleting the keys that the snapshot does not have.
     ///
     /// Takes a snapshot first, so that the restore can be undone. On a terminal, asks for confirmation.
+    ///
+    /// If an interrupted restore is repeated within 24 hours, its undo returns to before the first attempt. A key that
+    /// is written during the restore may keep the new content.
+    ///
+    /// With --json, this command and `cairn rewind` print one object for each key, and then a summary. A key that could
+    /// not be changed has the action "failed".
     Restore {
         /// Bucket, folder or object to restore.
         #[arg(value_name = "BUCKET[/PATH]", value_parser = Target::parse)]
@@ -101,6 +121,9 @@ pub enum Snapshot {
         endpoint: Endpoint,
     },
     /// Take snapshots at regular intervals and keep the newest ones, or change such a schedule.
+    ///
+    /// Periods count from the Unix epoch, so a day begins at midnight UTC. The snapshot is taken some time after its
+    /// period begins. Periods during which the cluster is down are skipped.
     Schedule {
         #[arg(value_parser = bucket_name)]
         bucket: String,
@@ -133,6 +156,8 @@ pub enum Snapshot {
 #[derive(Debug, Subcommand)]
 pub enum History {
     /// Show a bucket's history window, schedules and snapshots, and the space that its history holds.
+    ///
+    /// The space is the sum of the past versions' full sizes, whereas quotas count shared bytes once.
     Show {
         #[arg(value_parser = bucket_name)]
         bucket: String,
@@ -156,6 +181,8 @@ pub enum History {
     /// Remove a key's past states from all snapshots and from the history window. This cannot be undone.
     ///
     /// The current object is not affected; delete it first to erase the key completely.
+    ///
+    /// This also drops a damaged past version, which `cairn fsck` names as `s3://BUCKET/KEY?history`.
     Purge {
         #[arg(value_name = "s3://BUCKET/KEY", value_parser = Target::parse_object)]
         object: Target,

@@ -1,4 +1,7 @@
 //! `cairn bucket deleted`, `undelete` and `purge`: the deleted buckets that their history windows still keep.
+//!
+//! Backups and key rotation include a deleted bucket, and `cairn fsck` calls it `NAME_deleted_ID`. Buckets of role
+//! sessions belong to root, so among those sessions only the policies decide who may undelete one.
 
 use anyhow::{Context, Result, bail};
 use bytesize::ByteSize;
@@ -28,10 +31,16 @@ pub enum Command {
     /// Bring back a deleted bucket with its settings, and the objects that it had before it was emptied.
     ///
     /// A deleted bucket is kept for the length of its history window. Noncurrent versions do not return.
+    ///
+    /// Its replication queues are lost. The rules return disabled under a new name or owner, or if the cluster was
+    /// restored from a backup meanwhile.
     Undelete {
         #[command(flatten)]
         choice: Choice,
         /// Give the bucket another name, for example because its own is taken.
+        ///
+        /// Needs root, or an owner without policies. The bucket is renamed in its own policy, but not in users'
+        /// policies.
         #[arg(long = "as", value_name = "NAME", value_parser = bucket_name)]
         name: Option<String>,
         /// Give the bucket to this user, for example because its owner was removed. Needs root.

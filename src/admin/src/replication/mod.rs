@@ -24,10 +24,29 @@ pub enum Replication {
     /// Show what is queued, skipped and failed, and when each bucket was last verified.
     Status(Selection),
     /// Compare buckets with their destinations, list the differences, and exit with 1 if there are any.
+    ///
+    /// A version is missing or changed if the target lacks it or a change to it. A key is extra or newer if it was
+    /// written at the target. Disabled rules, and versions older than their rule, are compared too. Parts that are
+    /// reported as not compared do not affect the exit status. With --json, only the first 1,000 differences of each
+    /// destination are listed.
+    ///
+    /// Needs admin:ServerInfo and admin:ReplicationDiff, and the bucket's owner needs s3:ListBucketVersions. Comparing
+    /// users and settings needs the root keys of both sites.
     Verify(Verify),
     /// Send what the destinations lack, wait for it to arrive, and verify. Exits with 1 if differences remain.
+    ///
+    /// Needs admin:ResyncReplication besides the permissions of verify. It cannot send SSE-C versions, versions under a
+    /// disabled rule, or versions that the owner may not read or that the target refuses.
     Resync(Resync),
     /// Make a target the standby of this cluster: copy users, keys, policies and bucket settings, and set the rules.
+    ///
+    /// Copies all users, groups, policies and access keys, with their secrets and restrictions. Only the default
+    /// version of a policy is copied, without its path and tags. Each exported secret is recorded in the audit log. A
+    /// paused rule stays paused.
+    ///
+    /// The replication user gets the inline policy cairn-replication. Attach any further policy at the primary, or it
+    /// counts as drift. If each site has its own replication user, those are not copied, so create a new primary's user
+    /// and key before a failback.
     Standby(sites::standby::Arguments),
     /// At the standby: take over from the primary, which may be down.
     Failover(sites::failover::Arguments),
@@ -71,6 +90,9 @@ pub struct Resync {
     dry_run: bool,
 
     /// Also replace or delete what is newer or extra at the target. A target without versioning loses it for good.
+    ///
+    /// Needs root, and at a primary also the standby's root keys. It is refused at a site that is not serving or was
+    /// restored. Extra keys get a delete marker at both sites, if the rule replicates delete markers.
     #[arg(long)]
     overwrite_target: bool,
 

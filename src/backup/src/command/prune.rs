@@ -1,4 +1,9 @@
 //! `cairn backup prune`.
+//!
+//! Backups are counted for each cluster, so those of a restored cluster never push out the original's last ones. Before
+//! a `--keep` option deletes a backup, those that it counts are checked as `verify` does. Of the newest complete one,
+//! every chunk that an expired backup lacks is also read. Nothing is deleted if the chunk list of a kept backup cannot
+//! be read.
 
 use std::collections::BTreeSet;
 

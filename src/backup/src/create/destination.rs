@@ -1,4 +1,7 @@
 //! Opens or creates the repository of a new backup, unless the location is probably a mistake.
+//!
+//! From cluster level 5, the cluster remembers its last 256 destinations, so that an unmounted share is not mistaken
+//! for a new one. If it has only backups from before that level, any new repository needs `--init`.
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_common::endpoint::{Endpoint, parse};

@@ -2,6 +2,11 @@
 //!
 //! Resuming needs no state. A run that stops early leaves chunks that the next run finds, and metadata that a prune
 //! deletes.
+//!
+//! If a node restarts or a replica moves while the metadata is copied, the backup starts again from a new moment. While
+//! chunks are copied, an outage of under a minute only delays it. Unchanged metadata blocks are read back from the
+//! repository to check them. A chunk that neither side can supply makes the backup *partial*: the command fails, and
+//! neither a prune nor the metric counts it as complete. The session of a killed command lapses after five minutes.
 
 mod chunks;
 mod destination;

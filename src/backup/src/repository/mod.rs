@@ -1,9 +1,22 @@
-//! A repository of encrypted backups, in a directory or on an S3 store. `docs/reference/backup.md` describes the
-//! format, and `golden_test` pins it: every later release must open what this one wrote.
+//! A repository of encrypted backups, in a directory or on an S3 store. `golden_test` pins the format, because
+//! every later release must open what this one wrote.
 //!
 //! To read a backup, [`open`](Repository::open) the repository, [`lock`](Repository::lock) it,
 //! [`select`](Repository::select) the backup and [`check`](Repository::check) it. Then stream its
 //! [`frames`](Repository::frames) and [`chunks`](Repository::chunks).
+//!
+//! # Format
+//!
+//! - `cairn-backup.json` and `cairn-backup.copy.json` hold the `header`.
+//! - `backups/NAME` is a backup's `index`: its moment, groups, metadata digests and the derived master key.
+//! - `metadata/NAME/` has each group's lists of blocks and chunks, as `series`. Below cluster level 5, it has the
+//!   records instead of the list of blocks, so every backup stores all metadata again.
+//! - `blocks/XX/` has the `shared` metadata records, in blocks of about 100 KiB, and their parity.
+//! - `chunks/XX/` has one object for each distinct chunk, named by a keyed hash.
+//! - `locks/` and `tmp/` have locks, and files that are being written.
+//!
+//! The `keys` are derived from the key file with Argon2id. The store sees the times of backups and the number and sizes
+//! of objects, but no bucket name, object key or content.
 
 mod check;
 mod chunks;

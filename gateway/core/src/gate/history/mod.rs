@@ -3,6 +3,14 @@
 //! Each kind of request has an action of its own on the bucket. A request that reveals the past also needs
 //! `s3:ReadSnapshot`, and one that reveals key names also needs `s3:ListBucket`. [`Transfer`] authorizes each key that
 //! a restore or a fork copies.
+//!
+//! Counting writes and deletes over time needs only `s3:ListSnapshots`. Listing deleted keys, or showing a previous
+//! state, needs it besides the two actions above.
+//!
+//! An Allow by `s3:ExistingObjectTag` is evaluated with a past object's old tags. A Deny also matches the key's current
+//! tags and, from level 5, those that its current object had when it was deleted or replaced. The tags of a copy do not
+//! protect the original. As in S3, tags restrict neither listing nor deleting, and so neither a diff nor a purge. A
+//! restore that would change only tags obeys a Deny of `s3:PutObjectTagging` or `s3:DeleteObjectTagging`.
 
 pub mod deleted_buckets;
 mod transfer;

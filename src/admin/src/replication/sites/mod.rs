@@ -3,6 +3,15 @@
 //! `site` reads both clusters. `identities`, `buckets` and `rules` compare them without I/O, and add to a `plan`, which
 //! `apply` checks as a whole before it makes the first change. Settings flow one way, from the site that serves the
 //! clients. The only record of which site that is are the ids of the replication rules.
+//!
+//! - `cairn-primary:TARGET:CLUSTER` marks the primary. Another cluster's id shows that this one was restored.
+//! - `cairn-failover-TIME:TARGET` marks a standby that has taken over.
+//! - `cairn-standby:TARGET` marks a standby after a failback.
+//!
+//! A bucket is created with its policy and its public access block together, so a blocked bucket is never public. A
+//! copied user keeps its canonical id, but root has another at each site: ACLs and grants are translated, and the text
+//! of a policy is not. The replication user's inline policy names the buckets or, beyond about 150, the patterns of
+//! `--replication-allow`.
 
 mod apply;
 mod buckets;
@@ -42,6 +51,10 @@ pub struct Pairing {
     site: OtherSite,
 
     /// Identities and settings that may differ between the sites, such as users.monitor or buckets.logs.lifecycle.
+    ///
+    /// An item is users.NAME (with its keys), keys.ID, groups.NAME, policies.NAME, buckets.NAME or
+    /// buckets.NAME.SETTING, and must exist at one of the sites. Versioning is always copied, and a public access block
+    /// may differ only by being stricter at the receiving site.
     #[arg(long, env = "CAIRN_STANDBY_EXCEPT", value_name = "ITEM,...", value_delimiter = ',')]
     except: Vec<String>,
 }
@@ -61,6 +74,8 @@ struct Common {
     dry_run: bool,
 
     /// Also replace settings, remove keys and disable users. No object or bucket is ever deleted.
+    ///
+    /// A replication rule that sends only a part of its bucket is replaced too.
     #[arg(long)]
     overwrite: bool,
 

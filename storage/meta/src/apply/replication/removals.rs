@@ -1,5 +1,10 @@
 //! Keeps permanent deletes and expirations, which are not replicated, from disturbing the order of a key's versions.
 //! Needs cluster level 5.
+//!
+//! A version is not sent back to the bucket that wrote and permanently deleted it, unless that bucket was re-created or
+//! restored since. If it is its key's newest, the older versions are withheld too. `resync --overwrite-target` sends
+//! it, and a second resync sends those from other sites. With rules in both directions, permanently deleting the newest
+//! version at either site is an undo, which the next resync from that site carries over.
 
 use std::collections::BTreeMap;
 
