@@ -16,6 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 from tools import scaled
 
 PICTURES = pathlib.Path(__file__).parents[2] / "docs/pictures/console"
+PICTURED = {"buckets", "cluster", "explain", "objects", "share", "timeline-activity"}
 DESK = {"width": 1100, "height": 720}
 PHONE = {"width": 360, "height": 740}
 AXE = """async () => (await axe.run({resultTypes: ["violations"], preload: false, iframes: false})).violations
@@ -79,11 +80,11 @@ def log_in(page, keys):
     page.wait_for_load_state()
 
 
-def look(page, name, docs="desk"):
+def look(page, name):
     """Checks a page on a dark phone and on a light desk: axe finds nothing, it fits the width, and nothing went wrong.
 
     Only `make test-full` repeats axe on the desk.
-    `docs` says which view becomes the picture NAME.png of the docs: "desk", "phone" or None.
+    The desk view of a name in `PICTURED` becomes the picture NAME.png of the docs.
     """
     page.wait_for_load_state()
     page.evaluate(f"() => {{ {AXE_SCRIPT}\n }}")
@@ -93,7 +94,7 @@ def look(page, name, docs="desk"):
         page.emulate_media(color_scheme=scheme)
         if kept := os.environ.get("CAIRN_SCREENSHOTS"):
             page.screenshot(path=f"{kept}/{name}-{view}.png", full_page=True, caret="initial")
-        if view == docs and os.environ.get("CAIRN_WRITE_DOCS") == "1":
+        if view == "desk" and name in PICTURED and os.environ.get("CAIRN_WRITE_DOCS") == "1":
             PICTURES.mkdir(exist_ok=True)
             picture = Image.open(io.BytesIO(page.screenshot(full_page=True, caret="initial"))).convert("RGB")
             picture.quantize(128, Image.Quantize.MAXCOVERAGE, kmeans=1).save(PICTURES / f"{name}.png", optimize=True)

@@ -1,4 +1,4 @@
-"""Pages of docs/clients whose program is not at hand: their settings go to the S3 library that the program is built on."""
+"""Recipes whose program is not at hand: their settings go to the S3 library that the program is built on."""
 
 import json
 import pathlib

@@ -1,4 +1,4 @@
-"""The pages of docs/clients, and the first steps, pasted into a shell as they are."""
+"""The client guide, the recipes and the first steps, pasted into a shell as they are."""
 
 import os
 import tempfile
@@ -10,10 +10,9 @@ from pages import DOCS, PATH, follow, program, section
 from test_secrets import store
 from tools import run
 
-# Pages, and the programs that they need beyond those of all tests.
+# Sections, and the programs that they need beyond those of all tests.
 PLAIN = {
     "aws-cli": [],
-    "boto3": [],
     "curl": [],
     "docker-registry": ["docker-registry", "oras"],
     "duckdb": ["duckdb"],
@@ -22,12 +21,20 @@ PLAIN = {
     "rclone": [],
     "restic": ["restic"],
     "s3cmd": [],
+    "sdks": [],
+    "the-cairn-client": [],
 }
 LIBRARIES = ["delta-rs", "pyiceberg"]
 
 
+def sections(path):
+    """The text below each heading of the second level, by the heading's anchor."""
+    parts = (part.split("\n\n", 1) for part in (DOCS / path).read_text().split("\n## ")[1:])
+    return {heading.lower().replace(" ", "-"): text for heading, text in parts}
+
+
 def page(name):
-    return (DOCS / "clients" / f"{name}.md").read_text()
+    return (sections("guide/clients.md") | sections("reference/recipes.md"))[name]
 
 
 def common(store, url):
@@ -52,13 +59,12 @@ def home():
         yield directory
 
 
-def test_each_page_says_at_its_top_whether_it_is_run():
-    tops = dict.fromkeys([*PLAIN, *LIBRARIES, "pgbackrest", "s3fs", "spark"], "> The tests run")
+def test_each_recipe_says_at_its_top_whether_it_is_run():
+    tops = dict.fromkeys([*PLAIN, *LIBRARIES, "pgbackrest", "s3fs", "spark"], "Tested with")
     # See test_client_libraries.py.
-    tops |= dict.fromkeys(["gitlab", "kopia", "loki", "mountpoint", "velero"], "> **Only its S3 library is run.**")
-    for name in {path.stem for path in (DOCS / "clients").glob("*.md")} - {"index"}:
-        assert page(name).splitlines()[2].startswith(tops.get(name, "> **Not run.**")), name
-        assert f"({name}.md)" in page("index")
+    tops |= dict.fromkeys(["gitlab", "kopia", "loki", "mountpoint", "velero"], "Only its S3 library")
+    for name, text in sections("reference/recipes.md").items():
+        assert text.startswith(tops.get(name, "Not tested.")), name
 
 
 @pytest.mark.parametrize("text", ["```sh\nfalse\ntrue\n```", "```python\n1 / 0\n```", "```sh\necho a\n```\n```text\nb\n```"])
@@ -68,9 +74,15 @@ def test_a_page_that_is_wrong_fails(text, home):
 
 
 @pytest.mark.needs("curl")
-def test_the_first_steps_work(variables, home):
+def test_the_first_steps_work(store, home):
     text = section("guide/start.md", "Store and share a file") + section("guide/start.md", "Look inside")
-    follow(text, home, variables | {"CAIRN_ENDPOINT": variables["AWS_ENDPOINT_URL"]})
+    follow(text, home, common(store, store.start().url))
+
+
+@pytest.mark.needs("age")
+@pytest.mark.full
+def test_the_examples_of_client_side_encryption_work(variables, home):
+    follow(page("encrypt-before-uploading"), home, variables)
 
 
 @pytest.mark.parametrize("name", PLAIN)

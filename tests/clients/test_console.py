@@ -92,7 +92,7 @@ def test_the_first_page_is_below_100_kib_and_asks_no_other_host(site, page, name
     go(page, "")
     assert len(answers) > 3 and all(answer.url.startswith(site.url) for answer in answers)
     assert sum(len(page.request.get(answer.url).body()) for answer in list(answers)) < 100 << 10
-    page.look("buckets-plain", None)
+    page.look("buckets-plain")
 
 
 def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, site, s3, name):
@@ -107,7 +107,7 @@ def test_german_by_the_browsers_wish_until_the_switch_says_otherwise(chromium, s
             go(page, place, bucket=name, **query)
             expect(page.locator("html[lang=de] main")).to_contain_text(text)
             if not site.is_root:
-                look(page, f"german-{query.get('of', place)}", "phone" if place == "objects" else None)
+                look(page, f"german-{query.get('of', place)}")
         page.get_by_label("Steine.png auswählen").check()
         expect(page.get_by_text("1 ausgewählt")).to_be_visible()
         page.get_by_role("link", name="English").click()
@@ -179,7 +179,7 @@ def test_a_dropped_folder_keeps_its_paths(page, s3, name, tmp_path):
         browser.send("Input.dispatchDragEvent", {"type": step, "x": 20, "y": 300, "data": dragged})
     page.get_by_label("Select folder alps/").check()
     assert keys(s3, name) == [f"trips/{path}" for path in paths]
-    page.look("objects-plain", None)
+    page.look("objects-plain")
 
 
 # Notes the parts that a page sends, and holds the second back while session storage says so.
@@ -286,7 +286,7 @@ def test_previews_of_a_video_a_pdf_and_a_long_text(page, s3, name):
     expect(page.locator("figure")).not_to_contain_text("the end")
     go(page, "object", bucket=name, key="stones.pdf")
     expect(page.locator("iframe")).to_have_js_property("contentDocument.contentType", "application/pdf")
-    page.look("pdf", None)
+    page.look("pdf")
 
 
 def test_versions_are_compared_restored_and_removed(page, s3, name):
@@ -317,7 +317,7 @@ def test_tags_and_metadata_change_and_the_rest_stays(page, s3, name):
     page.get_by_text("Edit metadata").click()
     page.get_by_label("Content-Type").fill("text/plain")
     add(page, "Custom field", {"Name": "place", "Value": "Zürich"})
-    page.look("metadata", None)
+    page.look("metadata")
     press(page, "Save metadata")
     expect(page.locator("dd", has_text="Zürich")).to_be_visible()
     head = s3.head_object(Bucket=name, Key="a")

@@ -262,4 +262,4 @@ def test_one_disk_and_no_audit_log_in_german(page):
     expect(page.get_by_text("nur eine Kopie")).to_be_visible()
     expect(page.get_by_role("link", name="Leeren")).to_have_count(0)
     page.get_by_label("Laufend aktualisieren").uncheck()
-    look(page, "cluster-german", docs="phone")
+    look(page, "cluster-german")

@@ -214,7 +214,7 @@ def test_who_may_not_is_told_so(chromium, site, s3, name):
         for of in ["policy", "lifecycle", "inventory", "quota"]:
             assert go(page, "settings", bucket=name, of=of).status == 403, of
         expect(page.get_by_text("You do not have permission to do this")).to_be_visible()
-        look(page, "denied", None)
+        look(page, "denied")
 
         actions = ["s3:GetLifecycleConfiguration", "s3:GetBucketPolicy", "s3:ListBucket", "s3:GetObject"]
         resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/a"]

@@ -48,7 +48,7 @@ def test_a_snapshot_is_taken_browsed_compared_forked_restored_and_deleted(page, 
     follow(page, "changed.txt")
     expect(page.locator("pre")).to_have_text("old text")
     expect(page.locator("button").filter(has_text=re.compile("Delete|Rename|Save"))).to_have_count(0)
-    page.look("timeline-object", None)
+    page.look("timeline-object")
 
     follow(page, "History")
     follow(page, "Compare or restore…")

@@ -196,11 +196,11 @@ def test_missing_permissions_show_as_unknown(chromium, store, s3):
         expect(page.locator("a.bucket")).to_have_text(["bens-test"])
         expect(page.locator("td.number, .owner")).to_have_text(["unknown"] * 3)
         expect(page.locator(".badge")).to_have_text(["access unknown", "settings unknown"])
-        look(page, "buckets-unknown", None)
+        look(page, "buckets-unknown")
         page.get_by_role("link", name="Overview").click()
         expect(page.locator("dd")).to_have_text(["1", "unknown", "unknown", "unknown"])
         expect(page.locator(".glance, .plot, progress")).to_have_count(0)
-        look(page, "overview-user", None)
+        look(page, "overview-user")
         assert go(page, "overview", poll=1).status == 403
         assert go(page, "settings", bucket="team-website", of="public").status == 403
         token = page.locator("header [name=csrf]").input_value()
@@ -234,7 +234,7 @@ def test_the_public_read_switch_warns_and_keeps_other_statements(page, store, s3
     look(page, "settings-public")
     press(page, "Make public")
     expect(page.get_by_role("switch")).to_be_checked()
-    look(page, "settings-public-on", None)
+    look(page, "settings-public-on")
     assert statements(s3, bucket) == [other, public_read(bucket)]
     assert (requests.get(url).content, requests.get(f"{store.url}/{bucket}").status_code) == (b"a", 403)
     flip(page)
@@ -344,7 +344,7 @@ def test_icons_and_a_grid_with_bounded_previews(page, s3):
     expect(page.get_by_text("Previews are limited to 8.0 MiB")).to_be_visible()
     look(page, "objects-grid")
     page.get_by_label("Select alps.png").check()
-    look(page, "objects-grid-selected", None)
+    look(page, "objects-grid-selected")
     assert {re.search("key=([^&]+)", url)[1] for url in previews} == set(colours)
     s3.put_object(Bucket="trips", Key="alps.png", Body=b"a replacement of any size")
     assert page.request.get(next(url for url in previews if "alps" in url)).status == 412
@@ -509,7 +509,7 @@ def test_an_empty_store_shows_commands_that_work(request, chromium, tmp_path):
     store = start(request, tmp_path)
     with window(chromium, store.url) as page:
         log_in(page, store.keys)
-        look(page, "buckets-empty", None)
+        look(page, "buckets-empty")
         page.get_by_role("link", name="Overview").click()
         page.get_by_label("Auto-refresh").uncheck()
         look(page, "overview-empty")
@@ -523,7 +523,7 @@ def test_an_empty_store_shows_commands_that_work(request, chromium, tmp_path):
         paste_commands(page, anna, tmp_path)
         for place in ["overview", "buckets"]:
             go(page, place)
-            look(page, f"german-{place}", None)
+            look(page, f"german-{place}")
 
 
 def test_a_user_who_cannot_create_buckets_gets_no_commands(chromium, store):

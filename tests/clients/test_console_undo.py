@@ -82,7 +82,7 @@ def test_a_click_on_the_end_of_a_long_delete_picks_its_start_and_not_an_earlier_
     page.look("timeline-activity")
     follow(page, re.compile(r"\d+ deletes?, "))
     expect(page.locator("tbody td.name")).to_have_text(before)
-    page.look("timeline-second", None)
+    page.look("timeline-second")
     follow(page, "3 deletes, ")
     expect(page.locator("tbody td.name")).to_have_text(before[6:])
     # In a longer window, one bar holds all of these deletes.
@@ -216,7 +216,7 @@ def test_a_deleted_bucket_returns_with_its_objects_or_is_purged(page, s3, name, 
     press(page, f"Delete {name}")
     follow(page, "Deleted buckets")
     page.get_by_role("listitem").filter(has_text="0 objects").get_by_text("Purge…").click()
-    page.look("deleted-buckets", None)
+    page.look("deleted-buckets")
     press(page, "Remove permanently")
     page.get_by_text("Undelete…").click()
     fill(page, {"Name": f"{name}-old"})
@@ -237,7 +237,7 @@ def test_an_upload_asks_before_it_replaces_objects(page, s3, name):
         assert s3.get_object(Bucket=name, Key="a%41")["Body"].read() == b"a%41"
         expect(page.get_by_role("dialog")).to_contain_text(f"{existing} of 2")
         if button == "Cancel":
-            page.look("overwrite", None)
+            page.look("overwrite")
             page.get_by_role("button", name=button).click()
             expect(page.locator("dialog, .transfer")).to_have_count(0)
         else:

@@ -15,20 +15,55 @@ pub enum Command {
     /// List buckets, or the contents of a folder.
     Ls(WithCommon<Ls>),
     /// Upload, download or copy files and objects, also between stores.
+    ///
+    /// A single object keeps its name if the target ends with a slash, or is a bucket or a directory. Symbolic links
+    /// and special files inside a directory are skipped with a warning.
+    ///
+    /// A path with * is a glob, unless a file or object has exactly that name. Quote it. Only ** matches slashes. From
+    /// the first segment with a *, {a,b} matches either word, and ? or a class in brackets matches one byte.
+    ///
+    /// Repeat an interrupted command to resume it. Transfers from standard input, with encryption or within a store,
+    /// and downloads without a checksum, start again. `cairn rm -r --incomplete` removes abandoned uploads.
+    ///
+    /// Copies keep headers, metadata and tags, but not ACLs, retention or earlier versions. File modes, owners and
+    /// times are not stored. The bucket's default encryption applies, and SSE-C objects cannot be read.
+    ///
+    /// Client commands exit with 1 on failure, 2 for invalid arguments, 3 if every failure was "not found", 4 if every
+    /// failure was "access denied", 130 if interrupted, and 141 if standard output was closed.
     Cp(WithCommon<Cp>),
     /// Move files and objects: copy, verify the copy, then remove the source.
+    ///
+    /// A source that has changed since it was copied is kept, unless its store ignores If-Match on deletes.
     Mv(WithCommon<Cp>),
     /// Remove objects.
+    ///
+    /// A folder name ends at a slash, so log does not cover logs/. If both log and log/a exist, -r selects the folder.
+    /// A glob that descends into folders and matches any name counts as the whole bucket.
     Rm(WithCommon<Rm>),
     /// Write objects to standard output.
+    ///
+    /// A checksum mismatch is detected only after the data is written, so check the exit status.
     Cat(WithCommon<Cat>),
     /// Upload files, or standard input if only a target is given.
+    ///
+    /// If the program that writes to standard input crashes, its partial output is uploaded. Use `set -o pipefail`.
     Put(WithCommon<Cp>),
     /// Download objects, into the current directory if only a source is given.
     Get(WithCommon<Cp>),
     /// Copy new and changed files or objects from one folder to another. Never removes anything.
+    ///
+    /// Anything that is missing or differs in size is copied, except empty folders. At equal sizes, a file is uploaded
+    /// if it is newer than its object, and downloaded if the times differ, even over a newer file.
+    ///
+    /// Comparing times misses a file that was replaced by an older one, an object written twice in one second, and an
+    /// edited file whose object was rewritten since, as by undo. --checksum finds these changes.
+    ///
+    /// With --encrypt-to, plaintext objects are replaced, but a change of recipients is not detected.
     Sync(WithCommon<Synchronize>),
     /// Sync, then delete everything in the target that is not in the source, even without --remove.
+    ///
+    /// Deletion comes last, and only if every listing and copy succeeded and the source is not empty. It spares
+    /// excluded paths, paths behind a symbolic link in the source, and objects overwritten since they were listed.
     Mirror(WithCommon<Mirror>),
     /// Print a presigned URL, or add a recipient to encrypted objects.
     Share(WithCommon<Share>),
@@ -39,16 +74,29 @@ pub enum Command {
     /// Find objects by name, size and age.
     Find(WithCommon<Find>),
     /// Compare two folders by content. Exits with 1 if they differ, and with 2 or more on errors.
+    ///
+    /// Names are marked with < if only in the source, > if only in the target, and ! if they differ.
     Diff(WithCommon<Diff>),
     /// Create a bucket.
     Mb(WithCommon<Mb>),
     /// Remove a bucket.
     Rb(WithCommon<Rb>),
     /// Restore removed or overwritten objects from versions, snapshots or the history window.
+    ///
+    /// With versioning, this removes the delete marker or copies the previous version on top, so it destroys no data.
+    ///
+    /// Otherwise it restores the newest earlier state in history, and takes a snapshot before it overwrites an object.
+    /// That needs cluster level 5, s3:ListSnapshots and the permissions of a rewind.
+    ///
+    /// With -r or a glob, it restores objects however long ago they were removed. --since and --newer-than limit that,
+    /// and skip objects that only a snapshot holds.
     Undo(WithCommon<Undo>),
     /// Show folders and objects as a tree.
     Tree(WithCommon<Tree>),
     /// Manage aliases: named endpoints with credentials, used as ALIAS/BUCKET/KEY.
+    ///
+    /// An alias takes precedence over variables, profiles and a directory of the same name; write ./NAME for the
+    /// directory. Aliases are stored in cairn/aliases.toml under XDG_CONFIG_HOME or ~/.config.
     #[command(subcommand)]
     Alias(Alias),
 }
@@ -114,6 +162,9 @@ pub struct Common {
 #[derive(Debug, Default, Args)]
 pub struct Patterns {
     /// Include only names that match this pattern; may be repeated.
+    ///
+    /// Patterns are relative to the folder. One without a slash matches at any depth, one that ends with a slash
+    /// matches only folders, and one that matches a folder covers its contents.
     #[arg(long, visible_alias = "name", value_name = "GLOB")]
     pub include: Vec<String>,
     /// Exclude names that match this pattern, even if --include matches them; may be repeated.
@@ -153,6 +204,8 @@ pub struct Secrets {
     #[arg(long, short, value_name = "FILE")]
     pub identity: Vec<PathBuf>,
     /// Encrypt uploads and decrypt downloads with a passphrase, from CAIRN_PASSPHRASE or a prompt.
+    ///
+    /// Each object needs a run of scrypt with 256 MiB of memory, one at a time, so use keys for many files.
     #[arg(long, conflicts_with = "identity")]
     pub passphrase: bool,
     /// Read encrypted objects without decrypting them, and allow sync to replace them with unencrypted data.
@@ -179,6 +232,11 @@ pub struct WriteOptions {
     #[arg(long)]
     pub no_clobber: bool,
     /// Encrypt to an age recipient (age1...), an SSH public key, or a file that lists them; may be repeated.
+    ///
+    /// Up to 100 recipients are allowed. Plugins, post-quantum recipients and ASCII armor are not supported.
+    ///
+    /// Encrypting an existing object drops its Content-Type, Content-Encoding, Content-Disposition, website redirect
+    /// and user metadata. Its tags and other headers stay unencrypted.
     #[arg(long, value_name = "RECIPIENT", conflicts_with = "passphrase")]
     pub encrypt_to: Vec<String>,
     #[command(flatten)]
@@ -283,15 +341,22 @@ pub struct Mirror {
     #[arg(long)]
     pub remove: bool,
     /// Copy first, then list what would be deleted and ask, even without a terminal.
+    ///
+    /// Only the names counted in the prompt are deleted, and only if the source still lacks them after the reply.
     #[arg(long, conflicts_with_all = ["watch", "yes"])]
     pub interactive: bool,
     /// Keep mirroring until interrupted, and retry after errors.
+    ///
+    /// Each pass lists both folders in full. A file that keeps failing to copy holds back all deletions. On Linux,
+    /// unmounting the source or a part of it while the command runs deletes nothing from the target.
     #[arg(long, short, conflicts_with = "dry_run")]
     pub watch: bool,
     /// With --watch, the pause between two comparisons of the folders.
     #[arg(long, value_name = "TIME", default_value = "2s", requires = "watch")]
     pub interval: Duration,
     /// With --watch, how long a file or object must be absent from the source before it is deleted.
+    ///
+    /// Raise it if parts of the source can disappear for longer, as during a rebuild.
     #[arg(long, value_name = "TIME", default_value = "10s", requires = "watch")]
     pub remove_after: Duration,
 }
@@ -318,6 +383,9 @@ pub struct Share {
     #[arg(long, conflicts_with = "recursive")]
     pub upload: bool,
     /// Instead of creating a URL, allow this recipient to decrypt the object too; may be repeated.
+    ///
+    /// This rewrites the object without its ACL or retention, and transfers at most its first 5 MiB. Run sync first,
+    /// because the object becomes newer than its file. Objects encrypted with a passphrase cannot be shared.
     #[arg(long, value_name = "RECIPIENT", requires = "identity", conflicts_with_all = ["upload", "expires"])]
     pub add_recipient: Vec<String>,
     /// Identity that can already decrypt the object.

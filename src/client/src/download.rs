@@ -1,5 +1,8 @@
 //! Downloads an object as parallel range requests, all conditional on the same ETag. Yields the ranges in order, and
 //! verifies the object's checksum.
+//!
+//! A composite checksum costs one HEAD request per part. Without a checksum, the ETag is verified if it is an MD5.
+//! Otherwise only the length is checked, and `--json` reports `"verified": false`.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,4 +1,9 @@
 //! Client-side encryption in the age format (<https://c2sp.org/age>). An encrypted object is a plain age file.
+//!
+//! With an identity, an object that is not an age file is rejected, so the store cannot substitute plaintext. It can
+//! still swap objects or serve old versions, because content is not bound to its name and age does not authenticate
+//! senders. The metadata `cairn-encryption` and `cairn-plain-size` is not encrypted, and the age header reveals the
+//! number of recipients and which SSH keys are among them.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Read};

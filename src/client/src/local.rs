@@ -1,5 +1,10 @@
 //! Safe access to local files. Object keys are untrusted, so a download is written only under the directory that the
 //! user named, never through a symbolic link, and gets its final name only once it is complete and durable.
+//!
+//! The check for symbolic links does not protect against a local user who modifies the directory during a download.
+//!
+//! An interrupted download leaves hidden `.*.cairn-partial` files next to its target. They are reused if the object has
+//! the same ETag, size and checksum, and are verified with the rest.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};

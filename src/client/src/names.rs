@@ -4,6 +4,15 @@
 //!
 //! Release 0.1.0 treated a BOM, comments and carriage returns in the key file as part of the secret. A file therefore
 //! has several possible keys, and a command uses the one under which its bucket already has names.
+//!
+//! Format: a segment is padded with `/` to a multiple of 16 bytes, encrypted with a zero nonce and no associated data,
+//! and encoded as unpadded base64url, so it takes at least 43 bytes. The key is the HMAC-SHA256 of `cairn names v1`,
+//! keyed with the secret. No slow hash protects the secret, so it must be random. It is separate from the age identity
+//! so that a backup machine can look up names without being able to read contents.
+//!
+//! The store still sees the shape of the tree, the approximate length of names, and which segments are equal. Names
+//! that do not decrypt are skipped with a warning and never deleted, and a `mirror` from a bucket that meets one
+//! deletes nothing.
 
 use std::path::Path;
 use std::sync::OnceLock;

@@ -1,4 +1,9 @@
 //! Copies, moves or compares one file or object, encrypting or decrypting it as needed.
+//!
+//! A file that changes while it is read creates no object. One that changes after that, but before the store responds,
+//! is uploaded again. After three attempts (one with `mv` or `--no-clobber`), the transfer fails and the outdated
+//! object stays. `mv` removes only an unchanged source: it checks `If-Match` for an object, and the inode, size and
+//! modification time for a file.
 
 use std::cell::OnceCell;
 use std::fs;

@@ -1,4 +1,8 @@
 //! Writes an object: in one request or in parts, from a stream or from another object of the store.
+//!
+//! To resume an upload, its ID is kept in `cairn/uploads` under `XDG_STATE_HOME` or `~/.local/state`. A stored part is
+//! reused if the source and options are unchanged and its checksum matches the source. The part size grows to fit an
+//! object into 10,000 parts; for standard input, it doubles every 1,000 parts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

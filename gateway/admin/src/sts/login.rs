@@ -2,6 +2,9 @@
 //! valid at every gateway. It ends when the access key that was used to log in is removed. The user has the full
 //! permissions of that key or, after logging in through the identity provider, those of an `AssumeRoleWithWebIdentity`
 //! session.
+//!
+//! Only the gateway that handled a logout rejects copies of the cookie, and only until it restarts or its list of
+//! 100,000 logouts overflows, which any user can cause. Deactivating the access key suspends a login.
 
 use std::time::Duration;
 

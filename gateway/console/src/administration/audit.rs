@@ -1,4 +1,7 @@
 //! Audit log page: searches this gateway's audit log.
+//!
+//! With `--audit-file`, it reads that file and its rotated predecessors, at most 16 MiB per request. With only a
+//! webhook, syslog or a pipe, it reads the last 4 MiB of lines, which are kept in memory.
 
 use cairn_gateway_core::audit::{Subject, server_name};
 use cairn_gateway_protocol::error::{Code, S3Error};

@@ -1,5 +1,8 @@
 //! Copies objects that are too large for CopyObject. Each request does one UploadPartCopy, and the page carries the
 //! progress.
+//!
+//! Objects with annotations are rejected. The user must be allowed to read the source's tags, to list its annotations
+//! and, for SSE-S3, to read the destination's encryption settings. Closing the page leaves an incomplete upload.
 
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::encryption;

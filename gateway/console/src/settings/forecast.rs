@@ -1,5 +1,8 @@
 //! Counts what lifecycle rules would affect among the versions that the user may see, with the same [`Walk`] that
 //! applies the rules.
+//!
+//! The count includes locked versions, which lifecycle rules never remove. It ignores follow-on effects, such as the
+//! removal of a version that became noncurrent when it expired.
 
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;

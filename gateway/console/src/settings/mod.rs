@@ -1,4 +1,6 @@
 //! Bucket settings: an overview of the settings that the user may read, a page for each, and bucket deletion.
+//!
+//! Saving fails if the configuration changed after its form was opened. The check is not atomic, and quotas lack it.
 
 mod forecast;
 mod lifecycle;

@@ -2,6 +2,8 @@
 //!
 //! Only a caller who may list users and simulate their policies learns anything about them. For other callers, each
 //! user named in the policy is replaced by a stand-in with that ARN, whether or not the user exists.
+//!
+//! The preview requires `s3:PutBucketPolicy`, omits roles, and evaluates conditions against the browser's connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

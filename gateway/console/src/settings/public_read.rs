@@ -1,5 +1,7 @@
 //! The switch that lets anyone read a bucket's objects. It adds or removes one statement of the bucket policy, which it
 //! recognizes by content, and keeps all others.
+//!
+//! `PutBucketPolicy` has no conditional form, so a change that someone saves between the read and the write is lost.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::Method;

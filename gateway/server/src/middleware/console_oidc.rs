@@ -3,6 +3,12 @@
 //! Both return a page that navigates onward by itself, because an HTTP redirect works for neither. `form-action`
 //! forbids redirecting a form to another host, and browsers withhold `SameSite=Strict` cookies after a redirect chain
 //! that started on another site.
+//!
+//! The flow uses the first client ID, with PKCE (S256), `state` and `nonce`. The client secret is sent by HTTP Basic
+//! authentication; without one, the console is a public client. The provider is not notified of a logout.
+//!
+//! The claims that policies can use must fit into about 11,000 bytes, or 2,500 at cluster level 1. Larger claims fail
+//! the login instead of being truncated, because a Deny might depend on a dropped group.
 
 use axum::body::Body;
 use cairn_gateway_admin::sts::{ATTEMPT_SECONDS, Attempt};

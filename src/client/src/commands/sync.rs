@@ -1,4 +1,8 @@
 //! `sync`, `mirror` and `diff`: compare two folders by joining their listings on name.
+//!
+//! At equal sizes, a file and an object with the same time, to the second, are compared by content before an upload. So
+//! are two objects with different ETags, unless one is multipart: then the rule for uploads applies. Comparing content
+//! downloads an object only if it has no CRC64NVME checksum or must be decrypted.
 
 use std::cell::{OnceCell, RefCell};
 use std::io::BufWriter;

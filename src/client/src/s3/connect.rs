@@ -1,4 +1,8 @@
 //! Configures the S3 client: endpoint, credentials, region and TLS trust.
+//!
+//! For `s3://` paths, flags take precedence over AWS's variables and profiles (without SSO), and those over
+//! `CAIRN_ENDPOINT` and `CAIRN_REGION`. `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY` apply only if no profile is
+//! named and no AWS variable sets keys or an endpoint. Unlike admin commands, the client ignores `MINIO_ROOT_USER`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
