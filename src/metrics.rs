@@ -27,6 +27,7 @@ pub fn record() -> Result<PrometheusHandle> {
     let handle = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), DURATION_BUCKETS)?
         .install_recorder()?;
+    describe();
     let upkeep = handle.clone();
     tokio::spawn(async move {
         loop {
@@ -35,6 +36,20 @@ pub fn record() -> Result<PrometheusHandle> {
         }
     });
     Ok(handle)
+}
+
+/// Registers the help text of each metric in `metrics.txt`.
+fn describe() {
+    for line in include_str!("metrics.txt").lines().filter(|line| !line.starts_with('#')) {
+        let mut fields = line.splitn(3, ' ');
+        let (Some(kind), Some(series), Some(help)) = (fields.next(), fields.next(), fields.next()) else { continue };
+        let name = series.split_once('{').map_or(series, |(name, _labels)| name);
+        match kind {
+            "counter" => metrics::describe_counter!(name, help),
+            "gauge" => metrics::describe_gauge!(name, help),
+            _ => metrics::describe_histogram!(name, help),
+        }
+    }
 }
 
 /// Serves `/metrics` at `address` for as long as the process lives.

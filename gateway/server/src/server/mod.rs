@@ -65,7 +65,6 @@ fn serve_boxed(ports: Ports, gateway: Gateway, hooks: Hooks, shutdown: BoxFuture
 }
 
 async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut shutdown: BoxFuture<'_, ()>) {
-    describe_metrics();
     // Set this before the first request, because the cluster level decides which master key encrypts secrets.
     let data = gateway.data().clone();
     gateway.settings().keyring.follow_level(move || data.level());
@@ -282,30 +281,6 @@ impl Body for ActiveBody {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
-}
-
-fn describe_metrics() {
-    use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
-    describe_counter!("cairn_s3_requests_total", "Completed requests, by operation and status.");
-    describe_histogram!("cairn_s3_request_seconds", Unit::Seconds, "Time from request head to end of response.");
-    describe_counter!("cairn_s3_received_bytes_total", Unit::Bytes, "Bytes of request bodies.");
-    describe_counter!("cairn_s3_sent_bytes_total", Unit::Bytes, "Bytes of response bodies.");
-    describe_gauge!("cairn_s3_requests_in_flight", "Requests whose response has not finished.");
-    describe_counter!("cairn_s3_connections_total", "Accepted connections.");
-    describe_counter!("cairn_s3_connections_refused_total", "Connections over the limit, served health checks only.");
-    describe_counter!("cairn_s3_http2_connections_total", "Connections that chose HTTP/2.");
-    describe_counter!("cairn_s3_streams_refused_total", "HTTP/2 streams over the connection limit.");
-    describe_counter!("cairn_s3_acme_orders_total", "Attempts to get a certificate by ACME, by outcome.");
-    describe_counter!("cairn_audit_dropped_total", "Audit log lines that were dropped without reaching a sink.");
-    describe_counter!("cairn_audit_failures_total", "Failed attempts to deliver audit log lines to a sink.");
-    describe_counter!("cairn_s3_panics_total", "Requests that panicked.");
-    describe_counter!("cairn_s3_tls_handshakes_failed_total", "Connections that did not complete the TLS handshake.");
-    describe_counter!("cairn_s3_tls_reloads_total", "Reloads of changed certificate files, by outcome.");
-    describe_gauge!(
-        "cairn_s3_tls_certificate_expiry_timestamp_seconds",
-        Unit::Seconds,
-        "Expiry time of a served certificate, as a Unix timestamp."
-    );
 }
 
 /// Attaches the connection's properties to a request.
