@@ -120,6 +120,10 @@ pub enum Command {
     /// Check that metadata and chunks are consistent with each other.
     ///
     /// Exits with 0 if the cluster is clean, 1 if problems were found, and 2 if the check could not run.
+    ///
+    /// Names the damaged objects, noncurrent versions (?versionId=), parts of open uploads (?uploadId=) and past
+    /// versions (?history), but not annotations. Totals count each shard as a copy. A shard is verified by its own
+    /// hash; only the scrub also decodes stripes.
     Fsck {
         /// Also read and verify every copy and shard.
         #[arg(long)]
@@ -167,14 +171,24 @@ pub enum Command {
         connection: ConnectOptions,
     },
     /// Rebuild a disk's chunk index from its segments. The disk must not be in use.
+    ///
+    /// A running node does this by itself if the index is missing or damaged. An interrupted rebuild starts over. For a
+    /// large hard disk, first raise the setting `out-after`, or the cluster copies its chunks elsewhere.
     RebuildIndex(RebuildIndex),
     /// Move the metadata and chunk indexes of disks to another device. The node must be stopped.
     ///
     /// An interrupted move loses nothing; repeat the command to finish it.
+    ///
+    /// Run it as the user who runs Cairn. If the device only has a new mount point, the command records that. To move
+    /// the metadata back, give the disk's own directory as --to.
     MoveMetadata(MoveMetadata),
     /// Recover a cluster from one surviving node after a majority is permanently lost.
     ///
     /// Also salvages metadata that does not open. Shows what will be lost and asks for confirmation.
+    ///
+    /// Each group continues from the most complete log of its surviving voters; a group whose best log is on another
+    /// node is skipped. If half of the voters survive, no acknowledged metadata is lost. Groups other than 0 write
+    /// every minute, so a last write well before the failure means that the voter had fallen behind.
     Recover(Recover),
 }
 
@@ -284,6 +298,13 @@ pub enum Config {
     /// Change a cluster-wide setting.
     ///
     /// A change that moves data first prints how much will move, and on a terminal asks for confirmation.
+    ///
+    /// The estimate is too high for small or duplicate objects. A conversion reads each chunk, writes its new form and
+    /// verifies that before it deletes the old one. It needs all disks of the new form, and survives restarts.
+    ///
+    /// Deleted data keeps its space for `gc-grace` (24h), or for `gc-pressure-grace` (1h, the minimum) once a disk's
+    /// usage reaches `gc-pressure` (90%). Lower that threshold if the reserve is near a tenth of a disk. A `gc-grace`
+    /// below an hour can lose data, and is only for tests.
     Set {
         /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,
         /// `out-after`, `dedup`, `average-chunk`, `compression` or `minio-defaults`.

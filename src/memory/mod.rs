@@ -1,4 +1,18 @@
 //! Installs the memory budget of a server process, watches its resident size, and exports both as metrics.
+//!
+//! | Part | Holds | When it is full | Override |
+//! | --- | --- | --- | --- |
+//! | `uploads`, `responses` | Bodies in flight | Requests wait, and get `SlowDown` after a minute | `--body-pool` |
+//! | `connections` | Buffers and HTTP/2 windows | Further connections get `SlowDown` | `--connections` |
+//! | `block_cache`, `write_buffers` | Metadata and chunk indexes | Evicted or flushed | `--cache` |
+//! | `chunk_cache` | New and hot chunks, in a gateway without disks | Evicted | `--recent-chunks` |
+//! | `read_cache` | Hot small objects | Nothing is added | `--read-cache` |
+//! | `raft_log`, `idle_buffers` | Recent log entries; buffers kept for reuse | Evicted | |
+//! | `peer_chunks`, `queues` | Requests between nodes, commands, XML bodies, repair | Callers wait or retry | |
+//!
+//! The budget is not a hard limit. Queues shrink with it but can together exceed their part, as when a disk hangs.
+//! Listings, inventory reports and metadata repair have limits of their own. `scripts/soak-memory` checks a budget
+//! under mixed load.
 
 mod host;
 mod plan;

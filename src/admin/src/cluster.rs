@@ -26,6 +26,9 @@ pub enum Member {
         endpoint: Endpoint,
     },
     /// Move all data off a node or disk. It keeps serving until the move is complete.
+    ///
+    /// A forced drain pauses when the other disks are nearly full, and leaves the shards that no other disk can take.
+    /// If fewer than three disks remain, the loss of one more stops the cluster.
     Drain {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]
@@ -45,6 +48,12 @@ pub enum Member {
         endpoint: Endpoint,
     },
     /// Remove a drained node or disk from the cluster. A removal that would lose data is refused.
+    ///
+    /// So is a removal whose check takes over 20 seconds. No flag allows one that takes the majority from a metadata
+    /// group, or leaves too few disks with space for uploads. The gateway makes these checks, so during an upgrade use
+    /// one that is upgraded.
+    ///
+    /// A disk that is out needs no --force once its data is rebuilt.
     Remove {
         /// ID of the node or disk, as shown by `cairn status`.
         #[arg(value_name = "ID")]

@@ -18,6 +18,12 @@ const POLL: Duration = Duration::from_millis(300);
 #[derive(Debug, Subcommand)]
 pub enum Gc {
     /// Collect all garbage whose grace time has passed, and wait until done. Does not shorten the grace time.
+    ///
+    /// Scans all disks at full speed, and so also finds garbage that a disk missed while it was down. Exits with 1 if a
+    /// metadata group or a disk did not finish. To free space as early as is safe, set `gc-pressure` to 0% for an hour.
+    ///
+    /// Objects of up to 16 KiB need no run: their space returns once enough of them are deleted. On a file system that
+    /// cannot punch holes, space returns only when a whole segment file of 1 GiB is unused.
     Run(Endpoint),
     /// Show the effective grace time and the garbage that is waiting for it to pass.
     Status(Endpoint),

@@ -1,6 +1,10 @@
 //! Rebuilds a lost or damaged chunk index from the headers of the segments' records.
 //!
 //! The new index is built beside its final path and then renamed, so an interrupted rebuild leaves no partial index.
+//!
+//! A record's bytes are read only where a crash may have torn them: in the two newest segments, around holes, and on a
+//! file system that cannot punch holes. A bad block with an all-zero sector counts as an interrupted write, and its
+//! copy is discarded, even if it is the only one.
 
 use std::io;
 use std::path::{Path, PathBuf};

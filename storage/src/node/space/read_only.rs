@@ -3,6 +3,15 @@
 //! The cluster treats the disk as down, and continues without it where it can. Its chunks and the state of its stopped
 //! replicas still serve the reads that no other disk can serve. Nothing that failed is retried: when space is available
 //! again, the disk is closed and reopened.
+//!
+//! The request whose write failed gets `ServiceUnavailable`, and may take effect later. Reopening flushes the
+//! write-ahead log, so it waits until the free space suffices for that and is at least a quarter of the ballast. It may
+//! cut off a download. If the space is taken again meanwhile, or before a start that finds the ballast used up, the
+//! disk stays closed until space returns.
+//!
+//! A group whose writes fail on a majority that spans several nodes is unavailable until space returns. The blocks that
+//! ext4 reserves for root are not counted: once root has used them, released ballast only refills them, and deletes
+//! fail.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! Decides when the damaged databases of a disk are repaired. `cairn-storage-raft` carries out the metadata repair
 //! itself.
+//!
+//! A repair needs as much free space as the damaged column families take. It succeeds even if every replica is damaged,
+//! as long as each record is readable on one. It is impossible if the database does not open or a write needs a bad
+//! block. The disk then keeps its chunks and gets new replicas, once its groups have a majority without it. The old
+//! database stays as `meta.lost`, which the operator may delete.
 
 use std::path::Path;
 use std::sync::Arc;

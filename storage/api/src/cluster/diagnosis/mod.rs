@@ -20,7 +20,7 @@ use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
 /// Something that makes reads or writes fail, or puts them at risk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// A stable name for scripts, listed in `docs/guide/runbooks.md`.
+    /// A stable name for scripts, listed in `docs/reference/status.md`.
     pub kind: &'static str,
     pub cause: String,
     /// What the operator should do. Commands are in backticks.

@@ -1,5 +1,8 @@
 //! The full scan, which checks every piece of a disk. It finds what the worklists miss, such as garbage of which the
 //! disk was never notified. Its progress is saved in the chunk index, so a restart neither causes nor repeats it.
+//!
+//! A scheduled scan is slow. A scan runs at full speed on a new disk or index, after a change of placement or
+//! redundancy, after the loss of a segment file, when space pressure begins, and for `cairn gc run`.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
