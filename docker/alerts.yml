@@ -100,6 +100,14 @@ groups:
         annotations:
           summary: "Disk {{ $labels.disk }} refuses data, or is about to."
 
+      # Only disks with a separate metadata directory export these gauges.
+      - alert: CairnMetadataDirectoryFilling
+        expr: cairn_metadata_directory_free_bytes / cairn_metadata_directory_capacity_bytes < 0.2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata directory of disk {{ $labels.disk }} has {{ $value | humanizePercentage }} free."
+
       - alert: CairnCorruptCopies
         expr: increase(cairn_chunk_corrupt_total[1h]) > 0 or increase(cairn_chunk_unreadable_total[1h]) > 0
         labels: {severity: warning}

@@ -80,6 +80,20 @@ tests:
           - exp_labels: {severity: critical, disk: y}
             exp_annotations: {summary: "Disk y refuses data, or is about to."}
 
+  - name: a metadata directory fills
+    interval: 1m
+    input_series:
+      - {series: 'cairn_metadata_directory_free_bytes{disk="x"}', values: 20x19 10x19 50x9}
+      - {series: 'cairn_metadata_directory_capacity_bytes{disk="x"}', values: 100x50}
+    alert_rule_test:
+      - {alertname: CairnMetadataDirectoryFilling, eval_time: 34m}
+      - alertname: CairnMetadataDirectoryFilling
+        eval_time: 39m
+        exp_alerts:
+          - exp_labels: {severity: warning, disk: x}
+            exp_annotations: {summary: "The metadata directory of disk x has 10% free."}
+      - {alertname: CairnMetadataDirectoryFilling, eval_time: 42m}
+
   - name: copies rot
     interval: 1m
     input_series:

@@ -58,6 +58,8 @@ def test_all_that_alerts_and_dashboard_name_is_exported(store, refusing, tmp_pat
     flags += ["--chunk-size", "64KiB", "--gc-grace", "60s", "--metadata-groups", "1"]
     flags += ["--replication-target", f"far={refusing}", "--replication-allow", "far=watched"]
     flags += ["--event-webhook", f"hook={refusing}", *internal_certificate_flags(tmp_path)]
+    (tmp_path / "ssd").mkdir()
+    flags += ["--metadata-dir", tmp_path / "ssd"]
     store.environment["CAIRN_REPLICATION_KEYS"] = "far=access:secret"
     service = store.run("server", lambda *given: Process(*given, ca=ca), *store.disks, tmp_path / "disk4", *flags)
     for name in ("AWS_CA_BUNDLE", "CAIRN_CA"):
