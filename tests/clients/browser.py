@@ -16,7 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 from tools import scaled
 
 PICTURES = pathlib.Path(__file__).parents[2] / "docs/pictures/console"
-PICTURED = {"buckets", "cluster", "explain", "objects", "share", "timeline-activity"}
+PICTURED = {"buckets", "explain", "objects", "share", "timeline-activity"}
 DESK = {"width": 1100, "height": 720}
 PHONE = {"width": 360, "height": 740}
 AXE = """async () => (await axe.run({resultTypes: ["violations"], preload: false, iframes: false})).violations
