@@ -9,7 +9,6 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use cairn_storage_api::client::{DiskError, RepairService, place_in_page};
 use cairn_storage_base::buffer::Gathered;
-use cairn_storage_base::queue::Size;
 use cairn_storage_base::shard::PieceCheck;
 use cairn_storage_base::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
 use http::StatusCode;
@@ -17,12 +16,9 @@ use http_body_util::BodyExt;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::CHUNK_UNIT;
 use super::reply::{Refusal, decode, encode_response};
 use crate::wire::{Pieces, message};
 
-/// How long a request may wait for memory from the budget for chunks in flight.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for receiving the whole body of a chunk.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for each piece of the body, so that a stalled upload releases its memory.
@@ -41,12 +37,12 @@ pub(super) async fn store(
     headers: http::HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Refusal> {
-    let (disk, chunk) = (find(&state, &disk)?, chunk_id(&chunk)?);
+    let (id, disk, chunk) = (disk_id(&disk)?, find(&state, &disk)?, chunk_id(&chunk)?);
     let len = headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let len = len
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| Refusal::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
-    let _memory = reserve_memory(&state, Gathered::memory(len)).await?;
+    let _memory = reserve_memory(&state, id, Gathered::memory(len)).await?;
     let data = tokio::time::timeout(BODY_TIMEOUT, collect(body, len, chunk))
         .await
         .map_err(|_| Refusal::late("timed out receiving the chunk"))?
@@ -86,13 +82,13 @@ pub(super) async fn read(
     Path((disk, chunk)): Path<(String, String)>,
     Query(Span { start, end }): Query<Span>,
 ) -> Reply {
-    let (disk, chunk) = (find(&state, &disk)?, chunk_id(&chunk)?);
+    let (id, disk, chunk) = (disk_id(&disk)?, find(&state, &disk)?, chunk_id(&chunk)?);
     let range: Range<u32> = start..end;
     if range.len() > MAX_CHUNK_LEN {
         return Err(Refusal::malformed("the range exceeds the maximum chunk length of 8 MiB"));
     }
     // Held until the bytes are handed to the connection. The connection and stream limits bound what is buffered there.
-    let _memory = reserve_memory(&state, range.len()).await?;
+    let _memory = reserve_memory(&state, id, range.len()).await?;
     let pieces = with_disk_timeout(disk.get(chunk, range)).await?;
     Ok(Response::new(Body::new(Pieces::new(pieces))))
 }
@@ -164,9 +160,13 @@ pub(super) async fn with_disk_timeout<T>(work: impl Future<Output = Result<T, Di
 }
 
 pub(super) fn find(state: &super::State, disk: &str) -> Result<Arc<dyn RepairService>, Refusal> {
-    let id: DiskId = disk.parse().map_err(|_| Refusal::malformed("not a disk id"))?;
+    let id = disk_id(disk)?;
     let not_here = || DiskError::Unavailable(format!("disk {id} is not up on this node"));
     Ok(state.backend.local_disk(id).ok_or_else(not_here)?)
+}
+
+pub(super) fn disk_id(text: &str) -> Result<DiskId, Refusal> {
+    text.parse().map_err(|_| Refusal::malformed("not a disk id"))
 }
 
 fn chunk_id(text: &str) -> Result<ChunkId, Refusal> {
@@ -181,9 +181,10 @@ fn ids(body: &[u8]) -> Result<Vec<ChunkId>, Refusal> {
     Ok(ids)
 }
 
-pub(super) async fn reserve_memory(state: &super::State, len: usize) -> Result<OwnedSemaphorePermit, Refusal> {
-    let units = u32::try_from(len.div_ceil(CHUNK_UNIT)).map_err(|_| Refusal::busy())?;
-    let permit =
-        tokio::time::timeout(MEMORY_TIMEOUT, state.chunk_units.acquire(units, Size::of(len as u64), len)).await;
-    permit.ok().flatten().ok_or_else(Refusal::busy)
+pub(super) async fn reserve_memory(
+    state: &super::State,
+    disk: DiskId,
+    len: usize,
+) -> Result<[OwnedSemaphorePermit; 2], Refusal> {
+    state.chunk_memory.reserve(disk, len).await.ok_or_else(Refusal::busy)
 }

@@ -6,6 +6,7 @@
 
 mod admission;
 mod changes;
+mod chunk_memory;
 mod chunks;
 mod groups;
 mod http3;
@@ -26,8 +27,8 @@ use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::cluster::{Secret, report};
 use cairn_storage_api::status::{LevelReport, Overview};
 use cairn_storage_base::memory::{self, Part};
-use cairn_storage_base::queue::Permits;
 use cairn_storage_base::types::{DiskId, Level, Levels};
+use chunk_memory::ChunkMemory;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use lane::Lane;
@@ -49,8 +50,6 @@ const SMALL_REQUESTS: (usize, usize) = (1024, 128 << 20);
 const DISK_REQUESTS: (usize, usize) = (1024, 64 << 20);
 /// Maximum number of concurrent chunk uploads.
 const CHUNKS: usize = 1024;
-/// The unit in which the memory for chunks in flight in either direction is counted, in bytes.
-const CHUNK_UNIT: usize = 4096;
 
 /// The node operations that the handlers call.
 pub trait Backend: Send + Sync + 'static {
@@ -140,15 +139,14 @@ struct State {
     small_requests: Lane,
     disk_requests: Lane,
     chunks: Semaphore,
-    chunk_units: Arc<Permits>,
+    chunk_memory: Arc<ChunkMemory>,
 }
 
 /// Builds the router of a running node.
 pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let lane = |(places, bytes), max_len: usize| Lane::new(places, memory::scaled(bytes, 2 * max_len));
-    let units = memory::limit(Part::PeerChunks) / CHUNK_UNIT;
-    let chunk_units = Permits::new(units);
-    memory::meter(Part::PeerChunks, &chunk_units, move |permits| (units - permits.available()) * CHUNK_UNIT);
+    let chunk_memory = Arc::new(ChunkMemory::new(memory::limit(Part::PeerChunks)));
+    memory::meter(Part::PeerChunks, &chunk_memory, ChunkMemory::used_bytes);
     let state = Arc::new(State {
         backend,
         verifier: Verifier::new(secret),
@@ -157,7 +155,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         small_requests: lane(SMALL_REQUESTS, message::MAX_REQUEST_LEN),
         disk_requests: lane(DISK_REQUESTS, message::MAX_REQUEST_LEN),
         chunks: Semaphore::new(CHUNKS),
-        chunk_units,
+        chunk_memory,
     });
     let challenge = state.verifier.challenge();
     let heartbeats = Router::new()

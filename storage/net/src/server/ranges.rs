@@ -9,7 +9,7 @@ use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, MAX_PIECES};
 use cairn_storage_base::types::ChunkId;
 use serde::de::DeserializeOwned;
 
-use super::chunks::{find, reserve_memory, with_disk_timeout};
+use super::chunks::{disk_id, find, reserve_memory, with_disk_timeout};
 use super::reply::{Refusal, decode, encode_response};
 
 /// Runs the `RangeService` operation of the given name.
@@ -18,7 +18,7 @@ pub(super) async fn call(
     Path((disk, operation)): Path<(String, String)>,
     body: Bytes,
 ) -> Result<Response, Refusal> {
-    let disk = find(&state, &disk)?;
+    let (id, disk) = (disk_id(&disk)?, find(&state, &disk)?);
     let disk = disk.ranges()?;
     match operation.as_str() {
         "list" => {
@@ -31,7 +31,7 @@ pub(super) async fn call(
             let pieces: Vec<(ChunkId, u32)> = batch(&body)?;
             let bytes: usize = pieces.iter().map(|(_, len)| *len as usize).sum();
             // The pieces are in memory twice while the response is encoded.
-            let _memory = reserve_memory(&state, 2 * bytes.min(MAX_FETCH_BYTES)).await?;
+            let _memory = reserve_memory(&state, id, 2 * bytes.min(MAX_FETCH_BYTES)).await?;
             encode_response(&with_disk_timeout(disk.fetch(pieces)).await?)
         }
         "confirm" => encode_response(&with_disk_timeout(disk.confirm(batch(&body)?)).await?),
