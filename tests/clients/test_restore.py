@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -186,14 +187,20 @@ def test_a_damaged_backup_is_refused_with_what_is_missing(lost, sites, tmp_path)
     site, repository = sites(1), Repository(tmp_path)
     shutil.copytree(lost.repository.path, repository.path)
     words = ["restore", *repository.words, *site.disks]
-    *_, other, chunk = repository.files("chunks")
+    *others, chunk = repository.files("chunks")
     frames = [path for path in repository.files("metadata") if "-frames-" in path.name][-1]
 
-    for path in (chunk, frames):
+    def lost_without(path):
         aside = path.rename(tmp_path / "aside")
         refusal = site.offline(*words, ok=False)
         assert "missing" in refusal and path.name in refusal
         aside.rename(path)
+        return set(re.findall(r"s3://[^:\s]+", refusal))
+
+    # The refusal names one chunk of each object, so the two chunks must belong to different objects.
+    objects = lost_without(chunk)
+    other = next(path for path in others if not objects & lost_without(path))
+    lost_without(frames)
     flip(frames)
     assert "damaged" in site.offline(*words, ok=False)
     flip(frames)
