@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::{Code, S3Error, invalid_argument};
+use crate::error::{Code, S3Error, invalid_argument, not_implemented};
 use crate::xml::{Reader, iso_8601, malformed, once, trim};
 
 const MODE: &str = "x-amz-object-lock-mode";
@@ -34,7 +34,8 @@ const MAX_DAYS: u32 = 36_500;
 /// Parses the body of PutObjectLockConfiguration.
 ///
 /// # Errors
-/// `MalformedXML`, or `InvalidRetentionPeriod` for a period under one day or over 100 years.
+/// `MalformedXML`, or `InvalidRetentionPeriod` for a period under one day or over 100 years. `NotImplemented` for an
+/// event hold.
 pub fn read_configuration(document: &[u8]) -> Result<ObjectLock, S3Error> {
     Reader::new(document, "ObjectLockConfiguration")?.read(|reader| {
         let (mut enabled, mut rule) = (None, None);
@@ -61,6 +62,7 @@ fn read_default(reader: &mut Reader<'_>) -> Result<DefaultRetention, S3Error> {
             "Mode" => once(&mut mode, mode_named(&reader.text()?).ok_or_else(malformed)?)?,
             "Days" => once(&mut period, Period::Days(number(&reader.text()?)?))?,
             "Years" => once(&mut period, Period::Years(number(&reader.text()?)?))?,
+            "DefaultEventHold" => return Err(not_implemented("Object Lock event holds")),
             _ => return Err(malformed()),
         }
     }
@@ -143,7 +145,7 @@ pub fn wants_bypass(headers: &HeaderMap) -> bool {
 /// Parses the body of PutObjectRetention. An empty `Retention` element removes the retention.
 ///
 /// # Errors
-/// `MalformedXML`, or `InvalidArgument` for a date in the past.
+/// `MalformedXML`, or `InvalidArgument` for a date in the past. `NotImplemented` for an event hold.
 pub fn read_retention(document: &[u8], now_ms: u64) -> Result<Option<Retention>, S3Error> {
     Reader::new(document, "Retention")?.read(|reader| {
         let (mut mode, mut until) = (None, None);
@@ -151,6 +153,7 @@ pub fn read_retention(document: &[u8], now_ms: u64) -> Result<Option<Retention>,
             match name.as_str() {
                 "Mode" => once(&mut mode, mode_named(&reader.text()?).ok_or_else(malformed)?)?,
                 "RetainUntilDate" => once(&mut until, time_of(&reader.text()?).ok_or_else(malformed)?)?,
+                "EventHold" | "EventHoldDuration" => return Err(not_implemented("Object Lock event holds")),
                 _ => return Err(malformed()),
             }
         }
