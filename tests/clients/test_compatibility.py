@@ -28,6 +28,20 @@ def test_new_operations_are_not_taken_for_lists(service, bucket):
         assert send(service, "GET", f"/{bucket}{target}").status_code == 501
 
 
+def test_event_holds_and_account_regional_names_are_not_implemented(s3, bucket):
+    with error("NotImplemented", 501):
+        s3.create_bucket(Bucket="a-000000000000-us-east-1-an", BucketNamespace="account-regional")
+    with error("NotImplemented", 501):
+        s3.put_object(Bucket=bucket, Key="a", ObjectLockEventHold="ON")
+    for hold in ({"EventHold": "ON"}, {"EventHoldDuration": {"Days": 1}}):
+        with error("NotImplemented", 501):
+            s3.put_object_retention(Bucket=bucket, Key="a", Retention={"Mode": "GOVERNANCE", **hold})
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "DefaultEventHold": {"Days": 1}}}
+    configuration = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+    with error("NotImplemented", 501):
+        s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=configuration)
+
+
 def test_what_holds_for_every_bucket_can_be_set(s3, bucket):
     pay = lambda payer: s3.put_bucket_request_payment(Bucket=bucket, RequestPaymentConfiguration={"Payer": payer})
     speed = lambda status: s3.put_bucket_accelerate_configuration(Bucket=bucket, AccelerateConfiguration={"Status": status})
@@ -61,5 +75,5 @@ def test_the_list_of_failing_cases_needs_a_reason_for_each_and_no_other(tmp_path
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert (done.returncode, done.stderr.strip()) == (bool(complaint), complaint)
     page = (tmp_path / "page").read_text()
-    assert "old" in page if complaint else "Because." in page and "2 cases: 1 pass, 1 fail" in page
+    assert "old" in page if complaint else "old" not in page and "2 cases: 1 pass, 1 fail" in page
     assert page.startswith("before") and page.endswith("after")

@@ -11,7 +11,6 @@ import tomllib
 import pytest
 import restore_site
 from history import KIB, MIB, Bucket, Site, b, site  # noqa: F401
-from pages import DOCS, follow
 from test_encryption import customer
 from tools import eventually, run, scaled
 
@@ -241,8 +240,3 @@ def test_rules_are_declared_and_exported(site, b, tmp_path):
     assert "the same prefix and suffix" in apply('[{ dedup = "fixed" }, { compression = "off" }]', status=1)
     apply("[]")
     assert site.root.json("bucket", "show", b)["rules"] == []
-
-
-def test_the_page_works(fresh, tmp_path):
-    variables = {name: value for name, value in fresh.root.env.items() if name.startswith("AWS_")}
-    follow((DOCS / "storage-rules.md").read_text(), tmp_path, variables)

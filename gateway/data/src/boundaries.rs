@@ -3,6 +3,8 @@
 //! The parameters are a format. Chunks stay readable if one changes, but new uploads no longer share them. For an
 //! average of A bytes, a chunk has from A/4 to 4A bytes, and the masks are those of FastCDC 2020 at normalization level
 //! 1. The search restarts every [`WINDOW`] bytes of a chunk, so an upload needs no buffer to look ahead.
+//!
+//! One PUT or part has at most 16,384 chunks, so after about 15,000 the writer splits the rest at fixed offsets.
 
 use cairn_storage_base::types::{AverageChunk, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY};
 use fastcdc::v2020::{Normalization, cut, select_masks};

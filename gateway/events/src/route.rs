@@ -1,4 +1,7 @@
 //! Delivers the events of one Raft group to one target.
+//!
+//! A key's events can arrive out of order if a target processes an attempt that has timed out, or if the delivery lease
+//! ends early because the group's new leader has a clock that is ahead.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;

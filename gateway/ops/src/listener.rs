@@ -1,6 +1,13 @@
 //! Streams bucket events to one listening client. A bucket's Raft group keeps a feed of the bucket's recent events
 //! while a listener holds a lease on that feed. The listener reads feeds only as fast as the client consumes events, so
 //! nothing is buffered here. The client is re-authorized periodically and after each read that returns events.
+//!
+//! The stream has, in order, every matching write that starts after the response headers arrive. It ends at shutdown,
+//! when the bucket is deleted, or when the client loses permission. It is aborted if events may have been missed: the
+//! client fell 10,000 events behind (counted before filters), or a group does not respond or has full disks.
+//!
+//! A feed's lease expires within two minutes after its last listener leaves. Creating or removing a feed counts as a
+//! change of the bucket's settings, so a lifecycle scan in progress pauses and resumes.
 
 use std::collections::BTreeMap;
 use std::io;

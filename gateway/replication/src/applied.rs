@@ -1,5 +1,8 @@
 //! Reads back the encryption, lock and tags of a copy at a store other than Cairn, whose 200 does not prove that it
 //! applied them.
+//!
+//! A copy without its encryption or lock is deleted, or the error says that it remains. If the target denies reading
+//! the lock, or has dropped the tags, the version fails and the copy stays.
 
 use cairn_gateway_core::encryption::SSE;
 use cairn_gateway_protocol::lock;

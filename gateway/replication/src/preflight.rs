@@ -3,6 +3,9 @@
 //! Some stores respond with 200 to headers that they ignore, or file an object under another key. Most checks start a
 //! multipart upload and abort it, which shows how the target reads a request and leaves no object behind. Cairn needs
 //! none of them, because it rejects what it cannot apply.
+//!
+//! A version fails unsent if the target ignores encryption or Object Lock (Garage), or drops or rejects a leading or
+//! repeated slash (Garage, MinIO). Keys with a `.` or `..` segment are sent only to Cairn.
 
 use cairn_gateway_core::encryption::SSE;
 use cairn_gateway_protocol::lock;

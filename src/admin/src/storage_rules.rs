@@ -22,6 +22,14 @@ pub enum Bucket {
     ///
     /// A rule affects new writes only. Encrypted objects are neither deduplicated nor compressed, because both would
     /// reveal something about their content.
+    ///
+    /// Each setting comes from the matching rule with the longest prefix and suffix together, then from the one with
+    /// the longer prefix, and otherwise from the cluster's default. Forks do not inherit rules. Of two simultaneous
+    /// changes to a bucket's rules, one can be lost.
+    ///
+    /// Smaller chunks find more equal data, but cost more requests and metadata. A chunk that stores under 64KiB per
+    /// data shard takes three copies instead of erasure coding, so choose a larger average for data that compresses
+    /// well. Each part of a multipart upload is split on its own: use parts of at least 16 average chunks.
     #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
     Set {
         #[command(flatten)]

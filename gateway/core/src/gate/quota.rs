@@ -1,5 +1,9 @@
 //! Retries a command that a metadata group rejected only because the rest of the bucket owner's quota was allotted to
 //! other groups.
+//!
+//! Each group enforces its own share of a user's quota, so most writes need no extra round trip. Moving unused quota
+//! needs every group: while one is down, a write beyond its own group's share gets 503. Near the limit, concurrent
+//! writers may get `SlowDown`. Shares computed from a partial count stay valid for two seconds after the count ends.
 
 use std::time::Duration;
 

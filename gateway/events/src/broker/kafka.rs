@@ -1,5 +1,8 @@
 //! Publishes events to Kafka. An event counts as delivered when all in-sync replicas have it (`acks=all`). The
 //! partition is chosen by `BUCKET/KEY`.
+//!
+//! For ten minutes after partitions are added, a key's events can go to its old or its new partition. A producer quota
+//! causes duplicates, because Kafka stores a throttled record and the client library sends it again.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::time::Duration;

@@ -1,4 +1,11 @@
 //! MinIO's ListenBucketNotification and ListenNotification: an endless response with one JSON line per event.
+//!
+//! The request is `GET /BUCKET?events=TYPE&prefix=P&suffix=S&ping=N`. Object keys in the response are not URL-encoded.
+//! An idle stream carries a space every second, or with `ping` a line without records every N seconds (at most ten).
+//! Presigned URLs are denied, because the stream would outlive them.
+//!
+//! `GET /?events=TYPE` follows up to 1,000 buckets: the caller's own, or all for root, except those that deny the
+//! caller `s3:ListenBucketNotification`. A new bucket is followed from about two seconds after its creation.
 
 use std::time::Duration;
 

@@ -1,5 +1,11 @@
 //! Generates one inventory report: the data files, then the manifests that list them. `manifest.checksum` is written
 //! last and marks the report as complete.
+//!
+//! All files are under `PREFIX/SOURCE-BUCKET/ID/`, in S3's layout, with about 60,000 rows in each data file. The
+//! encryption, lock and replication columns cost one more metadata read per version.
+//!
+//! The report runs as the bucket's owner, without `aws:SourceIp`. It fails if a policy denies the owner the listing,
+//! the write or `s3:GetInventoryConfiguration`.
 
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_protocol::error::{Code, S3Error};

@@ -5,6 +5,10 @@
 //! A copy is always a single-part object: its ETag is the MD5 of its bytes, and it has a full-object checksum in the
 //! source's algorithm unless the request names another (API Reference, CopyObject). The copy therefore has the same
 //! ETag and checksum whichever Raft group the target is in.
+//!
+//! A copy onto the source itself must change the metadata, storage class, redirect or encryption. An implicit change of
+//! encryption counts: another bucket default, or an SSE-C key for the source only. A copy of an encrypted object is
+//! never unencrypted; it falls back to SSE-S3.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! GetObjectRetention, PutObjectRetention, GetObjectLegalHold and PutObjectLegalHold. Retention and legal hold are
 //! stored together in one field of the version (`Label::Lock`), which the state machine updates and enforces.
+//!
+//! A retain-until date keeps its milliseconds. It is rounded up to a second at cluster level 1, and if the version
+//! already has the rounded date, so that repeating a request from level 1 does not count as shortening the retention.
 
 use axum::body::Body;
 use cairn_gateway_core::gate::Access;

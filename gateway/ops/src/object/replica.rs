@@ -1,4 +1,8 @@
 //! Authorizes the writes that are marked as replicas or imports. The state machine orders them and recognizes repeats.
+//!
+//! A replica needs a versioned bucket, and `s3:ReplicateObject` or `s3:ReplicateDelete` besides the operation's own
+//! action. It keeps the source's time unless that is in the future. If the key's current version or one of the 16
+//! before it is this or a later version from the same source, the request succeeds without adding a version.
 
 use cairn_gateway_core::gate::{Access, admit_to_admin_action};
 use cairn_gateway_core::gateway::Gateway;

@@ -1,5 +1,9 @@
 //! Reads, validates and writes a bucket's replication configuration.
 //!
+//! From cluster level 5, these elements are stored and read back without effect: an AWS account id in `Account`,
+//! `AccessControlTranslation`, `Metrics`, a disabled `ReplicationTime` and disabled `SseKmsEncryptedObjects`. The
+//! extension `CairnPaused` in a disabled rule keeps queueing and holds the destination's queue.
+//!
 //! Source: Amazon S3 API Reference, PutBucketReplication and ReplicationRule; the S3 User Guide, "Replication
 //! configuration file elements".
 

@@ -1,4 +1,11 @@
 //! Storage rules: how new objects are split into chunks, and whether the chunks are compressed. Pure.
+//!
+//! Rules spend the operator's CPU and save the operator's disks, so setting them takes an admin action, not bucket
+//! ownership. Another gateway may store a few more objects under the old rule just after a change. Inline bodies and
+//! annotations are stored as they are. Chunks are shared only if they were written under the same settings.
+//!
+//! Sharing must not tell one tenant what another holds. A client therefore always uploads the whole object, a hash
+//! gives no access to a chunk, and responses, usage and quotas show logical sizes. Only upload timing remains.
 
 use std::fmt;
 use std::str::FromStr;

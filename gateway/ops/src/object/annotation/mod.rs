@@ -1,6 +1,13 @@
 //! Annotation operations, one per file. An annotation is a named text attached to an object version, and can change
 //! without changing the version. An annotation is stored like a small object and is always encrypted.
 //!
+//! The text is encrypted with the object's key, or with SSE-S3 if the object has none. Names are not encrypted, and
+//! SSE-C objects cannot have annotations. Annotations are deleted with their version; renames and appends keep them.
+//!
+//! ACLs and grants give no annotation permissions on an existing object. A copy or rename needs permission to get and
+//! put annotations, and `x-amz-object-if-match` needs permission to read the object. A locked version accepts new
+//! annotations, but only a caller who could delete the version may replace or delete one.
+//!
 //! Source: S3 User Guide, "Annotating your objects".
 
 pub mod delete;
