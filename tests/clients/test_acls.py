@@ -173,6 +173,18 @@ def test_uploads_in_parts_have_the_list_that_they_began_with(service, s3, writer
     assert grants(theirs.get_object_acl(Bucket=bucket, Key="k")) == sorted([own(keys), (ALL_USERS, "READ")])
 
 
+def test_put_object_permission_suffices_to_give_only_the_bucket_owner_full_control(service, s3, writer):
+    bucket, theirs = make(s3), service.client(writer[1])
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    owner, everyone = f"id={service.keys.user_id}", f"uri={ALL_USERS}"
+    for wider in ({"GrantFullControl": everyone}, {"GrantFullControl": owner, "GrantRead": everyone}):
+        with error("AccessDenied", 403):
+            theirs.put_object(Bucket=bucket, Key="k", **wider)
+    theirs.put_object(Bucket=bucket, Key="k", GrantFullControl=owner)
+    assert grants(s3.get_object_acl(Bucket=bucket, Key="k")) == [own(service.keys)]
+
+
 def test_grants_by_header_and_by_document(service, s3, writer):
     name, keys = writer
     theirs = service.client(keys)

@@ -1,5 +1,6 @@
 //! Parses the ACL that a request's headers specify: a canned ACL or explicit grants.
 
+use cairn_storage_base::types::UserId;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{Acl, Canned, Grantee, MAX_GRANTS, Permission};
@@ -67,6 +68,15 @@ impl Asked {
     /// Whether the requested ACL is accepted in a bucket with ACLs disabled, where the bucket's owner owns everything.
     pub fn is_owners(&self) -> bool {
         matches!(self, Self::Nothing | Self::Canned(Canned::Private | Canned::BucketOwnerFullControl))
+    }
+
+    /// Whether a write with this ACL needs `s3:PutObjectAcl`. Giving only the bucket's owner full control does not,
+    /// whether by canned ACL or by grant (S3 User Guide, the policy example for `s3:x-amz-grant-full-control`).
+    pub fn needs_acl_permission(&self, bucket_owner: UserId) -> bool {
+        match self {
+            Self::Grants(acl) => *acl != Acl::of_owner(bucket_owner),
+            Self::Nothing | Self::Canned(_) => !self.is_owners(),
+        }
     }
 }
 

@@ -332,7 +332,7 @@ impl Access {
         };
         if let Some(asked) = self.acl.get().filter(|acl| !self.gateway.ignores_acl(found.ownership, acl)) {
             evaluation::check_acl(&self.caller, self.actions, found, (&self.key, asked), || self.context())?;
-            if found.ownership.has_acls() && !asked.is_owners() {
+            if found.ownership.has_acls() && asked.needs_acl_permission(found.entry.owner) {
                 judge("s3:PutObjectAcl")?;
             }
         }
