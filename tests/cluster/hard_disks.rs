@@ -58,6 +58,11 @@ impl Rig {
         // A new gateway has the final cluster map, and knows every node's address.
         cluster.restart_gateway().await;
         cluster.s3().create_bucket(BUCKET).await;
+        // Only a cluster with chunks reports the placement check that follows a join.
+        cluster.s3().put(BUCKET, "first", body(u64::MAX, 20_000)).await;
+        let has_chunk = |status: &serde_json::Value| (0..3).all(|disk| status["disks"][disk]["chunks"] == 1);
+        cluster.wait_until(TIMEOUT, has_chunk).await;
+        cluster.wait_until_healthy(TIMEOUT).await;
         volumes.iter().for_each(|volume| volume.set_timing(timing));
         Some(Self { cluster, volumes, _directory: directory })
     }
@@ -96,7 +101,7 @@ async fn in_full_a_loaded_cluster_on_hard_disks_stays_healthy_and_queues_no_repa
     for volume in &rig.volumes {
         assert!(volume.work().busy > RUN_FOR / 2, "the disk was not busy: {:?}", volume.work());
     }
-    assert_eq!(rig.cluster.chunks().await, [(keys.len() * LEN.div_ceil(super::CHUNK)) as u64; 3]);
+    assert_eq!(rig.cluster.chunks().await, [(1 + keys.len() * LEN.div_ceil(super::CHUNK)) as u64; 3]);
     for key in keys {
         assert!(s3.get(BUCKET, &key.to_string()).await == Some(body(key, LEN)), "object {key}");
     }

@@ -21,6 +21,9 @@ use crate::shared::Shared;
 
 /// The bytes preallocated in the active segment, so that the file system can keep them contiguous.
 const ALLOCATE: u64 = 32 << 20;
+/// Queued records of up to this many bytes in all reach the committer together. Otherwise the first one would start an
+/// fsync alone, and on file systems where an fsync blocks writes, so would each of the others.
+const GROUP_BYTES: usize = 1 << 20;
 static PADDING: [u8; PAGE as usize] = [0; PAGE as usize];
 
 /// A request to the writer thread.
@@ -44,6 +47,10 @@ pub struct Writer {
     commits: mpsc::Sender<Op>,
     active: Option<Active>,
     next_segment: u64,
+    /// The appended records that the committer has not received yet.
+    group: Vec<Stored>,
+    /// The bytes of all jobs since the last group.
+    group_bytes: usize,
 }
 
 struct Active {
@@ -57,7 +64,7 @@ struct Active {
 
 impl Writer {
     pub fn new(shared: Arc<Shared>, commits: mpsc::Sender<Op>, next_segment: u64) -> Self {
-        Self { shared, commits, active: None, next_segment }
+        Self { shared, commits, active: None, next_segment, group: Vec::new(), group_bytes: 0 }
     }
 
     /// Serves puts until `Stop` arrives or all senders are dropped, then completes the queued ones. Buffers at most as
@@ -66,7 +73,10 @@ impl Writer {
         let mut waiting = Jobs::new();
         loop {
             let next = match waiting.len() {
-                0 => jobs.blocking_recv().ok_or(TryRecvError::Disconnected),
+                0 if jobs.is_empty() => {
+                    self.commit_group();
+                    jobs.blocking_recv().ok_or(TryRecvError::Disconnected)
+                }
                 count if count < jobs.max_capacity() => jobs.try_recv(),
                 _ => Err(TryRecvError::Empty),
             };
@@ -82,7 +92,22 @@ impl Writer {
         self.seal();
     }
 
+    fn commit_group(&mut self) {
+        self.group_bytes = 0;
+        for stored in self.group.drain(..) {
+            if self.commits.blocking_send(Op::Stored(stored)).is_err() {
+                tracing::debug!("a chunk was written while the store closed");
+            }
+        }
+    }
+
     fn put(&mut self, job: PutJob) {
+        // Jobs that append nothing count too, so that they cannot delay the group indefinitely.
+        let bytes = job.data.iter().map(Bytes::len).sum::<usize>() + PAGE as usize;
+        if self.group_bytes + bytes > GROUP_BYTES {
+            self.commit_group();
+        }
+        self.group_bytes += bytes;
         if let Err(error) = self.shared.check() {
             // Errors in sending a reply are ignored: the caller may have stopped waiting.
             let _ = job.answer.send(Err(error));
@@ -103,10 +128,7 @@ impl Writer {
         }
         match self.append(job.id, &job.data) {
             Ok((entry, file)) => {
-                let stored = Stored { id: job.id, entry, replaces: job.replaces, file, answer: job.answer };
-                if self.commits.blocking_send(Op::Stored(stored)).is_err() {
-                    tracing::debug!("a chunk was written while the store closed");
-                }
+                self.group.push(Stored { id: job.id, entry, replaces: job.replaces, file, answer: job.answer });
             }
             Err(error) => {
                 if matches!(error, DiskError::Full) {
@@ -176,6 +198,7 @@ impl Writer {
 
     /// Ends the active segment, if there is one; the next record begins another.
     fn seal(&mut self) {
+        self.commit_group();
         let Some(active) = self.active.take() else { return };
         let is_intact = is_intact(&self.shared, active.number);
         // The cached handle holds resources that only writing needs.
