@@ -40,6 +40,8 @@ impl Store {
         let cause = causes.last().and_then(|cause| cause.lines().next()).unwrap_or_default();
         let (endpoint, says) = (&self.endpoint, |word: &str| causes.iter().any(|cause| cause.contains(word)));
         Error::new(Unreachable(if says("credential") {
+            // The list that this introduces is on the following lines.
+            let cause = cause.trim_end_matches(". Attempted:");
             format!(
                 "no keys for {endpoint} ({cause}); set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL \
                  as the server printed them, or use --profile or `cairn alias set`"
