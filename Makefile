@@ -67,7 +67,7 @@ test-rust: $(BUILD) deps-faults deps-nextest
 test-clients: $(BUILD) deps-test
 	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
 
-# See docs/benchmarking.md. BENCH takes options of scripts/bench, such as "--suite full".
+# See docs/reference/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
 .PHONY: bench bench-report bench-compare bench-limits bench-micro
 SERVERS ?= server cluster
 bench: build floor

@@ -150,6 +150,17 @@ pub enum Command {
     #[command(subcommand)]
     Config(Config),
     /// Show or set the quota of a bucket or user, and show its usage.
+    ///
+    /// A body counts once, however many versions of its key share it, so a tag change, rename or restore adds nothing.
+    /// Copies to other keys, forks and annotations count in full. A restore or rewind is never refused, and can leave a
+    /// bucket over its quota. At cluster level 4, every past state counts in full, and a restore can be refused.
+    ///
+    /// Existing data is counted when a quota is set and when the level rises to 5, in the background if there are over
+    /// 1,000 versions and parts. Meanwhile a bucket's quota is not enforced, and a user's applies to the usage counted
+    /// so far.
+    ///
+    /// If setting a user's quota fails, or runs twice at once, run it again: metadata groups may be left with different
+    /// quotas.
     Quota(Quota),
     /// Undelete a bucket, or set how it deduplicates and compresses new objects.
     #[command(subcommand)]

@@ -67,5 +67,7 @@ fn section(styles: &Styles, heading: &str, lines: &[String]) -> Option<String> {
 }
 
 #[cfg(test)]
+mod reference_test;
+#[cfg(test)]
 #[path = "help_test.rs"]
 mod tests;

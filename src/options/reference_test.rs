@@ -21,26 +21,23 @@ const GENERAL: &str = "General (server, storage, gateway)";
 
 /// The pages that explain a section's settings.
 const SEE_ALSO: &[(&str, &str)] = &[
-    (GENERAL, "[Monitoring](guide/runbooks.md#monitor)"),
-    (section::S3, "[Websites](websites.md), [Bucket access](bucket-access.md) and [Proxies](tls.md#behind-a-proxy)"),
-    (section::STARTUP, "[Declared state](declared-state.md) and [Testing with Cairn](reference/test-server.md)"),
-    (section::TLS, "[TLS on the S3 port](tls.md)"),
-    (section::NETWORK, "[The internal network](internal-network.md)"),
-    (section::CLUSTER, "[Concepts](concepts.md) and [Three nodes](guide/cluster.md#three-nodes)"),
-    (section::STORAGE, "[Reclaiming space](operations/space.md) and [Leases](leases.md)"),
-    (section::DATA_PATH, "[The read cache](leases.md#the-read-cache)"),
+    (GENERAL, "[Run a cluster](../guide/cluster.md) and [Runbooks](../guide/runbooks.md)"),
+    (section::S3, "[Buckets](../guide/buckets.md) and [Access](../guide/access.md)"),
+    (section::STARTUP, "[Declared state](declared-state.md) and [The test server](test-server.md)"),
+    (section::TLS, "[Encryption](../guide/encryption.md)"),
+    (section::NETWORK, "[Encryption](../guide/encryption.md)"),
+    (section::CLUSTER, "[Run a cluster](../guide/cluster.md)"),
+    (section::STORAGE, "[Runbooks](../guide/runbooks.md) and [Design](../design.md)"),
+    (section::DATA_PATH, "[Design](../design.md)"),
     (section::LIMITS, "[Limits](limits.md) for those that are fixed"),
-    (section::MASTER_KEY, "[The master key](encryption.md#the-master-key)"),
-    (section::ENCRYPTION, "[Encryption](encryption.md), [Vault](vault.md) and [KES](kes.md)"),
-    (section::EVENTS, "[Events](events.md) and [Brokers and databases](brokers.md)"),
-    (section::REPLICATION, "[Replication](reference/replication.md)"),
-    (section::AUDIT, "[Audit log](operations/audit-log.md) and [Access logs](access-logs.md)"),
-    (section::CONSOLE, "[Administration in the console](console-administration.md)"),
-    (
-        section::OIDC,
-        "[Temporary credentials](access.md#temporary-credentials) and [IAM providers](access.md#providers-made-by-iam)",
-    ),
-    (section::LDAP, "[Temporary credentials](access.md#temporary-credentials)"),
+    (section::MASTER_KEY, "[Encryption](../guide/encryption.md)"),
+    (section::ENCRYPTION, "[Encryption](../guide/encryption.md)"),
+    (section::EVENTS, "[Events](events.md)"),
+    (section::REPLICATION, "[Replication](replication.md)"),
+    (section::AUDIT, "[Access](../guide/access.md) and [Buckets](../guide/buckets.md)"),
+    (section::CONSOLE, "[Console](console.md)"),
+    (section::OIDC, "[Access](../guide/access.md)"),
+    (section::LDAP, "[Access](../guide/access.md)"),
 ];
 
 /// The settings, and `--config`.

@@ -50,7 +50,7 @@ impl Target {
         Self::new(name, "webhook", Sink::Webhook(Webhook::new(url, RESPONSE_TIMEOUT, trusted)?, headers))
     }
 
-    /// Creates a message broker or database target, selected by the URL's scheme (see `docs/brokers.md`). `password` is
+    /// Creates a message broker or database target, selected by the URL's scheme (see `docs/reference/events.md`). `password` is
     /// an alternative to a password in the URL. The target connects when the first event is sent.
     ///
     /// # Errors

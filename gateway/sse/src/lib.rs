@@ -5,6 +5,9 @@
 //! seals in turn (SSE-S3); one that the operator has named (SSE-KMS); or the client's, which is never stored (SSE-C).
 //! Rotating the master key therefore rewrites one setting per bucket and no object data.
 //!
+//! The content and user metadata of an encrypted object never reach a disk in plain text; a client's SSE-C key is never
+//! stored.
+//!
 //! Source: S3 User Guide, "Protecting data with encryption".
 //!
 //! # Deduplication

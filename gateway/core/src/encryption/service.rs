@@ -3,6 +3,8 @@
 //! both in plaintext and wrapped (encrypted with the named key), and unwraps it for each read. With S3 Bucket Keys, one
 //! such key is cached and serves a whole bucket for a few minutes.
 //!
+//! A key name from a client can neither create a key in Vault nor reach another path there.
+//!
 //! Sources: Vault's HTTP API, "Transit secrets engine": `datakey` and `decrypt`, which unlike `encrypt` never create a
 //! key just because a client named it; KES's "Server API": `/v1/key/generate` and `/v1/key/decrypt`.
 

@@ -7,6 +7,9 @@
 //! chunks are copied, an outage of under a minute only delays it. Unchanged metadata blocks are read back from the
 //! repository to check them. A chunk that neither side can supply makes the backup *partial*: the command fails, and
 //! neither a prune nor the metric counts it as complete. The session of a killed command lapses after five minutes.
+//!
+//! A listed backup was complete when it was written, or is marked partial: its index comes last, and only if its hold
+//! on garbage collection and its lock never lapsed.
 
 mod chunks;
 mod destination;

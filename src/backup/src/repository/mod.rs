@@ -17,6 +17,10 @@
 //!
 //! The `keys` are derived from the key file with Argon2id. The store sees the times of backups and the number and sizes
 //! of objects, but no bucket name, object key or content.
+//!
+//! # Invariants
+//! - A prune never runs together with a backup, and deletes nothing that a kept backup needs.
+//! - The destination holds no object, name or secret in plain text. A missing, changed or substituted file is detected.
 
 mod check;
 mod chunks;

@@ -7,6 +7,9 @@
 //! The list of used signatures is bounded. That matters only if it fills in less time than two clocks differ by. Valid
 //! requests from a caller whose clock is behind can then be rejected, and without TLS a recorded request from a caller
 //! whose clock is ahead can be replayed.
+//!
+//! Within the bound on remembered requests, a request cannot be replayed to the same node. The challenge prevents a
+//! replay to another node or after a restart.
 
 use std::collections::HashSet;
 

@@ -4,6 +4,9 @@
 //! the shortest tail, but HTTP/3 is the slowest for large objects (`scripts/measure-transports`). Over QUIC, callers
 //! notice a killed process only by a timeout, and a header frame from a certificate holder is bounded in time but not
 //! in length.
+//!
+//! Stalled streams starve no others, and a silent connection is replaced within seconds. A request that may have
+//! arrived is never reported as unsent.
 
 use std::time::Duration;
 

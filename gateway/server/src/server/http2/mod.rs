@@ -5,6 +5,8 @@
 //! A connection is closed after `--header-timeout` without a request; pings and incomplete headers do not count. The
 //! timer starts when the last response is handed to the kernel, so a client that takes longer to drain the socket
 //! buffer can lose the end of that response.
+//!
+//! Each limit on an HTTP/1.1 connection also applies to an HTTP/2 stream.
 
 mod batch;
 mod exchange;

@@ -3,6 +3,8 @@
 //!
 //! A scheduled scan is slow. A scan runs at full speed on a new disk or index, after a change of placement or
 //! redundancy, after the loss of a segment file, when space pressure begins, and for `cairn gc run`.
+//!
+//! A restart causes no scan, yet a segment that was truncated meanwhile is found.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
