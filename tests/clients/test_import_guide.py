@@ -115,7 +115,7 @@ def test_a_migration_survives_a_kill_of_each_store_and_leaves_nothing_to_sync(ne
     assert sum(bool(is_latest and etag) for *_, is_latest, _, etag in expected) == OBJECTS
     assert {is_latest for *_, is_latest, _, etag in expected if etag and "-" in etag} == {True, False}
     for bucket in COUNTS:
-        log = rclone(new, "sync", "-v", files / bucket, f"store:{bucket}").stderr
+        log = rclone(new, "sync", "-v", "--stats=0", files / bucket, f"store:{bucket}").stderr
         assert "There was nothing to transfer" in log and "file ä" not in log, log
         assert (
             run("aws", "s3", "sync", "--delete", files / bucket, f"s3://{bucket}", env=new.environment()).stdout == ""
