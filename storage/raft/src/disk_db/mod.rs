@@ -20,10 +20,10 @@ mod log_format;
 mod promise;
 pub(crate) mod salvage;
 mod tombstones;
+mod tuning;
 pub(crate) mod writer;
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,16 +34,14 @@ use cairn_storage_base::memory;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, durable};
 use parking_lot::Mutex;
-use rocksdb::{
-    BlockBasedOptions, BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
-    Options, WriteBufferManager,
-};
+use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, WriteBufferManager};
 use tokio::sync::{Semaphore, watch};
 
 use self::ballast_use::BallastUse;
 use self::damage::Damage;
 use self::promise::RecentPromise;
 use self::tombstones::Tombstones;
+pub(crate) use self::tuning::largest_compaction;
 use self::writer::{Writer, WriterStatistics};
 use crate::consensus::codec::{self, FormatError, ReplicaRecord};
 
@@ -141,23 +139,17 @@ impl DiskDb {
         let promised = promise::read(path)?;
 
         let DiskDbOptions { cache, write_buffers, column_families, reserve } = options;
-        let mut families = vec![
-            ("default", family_options(cache, 1 << 20)),
-            (LOG, log_options(cache, reserve)),
-            (STATE, family_options(cache, 2 << 20)),
-        ];
-        families.extend(column_families);
+        let mut families = tuning::families(cache, column_families, reserve, tuning::file_factor());
         let names: Vec<_> = families.iter().map(|(name, _)| *name).collect();
         // Existing data is not compacted until there is known to be space. A new database has none, and enabling its
         // compactions later would rewrite RocksDB's options file once for each family, which is half the cost of a start.
         let is_new = !path.join("db").try_exists().map_err(io)?;
         for (_, options) in &mut families {
-            bound_compactions(options, reserve);
             options.set_disable_auto_compactions(!is_new);
         }
         let descriptors = || families.iter().map(|(name, options)| ColumnFamilyDescriptor::new(*name, options.clone()));
         let failed = |source| OpenError::Database { path: path.to_owned(), source };
-        let mut options = database_options(write_buffers, reserve);
+        let mut options = tuning::database_options(write_buffers, reserve);
         if !is_new && has_torn_tail(path)? && promised > 0 {
             // Opening for writing deletes the logs, with the records after the bad one that a salvage could restore.
             let probe = DB::open_cf_descriptors_read_only(&options, path.join("db"), descriptors(), false);
@@ -418,77 +410,6 @@ pub(crate) fn family<'a>(db: &'a DB, name: &str) -> io::Result<Arc<BoundColumnFa
 
 pub(crate) fn writer_families(db: &DB) -> io::Result<(Arc<BoundColumnFamily<'_>>, Arc<BoundColumnFamily<'_>>)> {
     Ok((family(db, LOG)?, family(db, STATE)?))
-}
-
-fn database_options(write_buffers: &WriteBufferManager, reserve: u64) -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    options.set_write_buffer_manager(write_buffers);
-    options.set_paranoid_checks(true);
-    // After a crash the write-ahead log is good up to some point, which is at or after the last fsync.
-    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    options.set_track_and_verify_wals_in_manifest(true);
-    options.set_max_total_wal_size(part_of(reserve, 4, 8 << 20..=256 << 20));
-    // Write table and blob files to the disk as they grow, not in one burst that the log's fsyncs would queue behind.
-    // This only starts writeback: each file is still fsynced at its end.
-    options.set_bytes_per_sync(1 << 20);
-    options.set_max_background_jobs(2);
-    options.set_max_open_files(256);
-    options.set_keep_log_file_num(4);
-    options.set_max_log_file_size(4 << 20);
-    options.set_stats_dump_period_sec(0);
-    options
-}
-
-fn family_options(cache: &Cache, write_buffer: usize) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_format_version(5);
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&table);
-    options.set_write_buffer_size(memory::write_buffer(write_buffer));
-    // Log entries are purged too soon for compression to pay off.
-    options.set_compression_type(DBCompressionType::None);
-    options
-}
-
-/// Returns the options of the Raft log's column family. Log entries outlive any memtable, so a large memtable saves no
-/// writes. It only exhausts the process's write buffer budget, after which RocksDB flushes column families oldest
-/// first, however small, at several fsyncs each.
-fn log_options(cache: &Cache, reserve: u64) -> Options {
-    let mut options = family_options(cache, part_of(reserve, 16, 4 << 20..=8 << 20) as usize);
-    options.set_max_write_buffer_number(3);
-    // The files are small, so let more of them accumulate before a compaction if the reserve allows it.
-    options.set_level_zero_file_num_compaction_trigger(part_of(reserve, 32 << 20, 4..=8) as i32);
-    options
-}
-
-/// Limits a compaction's temporary output to half of the reserve, so that it cannot take the last free space from
-/// writers.
-fn bound_compactions(options: &mut Options, reserve: u64) {
-    options.set_target_file_size_base(part_of(reserve, 32, 2 << 20..=64 << 20));
-    options.set_blob_file_size(part_of(reserve, 8, 2 << 20..=64 << 20));
-    options.set_max_bytes_for_level_base(base_level_bytes(reserve));
-    options.set_max_compaction_bytes(max_compaction_bytes(reserve));
-}
-
-fn base_level_bytes(reserve: u64) -> u64 {
-    part_of(reserve, 8, 16 << 20..=256 << 20)
-}
-
-fn max_compaction_bytes(reserve: u64) -> u64 {
-    part_of(reserve, 4, 32 << 20..=1600 << 20)
-}
-
-/// Returns the maximum bytes of table files that one compaction reads, not counting level 0.
-pub(crate) fn largest_compaction(reserve: u64) -> u64 {
-    base_level_bytes(reserve) + max_compaction_bytes(reserve)
-}
-
-fn part_of(reserve: u64, part: u64, bounds: RangeInclusive<u64>) -> u64 {
-    (reserve / part).clamp(*bounds.start(), *bounds.end())
 }
 
 fn check_format(path: &Path) -> Result<(), OpenError> {
