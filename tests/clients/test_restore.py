@@ -89,6 +89,7 @@ def test_a_default_installation_returns_from_its_backup_and_the_key_file_alone(l
     printed = site.offline("restore", *lost.repository.words, *site.disks)
     assert "3 users, 3 buckets" in printed and lost.root.secret_key not in printed
     assert "Lifecycle rules were disabled" in printed
+    assert "out-after" in printed and "cairn config show" in printed
     site.start()
     assert site.root == lost.root
     assert_restored(site, lost)

@@ -6,6 +6,7 @@
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Repository;
+use cairn_cli_common::confirm::count;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{json::show, outln};
 use cairn_gateway_admin_types::chunks::{Check, FindingKind};
@@ -55,7 +56,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         "damaged_metadata": metadata.count(),
     });
     show(endpoint, &report, || {
-        outln!("Checked {checked} chunks, and restored {restored} ({}).", ByteSize(bytes));
+        outln!("Checked {}, and restored {restored} ({}).", count(checked, "chunk"), ByteSize(bytes));
         if !arguments.verify {
             outln!("Damage that no read or scrub has noticed yet is found only with --verify.");
         }

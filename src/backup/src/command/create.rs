@@ -38,10 +38,10 @@ pub(super) async fn run(arguments: &Create) -> Result<()> {
         outln!("Backup    {name} in {}{}", destination.repository, if index.is_partial() { " (partial)" } else { "" });
         outln!("Moment    {}", index.time());
         outln!("Metadata  {}", ByteSize(index.metadata_bytes()));
-        outln!("Data      {} in {} chunks", ByteSize(index.chunk_bytes), index.chunks);
-        outln!("Copied    {} in {chunks} chunks, in {seconds:.1} s", ByteSize(bytes));
+        outln!("Data      {} in {}", ByteSize(index.chunk_bytes), count(index.chunks, "chunk"));
+        outln!("Copied    {} in {}, in {seconds:.1} s", ByteSize(bytes), count(chunks, "chunk"));
         if repaired > 0 {
-            outln!("Repaired  {repaired} chunks that were damaged in the destination");
+            outln!("Repaired  {} in the destination", count(repaired, "damaged chunk"));
         }
         if let Some(keys) = index.keys.as_ref().and_then(name_keys) {
             outln!("Needs     {keys} (not in the backup; keep a copy elsewhere)");

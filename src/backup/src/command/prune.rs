@@ -49,7 +49,7 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
     for name in &removed {
         outln!("{deleted} backup {name}");
     }
-    outln!("{freed} {}, including {chunks} chunks. Backups kept: {}.", ByteSize(bytes), kept.len());
+    outln!("{freed} {}, including {}. Backups kept: {}.", ByteSize(bytes), count(chunks, "chunk"), kept.len());
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Index;
+use cairn_cli_common::confirm::count;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{json::show, outln};
 use cairn_storage::cluster::secret::{ROOT_FILE, SECRET_FILE};
@@ -50,9 +51,12 @@ impl Summary {
         show(output, &report, || {
             let Self { users, buckets, versions, bytes, chunks, .. } = self;
             outln!(
-                "Restored backup {} of {}: {users} users, {buckets} buckets, {versions} object versions ({}).",
+                "Restored backup {} of {}: {}, {}, {} ({}).",
                 index.name,
                 index.time(),
+                count(*users, "user"),
+                count(*buckets, "bucket"),
+                count(*versions, "object version"),
                 ByteSize(*bytes)
             );
             match self.not_restored {
@@ -65,6 +69,7 @@ impl Summary {
     }
 
     fn print_warnings(&self) {
+        outln!("Cluster settings such as out-after and gc-grace were reset. Review them with `cairn config show`.");
         if !self.lifecycle_disabled.is_empty() {
             let buckets = names(&self.lifecycle_disabled);
             outln!("Lifecycle rules were disabled, so that nothing expires before you enable them, in: {buckets}");
