@@ -203,7 +203,8 @@ def test_profiles_and_the_variables_of_root_are_read(cairn, b, service, user, cl
 
 def test_errors_say_what_to_do(cairn, b):
     cairn.env |= {"AWS_MAX_ATTEMPTS": "1", "AWS_EC2_METADATA_DISABLED": "true"}
-    assert "AWS_ACCESS_KEY_ID" in cairn.fails("ls", env=NO_AWS)
+    no_keys = cairn.fails("ls", env=NO_AWS)
+    assert "AWS_ACCESS_KEY_ID" in no_keys and "Attempted" not in no_keys
     assert "AWS_SECRET_ACCESS_KEY" in cairn.fails("ls", env={"AWS_SECRET_ACCESS_KEY": "wrong"}, status=4)
     assert "no response from http://127.0.0.1:1" in cairn.fails("diff", ".", b, "--endpoint", "http://127.0.0.1:1", status=2)
     assert '"code":"AccessDenied"' in cairn.fails("ls", b, "--no-sign-request", "--json", status=4)
