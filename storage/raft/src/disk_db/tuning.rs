@@ -133,7 +133,7 @@ mod tests {
         let (started, has_started) = mpsc::channel();
         let (finish, may_finish) = mpsc::channel::<()>();
         let mut slow = Options::default();
-        slow.set_level_zero_file_num_compaction_trigger(2);
+        slow.set_level_zero_file_num_compaction_trigger(1);
         slow.set_compaction_filter("wait", move |_: u32, _: &[u8], _: &[u8]| {
             let _ = started.send(());
             let _ = may_finish.recv_timeout(TIMEOUT);
@@ -145,6 +145,7 @@ mod tests {
         families.iter_mut().for_each(|(_, options)| options.set_write_buffer_size(MEMTABLE_BYTES));
         let db = DB::open_cf_with_opts(&options, dir.path(), families).unwrap();
         let (slow, log) = (db.cf_handle("slow").unwrap(), db.cf_handle(LOG).unwrap());
+        // The first file is only moved to the last level.
         for _ in 0..2 {
             db.put_cf(&slow, b"key", b"value").unwrap();
             db.flush_cf(&slow).unwrap();
