@@ -228,13 +228,17 @@ def test_a_backup_starts_again_if_a_voter_moves_while_its_metadata_is_copied(sit
     def groups():
         return json.dumps(admin(site.service.url, site.store.root, "GET status").json()["groups"])
 
+    def is_served(frame):
+        return admin(site.service.url, site.store.root, f"GET {frame.partition('/admin/v1/')[2]}").ok
+
     def drain_once(_, path):
         with lock:
             if "/frames/" in path and not drained:
                 disk = path.split(".")[-2]
-                drained.append(disk in groups())
+                drained.append(disk in groups() and is_served(path))
                 site.store.cairn(site.service, "disk", "drain", disk)
-                eventually(lambda: disk not in groups())
+                # A replica serves its export until it is deleted, shortly after it has left its group.
+                eventually(lambda: disk not in groups() and not is_served(path))
 
     with proxy(site, drain_once) as url:
         assert "attempt 2 of 5" in site.run("backup", site.dest, "--endpoint", url).stderr
