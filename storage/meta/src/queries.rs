@@ -380,24 +380,14 @@ fn referenced(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Option<Vec<bool>>,
     if hashes.len() > MAX_HASHES {
         return Ok(None);
     }
-    let mut answers = Vec::with_capacity(hashes.len());
-    let Some(first) = hashes.first() else { return Ok(Some(answers)) };
-    let mut iter = view.iter(&view.keys.all(view.keys.references_to(first).cf))?;
-    for hash in hashes {
-        let range = view.keys.references_to(hash);
-        iter.seek(&range.from);
-        answers.push(iter.key().is_some_and(|key| key < range.to.as_slice()));
-        iter.status()?;
-    }
-    Ok(Some(answers))
+    let is_referenced = |hash| view.scan(&view.keys.references_to(hash), 0, |_, _| Ok(()));
+    hashes.iter().map(is_referenced).collect::<Result<_, _>>().map(Some)
 }
 
 fn references(view: &View<'_>, after: Option<&[u8; 32]>, limit: usize) -> Result<Answer, MetaError> {
     let mut hashes = Vec::new();
-    let mut iter = view.iter(&view.keys.all(Cf::References))?;
-    if let Some(after) = after {
-        iter.seek(&view.keys.references_to(after).to);
-    }
+    let from = after.map_or_else(Vec::new, |after| view.keys.references_to(after).to);
+    let mut iter = view.iter(&view.keys.all(Cf::References).starting_at(from))?;
     while let Some(key) = iter.key().filter(|_| hashes.len() < limit) {
         let hash = referenced_hash(key).ok_or_else(|| MetaError::corrupt("reference", key))?;
         hashes.push(hash);

@@ -10,7 +10,7 @@ use crate::error::MetaError;
 use crate::list::{MAX_ENTRIES, text};
 use crate::manifest::{Entry, page_of_part, placed};
 use crate::overlay::Read;
-use crate::schema::{Cf, KeyRange, PagePlace, page_place};
+use crate::schema::{KeyRange, PagePlace, page_place};
 use crate::stored::{self, ChunkPage, InlineBody, ManifestHeader, ManifestKind, PartEntry, PartPage, Stored};
 use crate::versions;
 use crate::view::{Iter, View};
@@ -236,21 +236,16 @@ fn spans(
     last: u64,
     limit: usize,
 ) -> Result<Vec<ChunkSpan>, MetaError> {
-    let mut walk = Walk { iter: view.iter(&view.keys.all(Cf::Manifests))?, view, last, limit, spans: Vec::new() };
+    let mut walk = Walk { view, last, limit, spans: Vec::new() };
     match header.kind {
         ManifestKind::Chunks => walk.chunks(id, 0, first)?,
-        ManifestKind::Parts { .. } => {
-            // Use a second iterator, because the first one moves to the pages of each part.
-            let mut pages = view.iter(&view.keys.all(Cf::Manifests))?;
-            walk.parts(&mut pages, id, first)?;
-        }
+        ManifestKind::Parts { .. } => walk.parts(id, first)?,
     }
     Ok(walk.spans)
 }
 
 struct Walk<'v> {
     view: &'v View<'v>,
-    iter: Iter<'v>,
     last: u64,
     limit: usize,
     spans: Vec<ChunkSpan>,
@@ -262,8 +257,8 @@ impl Walk<'_> {
     fn chunks(&mut self, id: ManifestId, base: u64, from: u64) -> Result<(), MetaError> {
         let range = self.view.keys.pages(id);
         let mut wanted = from;
-        seek_page(self.view, &mut self.iter, id, from);
-        while let Some((offset, page)) = next_page::<ChunkPage>(&mut self.iter, &range)? {
+        let mut pages = seek_page(self.view, id, from)?;
+        while let Some((offset, page)) = next_page::<ChunkPage>(&mut pages, &range)? {
             if offset > wanted {
                 break;
             }
@@ -284,11 +279,11 @@ impl Walk<'_> {
     }
 
     /// Collects the chunks of the parts in manifest `id`, starting at byte `from` of the object.
-    fn parts(&mut self, pages: &mut Iter<'_>, id: ManifestId, from: u64) -> Result<(), MetaError> {
+    fn parts(&mut self, id: ManifestId, from: u64) -> Result<(), MetaError> {
         let range = self.view.keys.pages(id);
         let mut wanted = from;
-        seek_page(self.view, pages, id, from);
-        while let Some((offset, page)) = next_page::<PartPage>(pages, &range)? {
+        let mut pages = seek_page(self.view, id, from)?;
+        while let Some((offset, page)) = next_page::<PartPage>(&mut pages, &range)? {
             if offset > wanted {
                 break;
             }
@@ -315,13 +310,13 @@ impl Walk<'_> {
     }
 }
 
-/// Seeks to the manifest page that contains byte `offset`. If there is none, the iterator ends up outside the manifest.
-fn seek_page(view: &View<'_>, iter: &mut Iter<'_>, id: ManifestId, offset: u64) {
-    if offset == 0 {
-        iter.seek(view.keys.pages(id).from);
-    } else {
+/// Returns an iterator at the manifest page that contains byte `offset`, or outside the manifest if there is none.
+fn seek_page<'v>(view: &'v View<'_>, id: ManifestId, offset: u64) -> Result<Iter<'v>, MetaError> {
+    let mut iter = view.iter(&view.keys.pages(id))?;
+    if offset > 0 {
         iter.seek_for_prev(view.keys.page(id, PagePlace { offset, entry: u32::MAX }).bytes);
     }
+    Ok(iter)
 }
 
 /// Returns the page at the iterator and advances it; `None` if the iterator is outside `range`.

@@ -1,6 +1,7 @@
 use cairn_storage_api::meta::command::{Command, NewBody};
 use cairn_storage_api::meta::query::Query;
 use cairn_storage_base::types::MAX_CHUNK_LEN;
+use rocksdb::perf::{PerfContext, PerfMetric};
 
 use super::*;
 use crate::check::check;
@@ -209,4 +210,33 @@ fn a_partly_collected_manifest_never_returns_wrong_offsets() {
         check(&rig.store);
     }
     assert_eq!(rig.statistics().manifests, 0);
+}
+
+/// Returns how many tombstones RocksDB steps over during `read`.
+fn tombstones_skipped(read: impl FnOnce()) -> u64 {
+    let mut counters = PerfContext::default();
+    counters.reset();
+    read();
+    counters.metric(PerfMetric::InternalDeleteSkippedCount)
+}
+
+#[test]
+fn lookups_do_not_step_over_the_tombstones_of_other_objects() {
+    const DELETED: usize = 100;
+    let mut rig = Rig::with_bucket();
+    let mut deleted = Vec::new();
+    for number in 0..DELETED {
+        if number == DELETED / 2 {
+            rig.put_chunks("kept", &[MIB, MIB]);
+        }
+        deleted.push(hash(rig.put_chunks("deleted", &[MIB]), 0));
+    }
+    rig.delete("deleted").unwrap();
+    rig.now += 1;
+    rig.collect_all(100, 0);
+
+    let read = tombstones_skipped(|| assert_eq!(rig.spans("kept", Wanted::All, 10).len(), 2));
+    let unreferenced = Answer::Referenced(vec![false; DELETED]);
+    let check = tombstones_skipped(|| assert_eq!(rig.ask(Query::Referenced { hashes: deleted }), unreferenced));
+    assert_eq!((read, check), (0, DELETED as u64));
 }

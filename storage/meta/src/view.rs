@@ -49,6 +49,8 @@ impl<'a> View<'a> {
     }
 
     /// Returns an iterator at the start of `range`. The caller may seek with it, but it never passes the range's end.
+    ///
+    /// Keep the range narrow: every seek steps over all tombstones up to the next live key or that end.
     pub(crate) fn iter(&self, range: &KeyRange) -> Result<Iter<'_>, MetaError> {
         let mut options = self.options();
         options.set_iterate_upper_bound(range.to.clone());
