@@ -133,7 +133,6 @@ mod tests {
         let (started, has_started) = mpsc::channel();
         let (finish, may_finish) = mpsc::channel::<()>();
         let mut slow = Options::default();
-        slow.set_level_zero_file_num_compaction_trigger(1);
         slow.set_compaction_filter("wait", move |_: u32, _: &[u8], _: &[u8]| {
             let _ = started.send(());
             let _ = may_finish.recv_timeout(TIMEOUT);
@@ -145,24 +144,22 @@ mod tests {
         families.iter_mut().for_each(|(_, options)| options.set_write_buffer_size(MEMTABLE_BYTES));
         let db = DB::open_cf_with_opts(&options, dir.path(), families).unwrap();
         let (slow, log) = (db.cf_handle("slow").unwrap(), db.cf_handle(LOG).unwrap());
-        // The first file is only moved to the last level.
-        for _ in 0..2 {
-            db.put_cf(&slow, b"key", b"value").unwrap();
-            db.flush_cf(&slow).unwrap();
-        }
-        has_started.recv_timeout(TIMEOUT).unwrap();
-
+        db.put_cf(&slow, b"key", b"value").unwrap();
         let property = |name: &str| db.property_int_value_cf(&log, name).unwrap().unwrap();
-        // An explicit flush would wait instead of causing the delay.
-        while property("rocksdb.actual-delayed-write-rate") == 0 {
-            db.put_cf(&log, b"key", vec![0; 2 * MEMTABLE_BYTES]).unwrap();
-            while property("rocksdb.num-immutable-mem-table") > 0 {
-                std::thread::yield_now();
+        std::thread::scope(|scope| {
+            let _finish = finish;
+            // An automatic compaction may only move its files, without running the filter.
+            scope.spawn(|| db.compact_range_cf(&db.cf_handle("slow").unwrap(), None::<&[u8]>, None::<&[u8]>));
+            has_started.recv_timeout(TIMEOUT).unwrap();
+            // An explicit flush would wait instead of causing the delay.
+            while property("rocksdb.actual-delayed-write-rate") == 0 {
+                db.put_cf(&log, b"key", vec![0; 2 * MEMTABLE_BYTES]).unwrap();
+                while property("rocksdb.num-immutable-mem-table") > 0 {
+                    std::thread::yield_now();
+                }
             }
-        }
-        let files = property("rocksdb.num-files-at-level0");
-        drop(finish);
-        files
+            property("rocksdb.num-files-at-level0")
+        })
     }
 
     #[test]
