@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_gateway_protocol::checksum::Hasher;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::payload_hash::PayloadHash;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use cairn_storage_base::queue::{Permits, Size};
-use md5::Digest;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
@@ -58,7 +58,7 @@ impl HashPermits {
 /// The running hashes of a whole body.
 pub(crate) struct Digests {
     md5: Md5,
-    sha256: Option<sha2::Sha256>,
+    sha256: Option<PayloadHash>,
     checksum: Option<Hasher>,
     /// The requested checksum algorithm, if it is MD5 or SHA-256 and that hash is computed anyway. One computation then
     /// serves both purposes.
@@ -82,7 +82,7 @@ impl Digests {
         });
         Self {
             md5: Md5::new(),
-            sha256: payload_is_signed.then(sha2::Sha256::new),
+            sha256: payload_is_signed.then(PayloadHash::default),
             checksum: checksum.filter(|_| shared.is_none()).map(Hasher::new),
             shared,
         }
@@ -117,7 +117,7 @@ impl Digests {
     }
 
     pub(super) fn finish(self) -> Hashes {
-        let sha256: Option<[u8; 32]> = self.sha256.map(|sha256| sha256.finalize().into());
+        let sha256 = self.sha256.map(PayloadHash::finish);
         let md5 = self.md5.finish();
         let shared = match self.shared {
             Some(ChecksumAlgorithm::Md5) => Some((ChecksumAlgorithm::Md5, &md5[..])),
@@ -355,6 +355,6 @@ mod tests {
         drop(taken);
         assert_eq!(hashed.await.unwrap().hash, *blake3::hash(&body).as_bytes());
         assert!(timeout(BLOCKED_TIMEOUT, turns.0.acquire(1, Size::Small, 1)).await.is_ok());
-        assert_eq!(lane.finish().await.unwrap().md5[..], md5::Md5::digest(&body)[..]);
+        assert_eq!(lane.finish().await.unwrap().md5[..], <md5::Md5 as md5::Digest>::digest(&body)[..]);
     }
 }

@@ -22,6 +22,7 @@ pub mod lock;
 pub mod operation;
 pub mod origin;
 pub mod params;
+pub mod payload_hash;
 pub mod post;
 pub mod public_access;
 pub mod replica;

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::error::AuthError;
 use super::signature::{self, EMPTY_SHA256, Hex, Key, Scope};
+use crate::payload_hash::PayloadHash;
 
 /// Maximum length of a chunk's header line: a size, a signature, and any extensions.
 const MAX_LINE_BYTES: usize = 1024;
@@ -69,8 +69,8 @@ impl Chain {
     }
 
     /// Returns the signature of the next chunk, given the SHA-256 of its bytes, and advances the chain.
-    pub(super) fn sign_chunk(&mut self, hash: Sha256) -> Hex {
-        self.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{EMPTY_SHA256}\n{}", hex::encode(hash.finalize())))
+    pub(super) fn sign_chunk(&mut self, hash: PayloadHash) -> Hex {
+        self.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{EMPTY_SHA256}\n{}", hex::encode(hash.finish())))
     }
 
     /// The signature of the trailers, given their canonical form: `name:value\n` for each.
@@ -106,7 +106,7 @@ pub struct Decoder {
     /// The start of an incomplete line.
     line: Vec<u8>,
     /// The running hash of the current chunk, if chunks are signed.
-    hash: Sha256,
+    hash: PayloadHash,
     /// The signature from the current chunk's header line.
     claimed: Vec<u8>,
     trailer_bytes: usize,
@@ -134,7 +134,7 @@ impl Decoder {
             payload,
             state: State::Line,
             line: Vec::new(),
-            hash: Sha256::new(),
+            hash: PayloadHash::default(),
             claimed: Vec::new(),
             trailer_bytes: 0,
             trailers: HeaderMap::new(),

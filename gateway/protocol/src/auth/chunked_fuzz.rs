@@ -62,7 +62,9 @@ pub(super) fn encode(mut chain: Option<Chain>, chunks: &[impl AsRef<[u8]>], trai
         body.extend(format!("{:x}", chunk.len()).into_bytes());
         if let Some(chain) = &mut chain {
             body.extend_from_slice(b";chunk-signature=");
-            body.extend_from_slice(&chain.sign_chunk(Sha256::new_with_prefix(chunk)));
+            let mut hash = PayloadHash::default();
+            hash.update(chunk);
+            body.extend_from_slice(&chain.sign_chunk(hash));
         }
         body.extend_from_slice(b"\r\n");
         if !chunk.is_empty() {
