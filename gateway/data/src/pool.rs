@@ -53,9 +53,9 @@ impl Pool {
     }
 
     /// Returns the bytes that must stay free beside a reservation of `bytes` near the process's budget: half of the pool,
-    /// but never so much that one slow client's chunk blocks all other uploads.
+    /// but never so much that one slow client's chunk, with its parity, blocks all other uploads.
     fn margin(&self, bytes: usize) -> usize {
-        (self.capacity / 2).min(self.capacity.saturating_sub(bytes + MAX_CHUNK_LEN))
+        (self.capacity / 2).min(self.capacity.saturating_sub(bytes + bytes.max(MAX_CHUNK_LEN)))
     }
 
     /// Reserves a chunk of `bytes` that will be stored in `form`, together with its parity if it has any: an upload
@@ -221,6 +221,8 @@ mod tests {
     #[test]
     fn the_margin_under_pressure_leaves_memory_for_a_second_chunk() {
         assert_eq!([8, 16, 24, 64].map(|mib| Pool::new(mib << 20).margin(MAX_CHUNK_LEN) >> 20), [0, 0, 8, 32]);
+        let with_parity = MAX_CHUNK_LEN / 4 * 6;
+        assert_eq!([24, 28, 64].map(|mib| Pool::new(mib << 20).margin(with_parity) >> 20), [0, 4, 32]);
     }
 
     #[tokio::test]
