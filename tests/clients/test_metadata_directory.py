@@ -120,6 +120,8 @@ def test_moved_metadata_is_found_without_a_flag_and_never_created_empty(new_node
     cairn(*move)
     assert "nothing to copy" in cairn(*move)
     assert "2 chunks" in cairn("rebuild-index", disk)
+    # The old location looks like a leftover of the move, but holds the link to the new one.
+    shutil.rmtree(disk / "meta")
     node.start()
     node.check(objects)
     node.process.kill()

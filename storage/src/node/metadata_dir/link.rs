@@ -1,4 +1,4 @@
-//! The two files that tie a disk to its metadata directory. Each is a versioned header line and one line for each field.
+//! The files that tie a disk to its metadata directory. Each is a versioned header line and one line for each field.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -12,7 +12,12 @@ use cairn_storage_net::cluster::directory::resolved;
 use super::META;
 
 pub const LINK_FILE: &str = "format";
+/// A second copy of the link, in the data directory. Without it, a disk that lost its link would look like one that
+/// lost a local database, and would start with an empty one.
+pub const BACKUP_LINK_FILE: &str = "meta.link";
 pub const IDENTITY_FILE: &str = "identity";
+/// The subdirectory of [`META`] that holds the files of RocksDB.
+const DATABASE: &str = "db";
 const LINK_PREFIX: &str = "cairn metadata link ";
 const IDENTITY_HEADER: &str = "cairn metadata directory 1";
 const MAX_LEN: u64 = 16 << 10;
@@ -45,8 +50,34 @@ impl Link {
 
     /// Returns `None` if the disk has no separate metadata directory.
     pub fn read(data: &Path) -> io::Result<Option<Self>> {
-        let file = data.join(META).join(LINK_FILE);
-        let text = match read(&file) {
+        let (primary, backup) = (Self::read_file(&data.join(META).join(LINK_FILE)), data.join(BACKUP_LINK_FILE));
+        if matches!(primary, Ok(Some(_))) {
+            return primary;
+        }
+        let Some(link) = Self::read_file(&backup)? else {
+            if !backup.exists() {
+                return primary;
+            }
+            return Err(io::Error::other(format!(
+                "{} and {META}/{LINK_FILE}, which locate the disk's metadata, are both damaged; restore one, or delete \
+                 the first and the directory {META}, and run `cairn move-metadata --lost`",
+                backup.display()
+            )));
+        };
+        if data.join(META).join(DATABASE).exists() {
+            return Err(io::Error::other(format!(
+                "{} holds a database, but {} records its move to {}; delete that file only if you have restored the \
+                 whole disk from before the move",
+                data.join(META).display(),
+                backup.display(),
+                link.path.display()
+            )));
+        }
+        Ok(Some(link))
+    }
+
+    fn read_file(file: &Path) -> io::Result<Option<Self>> {
+        let text = match read(file) {
             Ok(text) => text,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(None);
@@ -67,6 +98,8 @@ impl Link {
         }))
     }
 
+    /// Writes the link and then its backup. A crash between them is harmless, because a metadata directory is used, and
+    /// its predecessor deleted, only after both name it.
     pub fn write(&self, data: &Path) -> io::Result<()> {
         let previous = self.previous.as_deref().unwrap_or(Path::new(""));
         let text = format!(
@@ -77,7 +110,13 @@ impl Link {
             resolved(data).display()
         );
         durable::create_dir(&data.join(META))?;
-        durable::write_atomic(&data.join(META).join(LINK_FILE), text.as_bytes(), durable::PRIVATE)
+        durable::write_atomic(&data.join(META).join(LINK_FILE), text.as_bytes(), durable::PRIVATE)?;
+        let backup = data.join(BACKUP_LINK_FILE);
+        match Self::read_file(&backup) {
+            // A new count needs no fsync, which would delay the health check: an outdated one is refused, not trusted.
+            Ok(Some(old)) if (&old.path, &old.previous) == (&self.path, &self.previous) => std::fs::write(backup, text),
+            _ => durable::write_atomic(&backup, text.as_bytes(), durable::PRIVATE),
+        }
     }
 }
 

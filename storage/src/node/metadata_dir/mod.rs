@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DATA/meta/format            the link, which names the metadata directory
+//! DATA/meta.link              a backup of the link, read if that is missing or damaged
 //! ROOT/DISK.RANDOM/identity   the directory's own name, and how often it was opened
 //! ROOT/DISK.RANDOM/{meta/, index/, probe, ballast}
 //! ```
@@ -9,8 +10,8 @@
 //! The link replaces the format marker of the local database. So one atomic write commits a move, and a release that
 //! knows no links refuses the disk as one of an unknown format.
 //!
-//! Only a new disk and `cairn move-metadata` create a metadata directory. Both files count the openings, so that a disk
-//! never runs with the votes and the index of an earlier one. All functions block on the file system.
+//! Only a new disk and `cairn move-metadata` create a metadata directory. The link and the identity count the openings,
+//! so that a disk never runs with the votes and the index of an earlier one. All functions block on the file system.
 
 mod assign;
 mod link;

@@ -221,6 +221,8 @@ fn relative(data: &Path, path: &Path) -> PathBuf {
 /// Deletes the metadata from which `moved` was copied, if any is left.
 fn remove_original(moved: &mut MetadataDir) -> io::Result<()> {
     let Some(link) = &mut moved.link else { return Ok(()) };
+    // One copy of the link may be missing, or may still name the original.
+    link.write(&moved.data)?;
     remove_all_but(&moved.data.join(META), LINK_FILE)?;
     let index = cairn_storage_chunk::index_path(&moved.data);
     if index.try_exists()? {

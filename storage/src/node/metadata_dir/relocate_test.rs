@@ -86,10 +86,40 @@ fn a_snapshot_of_a_directory_in_use_becomes_stale() {
 }
 
 #[test]
-fn a_disk_that_has_lost_its_link_is_not_moved_to_an_empty_directory() {
+fn a_missing_or_damaged_link_is_restored_from_its_backup() {
+    let (_parent, [disk, a, b]) = disk_at(Level::V5);
+    plan(&disk, &a).unwrap().run().unwrap();
+    let file = disk.join(META).join(LINK_FILE);
+    for damaged in ["", "\0\0\0", "cairn metadata link 1\n"] {
+        fs::write(&file, damaged).unwrap();
+        assert_complete(&disk);
+        MetadataDir::locate(&disk).unwrap().count_opening().unwrap();
+        assert_eq!(fs::read(&file).unwrap(), fs::read(disk.join(link::BACKUP_LINK_FILE)).unwrap());
+    }
+    fs::remove_dir_all(disk.join(META)).unwrap();
+    assert!(plan(&disk, &b).unwrap().run().unwrap().starts_with(&b));
+    assert_complete(&disk);
+}
+
+#[test]
+fn a_local_database_that_is_restored_beside_the_backup_link_is_not_ignored() {
+    let (_parent, [disk, a, image]) = disk_at(Level::V5);
+    copy_tree(&disk, &image).unwrap();
+    plan(&disk, &a).unwrap().run().unwrap();
+    copy_tree(&image, &disk).unwrap();
+    assert!(plan(&disk, &a).err().unwrap().contains("meta.link records its move"));
+    fs::remove_file(disk.join(link::BACKUP_LINK_FILE)).unwrap();
+    assert_complete(&disk);
+}
+
+#[test]
+fn a_disk_that_has_lost_both_links_is_not_moved_to_an_empty_directory() {
     let (_parent, [disk, a, _]) = disk_at(Level::V5);
     plan(&disk, &a).unwrap().run().unwrap();
     fs::remove_dir_all(disk.join(META)).unwrap();
+    fs::write(disk.join(link::BACKUP_LINK_FILE), "junk").unwrap();
+    assert!(MetadataDir::locate(&disk).unwrap_err().to_string().contains("both damaged"));
+    fs::remove_file(disk.join(link::BACKUP_LINK_FILE)).unwrap();
     assert!(plan(&disk, &a).err().unwrap().contains("is missing"));
 }
 
