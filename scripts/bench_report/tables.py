@@ -83,6 +83,7 @@ def sustained(results: Results) -> str:
         "p50, ms": "p50_ms",
         "p99, ms": "p99_ms",
         "Memory, MiB": "resident_mib",
+        "In caches and pools": "accounted_mib",
         "Disk, MiB": "disk_mib",
     }
     ends = accumulate(run["seconds"] for run in results.sustained)

@@ -60,6 +60,14 @@ def test_every_client_is_timed_and_no_data_is_left(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == [results.TIMES]
 
 
+@pytest.mark.full
+def test_the_sustained_run_accounts_for_cached_uploads(tmp_path):
+    done = finish(command(tmp_path, "sustained", "--rounds=1", "--case=get --size 1MiB --objects 32"))
+    assert done.returncode == 0, done.stderr
+    [run] = results.read_runs(tmp_path / "0-sustained.jsonl")
+    assert 16 < run["accounted_mib"] < run["resident_mib"]
+
+
 def storage_nodes_of(parent):
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -82,7 +90,14 @@ def test_a_dead_node_fails_the_run_although_the_others_keep_serving(tmp_path):
 
 def line(workload, size, rate, cpu):
     server = {"cpu_us_per_operation": 500, "cpu_seconds_per_gib": cpu, "resident_mib": 300}
-    rates = {"operations_per_second": rate, "mib_per_second": rate, "p50_ms": 1, "p99_ms": 9, "disk_mib": 70}
+    rates = {
+        "operations_per_second": rate,
+        "mib_per_second": rate,
+        "p50_ms": 1,
+        "p99_ms": 9,
+        "disk_mib": 70,
+        "accounted_mib": 200,
+    }
     return (
         json.dumps(
             {"workload": workload, "size": size, "seconds": 60, "operations": 9, "errors": 0, "server": server} | rates
@@ -129,7 +144,8 @@ def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
     assert "| GET 1 MiB, MiB/s | 60 (5.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | 80 (1.0) | **0.75** |" in page
     assert "| GET 1 MiB | 800 | 4.00 | 5.00 (1.25) |" in page
     assert "| `curl -T`, 512 MiB up | 2.0 | 3.0 | 4.0 | 5.0 |" in page and "the large file in 1.0 s" in page
-    assert "| GET 64 MiB | 900 | 2.00 | 3.00 (1.50) |" in page and "| 10 | 50 | 50 | 1.0 | 9.0 | 300 | 70 |" in page
+    assert "| GET 64 MiB | 900 | 2.00 | 3.00 (1.50) |" in page
+    assert "| 10 | 50 | 50 | 1.0 | 9.0 | 300 | 200 | 70 |" in page
     bars = ElementTree.parse(saved / "docs/pictures/performance.svg").findall("{*}rect")[1:]
     assert [int(bar.get("width")) for bar in bars] == [48, 96, 24, 24] * len(results.CASES)
 
