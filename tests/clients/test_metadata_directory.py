@@ -126,6 +126,7 @@ def test_moved_metadata_is_found_without_a_flag_and_never_created_empty(new_node
     node.check(objects)
     node.process.kill()
     assert os.listdir(disk / "meta") == ["format"]
+    assert node.log.read_text().count("rewrote a missing or damaged link") == 1
     assert not (disk / "chunks/index").exists()
 
     node.ssd.rename(tmp_path / "unmounted")
@@ -214,6 +215,22 @@ def test_a_full_metadata_volume_refuses_uploads_and_serves_reads_and_deletes(mou
             node.s3.put_object(Bucket="bucket", Key="more", Body=bytes(size))
     node.check(objects)
     node.s3.delete_object(Bucket="bucket", Key="100-0")
+    (volume / "filler").unlink()
+    node.wait_for(is_healthy)
+    node.s3.put_object(Bucket="bucket", Key="more", Body=bytes(70_000))
+
+
+@pytest.mark.full
+def test_a_full_disk_with_a_metadata_directory_starts_and_serves_reads_and_deletes(mount, new_node):
+    node, volume = new_node(0), mount("128M")
+    node.start(volume / "disk", "--metadata-dir", node.ssd)
+    objects = node.fill(1)
+    node.process.kill()
+    (volume / "filler").write_bytes(bytes(shutil.disk_usage(volume).free))
+    assert shutil.disk_usage(volume).free == 0
+    node.start(volume / "disk")
+    node.check(objects)
+    node.s3.delete_object(Bucket="bucket", Key="70000-0")
     (volume / "filler").unlink()
     node.wait_for(is_healthy)
     node.s3.put_object(Bucket="bucket", Key="more", Body=bytes(70_000))

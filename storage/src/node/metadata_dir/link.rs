@@ -59,8 +59,9 @@ impl Link {
                 return primary;
             }
             return Err(io::Error::other(format!(
-                "{} and {META}/{LINK_FILE}, which locate the disk's metadata, are both damaged; restore one, or delete \
-                 the first and the directory {META}, and run `cairn move-metadata --lost`",
+                "{} and {META}/{LINK_FILE}, which locate the disk's metadata, are both damaged; restore one. Only if \
+                 other disks have replicas of that metadata, you can instead delete the first and the directory {META}, \
+                 and run `cairn move-metadata --lost`",
                 backup.display()
             )));
         };
@@ -109,9 +110,13 @@ impl Link {
             previous.display(),
             resolved(data).display()
         );
+        let (primary, backup) = (data.join(META).join(LINK_FILE), data.join(BACKUP_LINK_FILE));
+        let is_repair = backup.exists() && !matches!(Self::read_file(&primary), Ok(Some(_)));
         durable::create_dir(&data.join(META))?;
-        durable::write_atomic(&data.join(META).join(LINK_FILE), text.as_bytes(), durable::PRIVATE)?;
-        let backup = data.join(BACKUP_LINK_FILE);
+        durable::write_atomic(&primary, text.as_bytes(), durable::PRIVATE)?;
+        if is_repair {
+            tracing::warn!(file = %primary.display(), "rewrote a missing or damaged link to the metadata directory");
+        }
         match Self::read_file(&backup) {
             // A new count needs no fsync, which would delay the health check: an outdated one is refused, not trusted.
             Ok(Some(old)) if (&old.path, &old.previous) == (&self.path, &self.previous) => std::fs::write(backup, text),
