@@ -47,7 +47,8 @@ impl MemorySettings {
         let has_overrides = minimum > Self::default().budget(process, 0).total;
         ensure!(
             total >= minimum,
-            "memory is {total} bytes; it must be at least {}MiB for this process{}",
+            "memory is {}; it must be at least {}MiB for this process{}",
+            if total.is_multiple_of(MIB) { format!("{}MiB", total / MIB) } else { format!("{total} bytes") },
             minimum.div_ceil(MIB),
             if has_overrides {
                 ", unless you lower body_pool, cache, recent_chunks, read_cache or connections"
