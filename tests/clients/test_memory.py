@@ -11,7 +11,9 @@ import subprocess
 import sys
 
 import pytest
+from account import Console
 from conftest import BINARY, free_port
+from console_site import put_many
 from test_server_flags import gateway, metric  # noqa: F401
 from tools import eventually
 
@@ -45,6 +47,17 @@ def test_too_small_a_budget_is_refused_with_a_minimum_that_works(gateway, cluste
     s3, body = gateway("--memory", f"{mib}MiB").client(), os.urandom(9 << 20)
     s3.put_object(Bucket=bucket, Key="a", Body=body)
     assert s3.get_object(Bucket=bucket, Key="a")["Body"].read() == body
+
+
+@pytest.mark.full
+def test_a_zip_that_exceeds_a_small_budget_is_refused_with_the_reason(gateway, bucket):
+    service = gateway("--memory", "144MiB")
+    put_many(service.client(), bucket, [f"{n // 100}/{n:01000}" for n in range(1300)])
+    console = Console(service, service.keys)
+    response = console.get(f"zip?bucket={bucket}")
+    assert response.status_code == 400
+    assert "too many objects for one archive" in response.text
+    assert console.get(f"zip?bucket={bucket}&prefix=0/").content.startswith(b"PK")
 
 
 def test_one_address_cannot_take_all_connections_of_a_small_budget(gateway):

@@ -29,7 +29,7 @@ use super::listing::{Entry, list};
 
 /// Memory budgets, in bytes, for the lists of entries that zip downloads keep: per user, and (below) for all downloads
 /// in progress. An entry is estimated at [`ENTRY_LEN`] plus five copies of its object key.
-const USER_MEMORY_BUDGET: usize = 96 << 20;
+static USER_MEMORY_BUDGET: LazyLock<usize> = LazyLock::new(|| memory::scaled(96 << 20, 0));
 static MEMORY_BUDGET: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| memory::semaphore(Part::Queues, memory::scaled(256 << 20, 0), 1));
 const ENTRY_LEN: usize = 600;
@@ -40,8 +40,7 @@ fn take_share(arn: &str, len: u32) -> Result<OwnedSemaphorePermit, Code> {
     let mut shares = SHARES.lock();
     // Drop the semaphores of users without a download. Every permit in use holds a reference to its semaphore.
     shares.retain(|_, share| Arc::strong_count(share) > 1);
-    let capacity = memory::scaled(USER_MEMORY_BUDGET, 0);
-    let share = shares.entry(arn.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(capacity))).clone();
+    let share = shares.entry(arn.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(*USER_MEMORY_BUDGET))).clone();
     share.try_acquire_many_owned(len).map_err(|_| Code::SlowDown)
 }
 
@@ -82,7 +81,7 @@ async fn respond_unboxed(visit: &ConsoleRequest<'_>, contents: Contents<'_>, too
             return Err(S3Error::new(Code::NoSuchKey).detail("Key", name.as_str()));
         }
         let len: usize = listed.objects.iter().map(|entry| ENTRY_LEN + 5 * entry.key.len()).sum();
-        if room.num_permits() + len > USER_MEMORY_BUDGET {
+        if room.num_permits() + len > *USER_MEMORY_BUDGET {
             return Err(S3Error::with(Code::InvalidRequest, too_many));
         }
         share.merge(take_share(visit.caller.arn(), len as u32)?);
@@ -221,7 +220,7 @@ mod tests {
 
     #[test]
     fn the_archives_of_one_user_leave_memory_for_others() {
-        let all = take_share("anna", USER_MEMORY_BUDGET as u32).unwrap();
+        let all = take_share("anna", *USER_MEMORY_BUDGET as u32).unwrap();
         assert!(take_share("anna", 1).is_err() && take_share("ben", 1).is_ok());
         drop(all);
         assert!(take_share("anna", 1).is_ok());
