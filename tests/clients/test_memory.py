@@ -57,7 +57,7 @@ def test_a_zip_that_exceeds_a_small_budget_is_refused_with_the_reason(gateway, b
     response = console.get(f"zip?bucket={bucket}")
     assert response.status_code == 400
     assert "too many objects for one archive" in response.text
-    assert console.get(f"zip?bucket={bucket}&prefix=0/").content.startswith(b"PK")
+    assert console.get(f"zip?bucket={bucket}&folder=0/").content.startswith(b"PK")
 
 
 def test_one_address_cannot_take_all_connections_of_a_small_budget(gateway):
