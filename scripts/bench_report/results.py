@@ -1,26 +1,23 @@
-"""Reads and checks the results that scripts/bench has saved."""
+"""Describes a run, and reads its saved results."""
 
+import datetime
 import json
+import os
+import re
 import statistics
+import subprocess
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-KIB, MIB = 1 << 10, 1 << 20
-# Names within the directory of results.
-DESCRIPTION, SHORT, LONG, LARGE, TIMES = "run.json", "short", "sustained", "large", "clients.json"
-# Kinds of server of scripts/bench, in the order in which they run. Those that are compared run close together in time.
-SERVERS = [
-    *["server", "coded6", "minio", "garage", "seaweedfs"],
-    *["nodes", "cluster_coded", "floor", "cluster", "minio3", "garage3", "seaweedfs3"],
-]
-# The servers that also read a working set larger than Cairn's caches, and those that scripts/bench-clients measures.
-LARGE_SERVERS = ["uncached", "floor", "cluster", "minio3", "garage3", "seaweedfs3"]
-CLIENT_SERVERS = {
-    "server": "Cairn, one process",
-    "cluster": "Cairn, gateway",
-    "minio": "MinIO, one process",
-    "seaweedfs3": "SeaweedFS, three nodes",
-}
+from bench_common import rounds
+from bench_common.launcher import MIB
+from bench_common.rounds import Cell, Record
+
+from . import plan
+
+# Names within the directory of results. Every other part has the file PART.jsonl.
+DESCRIPTION, TIMES = "run.json", "clients.json"
+RATE, CPU = "operations_per_second", "cpu_us_per_operation"
 JOBS = {
     "aws up": "`aws s3 cp`, {mib:,} MiB up",
     "aws down": "`aws s3 cp`, {mib:,} MiB down",
@@ -31,83 +28,75 @@ JOBS = {
 # Stands for both a server and its job in the results of scripts/bench-clients.
 DD = "dd"
 
-# One line of `cairn bench --json`, with the figures of its server at the top level.
-Run = dict[str, Any]
-
-
-class Case(NamedTuple):
-    workload: str
-    size: int
-
-    def name(self) -> str:
-        size = f"{self.size // MIB} MiB" if self.size >= MIB else f"{self.size // KIB} KiB"
-        return f"{self.workload.upper()} {size}"
-
-    def unit(self) -> str:
-        return "MiB/s" if self.size >= MIB else "requests/s"
-
-
-CASES = [Case(workload, size) for size in (4 * KIB, 64 * KIB, MIB, 64 * MIB) for workload in ("put", "get")]
-LARGE_CASES = [Case("get", MIB), Case("get", 64 * MIB)]
-
 
 class ClientTimes(NamedTuple):
     mib: int
     files: int
-    # By server, round and job.
+    # By server, round and job. A round that failed has no jobs.
     seconds: dict[str, list[dict[str, float]]]
 
-    def median(self, server: str, job: str) -> float:
-        return statistics.median(run[job] for run in self.seconds[server])
+    def median(self, server: str, job: str) -> float | None:
+        runs = self.seconds[server]
+        return statistics.median(run[job] for run in runs) if all(runs) else None
 
 
 class Results(NamedTuple):
     description: dict[str, str]
-    short: dict[tuple[str, Case], list[Run]]
-    sustained: list[Run]
-    large: dict[tuple[str, Case], list[Run]]
+    records: list[Record]
     clients: ClientTimes
 
-    def median(self, server: str, case: Case, figure: str) -> float:
-        return float(statistics.median(run[figure] for run in self.short[server, case]))
+    def runs(self, server: str, cell: Cell) -> list[Record]:
+        return select(self.records, server, cell.name())
 
-    def rates(self, server: str, case: Case) -> list[float]:
-        """Returns the rate of each round, in the case's unit."""
-        figure = "mib_per_second" if case.size >= MIB else "operations_per_second"
-        return [run[figure] for run in self.short[server, case]]
+    def rate(self, server: str, cell: Cell) -> float | None:
+        return median(self.runs(server, cell), "mib_per_second" if cell.size >= MIB else RATE)
 
-    def rate(self, server: str, case: Case) -> float:
-        return statistics.median(self.rates(server, case))
-
-
-def read_runs(file: Path) -> list[Run]:
-    runs = [run | run["server"] for run in map(json.loads, file.read_text().splitlines())]
-    if not runs or any(run["errors"] or not run["operations"] for run in runs):
-        raise ValueError(f"{file} has failed requests, or none")
-    return runs
+    def failures(self) -> list[str]:
+        clients = [f"{server}: a client failed" for server, runs in self.clients.seconds.items() if not all(runs)]
+        return rounds.failures(self.records) + clients
 
 
-def read_cases(
-    directory: Path, servers: list[str], cases: list[Case], rounds: int
-) -> dict[tuple[str, Case], list[Run]]:
-    found = {}
-    for position, server in enumerate(servers):
-        runs = read_runs(directory / f"{position}-{server}.jsonl")
-        for case in cases:
-            found[server, case] = [run for run in runs if (run["workload"], run["size"]) == case]
-            if len(found[server, case]) != rounds:
-                raise ValueError(f"{server} lacks a round of {case.name()} in {directory}")
-    return found
+def unit(cell: Cell) -> str:
+    return "MiB/s" if cell.size >= MIB else "requests/s"
+
+
+def select(records: list[Record], label: str, case: str) -> list[Record]:
+    """Returns a case's runs, with the server's figures at the top level. Returns none if any round failed."""
+    runs = [run | run.get("server", {}) for run in records if (run["label"], run["case"]) == (label, case)]
+    return [] if any("failure" in run for run in runs) else runs
+
+
+def median(runs: list[Record], figure: str) -> float | None:
+    values = [run[figure] for run in runs]
+    return statistics.median(values) if values and None not in values else None
+
+
+def round_counts(records: list[Record]) -> str:
+    """Returns "5", or "4 or 5" if some servers ran out of time."""
+    last = {run["label"]: run["round"] + 1 for run in records}
+    return " or ".join(map(str, sorted(set(last.values()))))
+
+
+def describe(cairn: str, duration: str) -> dict[str, str]:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return {
+        "date": datetime.date.today().isoformat(),
+        "cairn": subprocess.check_output([cairn, "version"], text=True).split()[1],
+        "machine": f"{os.cpu_count()} cores ({model[1] if model else os.uname().machine})",
+        "duration": duration,
+    }
 
 
 def read(directory: Path) -> Results:
-    """Raises OSError or ValueError unless the results are complete and free of failures."""
+    """Raises OSError or ValueError unless every cell has a result or a failure in each round of its part."""
     description = json.loads((directory / DESCRIPTION).read_text())
-    rounds = int(description["rounds"])
-    clients = ClientTimes(**json.loads((directory / TIMES).read_text()))
-    for server in [DD, *CLIENT_SERVERS]:
-        if len(clients.seconds.get(server, [])) != rounds:
-            raise ValueError(f"{server} lacks a round in {TIMES}")
-    short = read_cases(directory / SHORT, SERVERS, CASES, rounds)
-    large = read_cases(directory / LARGE, LARGE_SERVERS, LARGE_CASES, rounds)
-    return Results(description, short, read_runs(directory / LONG / "0-sustained.jsonl"), large, clients)
+    records = rounds.read(directory / "sustained.jsonl")
+    for name, part in plan.parts(int(description["working_set_mib"])).items():
+        saved = rounds.read(directory / f"{name}.jsonl")
+        expected = {0, *(run["round"] for run in saved)}
+        turns = [(case, label) for stage in part.stages for case, labels in stage for label in labels]
+        for case, label in ((case.name(), label) for case, label in turns if isinstance(case, Cell)):
+            if {run["round"] for run in saved if (run["case"], run["label"]) == (case, label)} != expected:
+                raise ValueError(f"{label} lacks a round of {case}; measure it again with --only {name}")
+        records += saved
+    return Results(description, records, ClientTimes(**json.loads((directory / TIMES).read_text())))

@@ -1,79 +1,96 @@
 """Formats results as the Markdown tables of docs/reference/performance.md."""
 
-import statistics
 from itertools import accumulate
 
-from .results import CASES, CLIENT_SERVERS, DD, JOBS, LARGE_CASES, MIB, Case, Results
+from bench_common import counts
+from bench_common.launcher import MIB
+from bench_common.rounds import COUNTS, LARGE, MIN_DELAY_FOR_ROUND_TRIPS_MS, Cell, Record, request_name
 
-ONE_PROCESS = {"minio": "MinIO", "garage": "Garage", "seaweedfs": "SeaweedFS"}
-THREE_NODES = {f"{kind}3": name for kind, name in ONE_PROCESS.items()}
-CAIRN_ON_THREE_NODES = {
-    "cluster": "Cairn, gateway",
-    "cluster_coded": "Gateway, 4+2",
-    "nodes": "No gateway",
-}
-GATEWAYS = {"cluster": "Three copies", "cluster_coded": "4+2"}
-FLOOR_UNITS = "CPU seconds per GiB, and in parentheses the multiple of the floor."
+from .markdown import FAILED, number, table
+from .plan import CELLS, CODED, COPIES, DELAYS, ONE_PROCESS, SUSTAINED, delayed
+from .results import CPU, DD, JOBS, RATE, Results, median, round_counts, select, unit
+
+CPU_PER_GIB = "cpu_seconds_per_gib"
 
 
-def number(value: float) -> str:
-    """Formats a number with two significant digits, or as a whole number if it has more."""
-    return f"{value:,.0f}" if value >= 9.95 else f"{value:.1f}" if value >= 0.995 else f"{value:.2g}"
+def outcome(value: float | None) -> str:
+    return FAILED if value is None else number(value)
 
 
-def table(heading: list[str], rows: list[list[str]]) -> str:
-    alignment = ["---", *["---:"] * (len(heading) - 1)]
-    return "".join(f"| {' | '.join(row)} |\n" for row in [heading, alignment, *rows])
-
-
-def cell(results: Results, server: str, case: Case) -> str:
+def rate_and_cpu(results: Results, server: str, cell: Cell) -> str:
     """Formats the rate, and the CPU time in seconds per GiB or milliseconds per request."""
-    if case.size >= MIB:
-        cpu = results.median(server, case, "cpu_seconds_per_gib")
-    else:
-        cpu = results.median(server, case, "cpu_us_per_operation") / 1000
-    return f"{number(results.rate(server, case))} ({number(cpu)})"
+    figure, divisor = (CPU_PER_GIB, 1) if cell.size >= MIB else (CPU, 1000)
+    cpu = median(results.runs(server, cell), figure)
+    return FAILED if cpu is None else f"{number(results.rate(server, cell))} ({number(cpu / divisor)})"
 
 
-def comparison(results: Results, own: dict[str, str], peers: dict[str, str], cases: list[Case] = CASES) -> str:
-    """Tabulates the servers. The last column compares the first of `own` with the fastest of `peers`."""
+def lead(results: Results, servers: list[str], cell: Cell) -> str:
+    """Formats the first server's rate relative to the fastest other's, with its range over the rounds."""
+    rates = {server: rate for server in servers if (rate := results.rate(server, cell))}
+    if len(rates) < len(servers):
+        return ""
+    own, best = servers[0], max(servers[1:], key=rates.__getitem__)
+    pairs = zip(results.runs(own, cell), results.runs(best, cell), strict=True)
+    ratios = [first[RATE] / second[RATE] for first, second in pairs]
+    text = f"{rates[own] / rates[best]:.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+    return f"**{text}**" if rates[own] < rates[best] else text
+
+
+def row(results: Results, servers: list[str], cell: Cell, prefix: str = "") -> list[str]:
+    rates = [rate_and_cpu(results, server, cell) for server in servers]
+    return [f"{prefix}{cell.name()}, {unit(cell)}", *rates, lead(results, servers, cell)]
+
+
+def comparison(results: Results, servers: dict[str, str]) -> str:
+    return table(["Workload", *servers.values(), "Ratio"], [row(results, list(servers), cell) for cell in CELLS])
+
+
+def delays(results: Results) -> str:
     rows = []
-    for case in cases:
-        ratio = results.rate(next(iter(own)), case) / max(results.rate(peer, case) for peer in peers)
-        cells = [cell(results, server, case) for server in own | peers]
-        rows.append([f"{case.name()}, {case.unit()}", *cells, f"**{ratio:.2f}**" if ratio < 1 else f"{ratio:.2f}"])
-    return table(["Workload", *own.values(), *peers.values(), "Ratio"], rows)
+    for delay, cells in DELAYS.items():
+        for cell in cells:
+            rows.append(row(results, delayed(delay), cell, f"{delay} ms, "))
+            if delay >= MIN_DELAY_FOR_ROUND_TRIPS_MS and cell.size < MIB:
+                rows[-1] += [outcome(median(results.runs(server, cell), "round_trips")) for server in delayed(delay)]
+    return table(["Workload", *CODED.values(), "Ratio", "Cairn's round trips, at most", "MinIO's"], rows)
 
 
-def floor(results: Results, gateways: dict[str, str], cases: list[Case]) -> str:
+def per_request(records: list[Record], servers: dict[str, str]) -> str:
+    runs = {server: select(records, server, COUNTS) for server in servers}
+    rows = [
+        [f"{request_name(workload, size)}: {title}", *(number(run[figure]) for figure in counts.FIGURES)]
+        for size in counts.REQUESTS
+        for workload in ("put", "get")
+        for server, title in servers.items()
+        for run in runs[server]
+        if (run["workload"], run["size"]) == (workload, size)
+    ]
+    rows += [[title, FAILED] for server, title in servers.items() if not runs[server]]
+    return table(["Request", *counts.FIGURES.values()], rows)
+
+
+def floor(results: Results) -> str:
+    put, get = LARGE
     rows = []
-    for case in (case for case in cases if case.size >= MIB):
-        least = results.median("floor", case, "cpu_seconds_per_gib")
-        costs = [results.median(server, case, "cpu_seconds_per_gib") for server in gateways]
-        cells = [f"{cost:.2f} ({cost / least:.2f})" for cost in costs]
-        rows.append([case.name(), number(results.rate("floor", case)), f"{least:.2f}", *cells])
-    return table(["Workload", "Floor, MiB/s", "Floor", *gateways.values()], rows)
-
-
-def large_working_set(results: Results) -> str:
-    large = results._replace(short=results.large)
-    own = {"cluster": CAIRN_ON_THREE_NODES["cluster"], "uncached": "No chunk cache"}
-    return (
-        f"Three nodes, and {int(results.description['working_set_mib']):,} MiB of objects.\n\n"
-        f"{comparison(large, own, THREE_NODES, LARGE_CASES)}\n{FLOOR_UNITS}\n\n{floor(large, own, LARGE_CASES)}"
-    )
+    for cell, server, note in [
+        (put, "uncached", ""),
+        (get, "uncached", ""),
+        (get, "cluster", ", from the chunk cache"),
+    ]:
+        cost, least = (median(results.runs(each, cell), CPU_PER_GIB) for each in (server, "floor"))
+        rates = [rate_and_cpu(results, each, cell) for each in (server, "floor")]
+        rows.append([f"{cell.name()}{note}, MiB/s", *rates, f"{cost / least:.2f}" if cost and least else ""])
+    return table(["Workload", COPIES["uncached"], "Floor", "CPU, relative to the floor"], rows)
 
 
 def clients(results: Results) -> str:
     times = results.clients
     rows = [
-        [title.format(mib=times.mib, files=times.files), *(number(times.median(kind, job)) for kind in CLIENT_SERVERS)]
+        [title.format(mib=times.mib, files=times.files), *(outcome(times.median(kind, job)) for kind in ONE_PROCESS)]
         for job, title in JOBS.items()
     ]
-    return (
-        f"Seconds. Three `dd` commands wrote three copies of the large file in {number(times.median(DD, DD))} s.\n\n"
-        + table(["Job", *CLIENT_SERVERS.values()], rows)
-    )
+    rows.append(["`dd`, three copies of the large file", *[outcome(times.median(DD, DD))] * len(ONE_PROCESS)])
+    return "Seconds, against one process.\n\n" + table(["Job", *ONE_PROCESS.values()], rows)
 
 
 def sustained(results: Results) -> str:
@@ -86,32 +103,30 @@ def sustained(results: Results) -> str:
         "In caches and pools": "accounted_mib",
         "Disk, MiB": "disk_mib",
     }
-    ends = accumulate(run["seconds"] for run in results.sustained)
+    runs = select(results.records, "sustained", SUSTAINED)
+    ends = accumulate(run["seconds"] for run in runs)
     rows = [
-        [number(end / 60), *(number(run[figure]) for figure in columns.values())]
-        for end, run in zip(ends, results.sustained, strict=True)
+        [number(end), *(number(run[figure]) for figure in columns.values())]
+        for end, run in zip(ends, runs, strict=True)
     ]
-    return table(["Minute", *columns], rows)
-
-
-def spread(results: Results) -> float:
-    """Returns the median, over all cells, of the fastest round's rate divided by the slowest's."""
-    rates = [results.rates(*key) for key in results.short]
-    return statistics.median(max(rounds) / min(rounds) for rounds in rates)
+    return table(["Second", *columns], rows or [[FAILED]])
 
 
 def figures(results: Results) -> str:
     about = results.description
+    rounds = round_counts([run for run in results.records if run["label"] != "sustained"])
     introduction = (
         f"Measured on {about['date']} with Cairn {about['cairn']}, {about['peers']}, on {about['machine']}.\n"
-        f"Figures are medians of {about['rounds']} rounds of {about['duration']}. "
-        f"In a typical cell the fastest round was {spread(results):.1f} times the slowest.\n"
+        f"Figures are medians of {rounds} rounds of {about['duration']}. "
+        f"Large GETs read a working set of {int(about['working_set_mib']):,} MiB.\n"
     )
     sections = {
-        "Three nodes": comparison(results, CAIRN_ON_THREE_NODES, THREE_NODES),
-        "One process": comparison(results, {"server": "Cairn", "coded6": "Cairn, 4+2"}, ONE_PROCESS),
-        "The gateway against the floor": f"{FLOOR_UNITS}\n\n{floor(results, GATEWAYS, CASES)}",
-        "A working set larger than the caches": large_working_set(results),
+        "Three nodes, erasure coding": comparison(results, CODED),
+        "Three nodes, three copies": comparison(results, COPIES),
+        "Latency between nodes": delays(results),
+        "One process": comparison(results, ONE_PROCESS),
+        "Counts per request": per_request(results.records, CODED | COPIES),
+        "The gateway against the floor": floor(results),
         "Common clients": clients(results),
         "Sustained load": sustained(results),
     }

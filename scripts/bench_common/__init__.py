@@ -1,0 +1,1 @@
+"""The launcher, the signer and the measurements that the benchmark scripts share."""
