@@ -93,3 +93,21 @@ def test_keys_come_from_the_raw_uri(curl, service, bucket, s3):
     ]:
         curl("--fail", "--path-as-is", *UNSIGNED, "-X", "PUT", "-d", "x", f"{service.url}/{bucket}/{path}")
         assert s3.head_object(Bucket=bucket, Key=key)["ContentLength"] == 1, key
+
+
+def test_a_resumed_upload_is_refused_and_leaves_the_object(curl, service, s3, bucket, tmp_path):
+    file, url = tmp_path / "file", f"{service.url}/{bucket}/file"
+    for size in (0, 123_456):
+        make_file(file, size)
+        # Without an offset, curl sends the whole file with its range.
+        curl("--fail", *UNSIGNED, "-C", "-", "-T", file, url)
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="file")["UploadId"]
+    for target in (url, f"{url}?partNumber=1&uploadId={upload}"):
+        refusal = curl(*UNSIGNED, "-C", "100000", "-T", file, "-w", "%{http_code}", target).stdout
+        assert refusal.endswith("400") and "Content-Range" in refusal and "multipart upload" in refusal
+    form = s3.generate_presigned_post(bucket, "file")
+    fields = [part for field in form["fields"].items() for part in ("--form-string", "=".join(field))]
+    posted = run("curl", "-sS", "-H", "Content-Range: bytes 4-7/8", *fields, "-F", "file=tail", form["url"])
+    assert "Content-Range" in posted.stdout
+    assert "Parts" not in s3.list_parts(Bucket=bucket, Key="file", UploadId=upload)
+    assert s3.get_object(Bucket=bucket, Key="file")["Body"].read() == file.read_bytes()

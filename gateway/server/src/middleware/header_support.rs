@@ -9,6 +9,8 @@ use cairn_gateway_protocol::table::{HeaderFamily as P, Row};
 use cairn_gateway_protocol::{checksum, lineage, replica};
 use http::HeaderMap;
 
+use super::content_range;
+
 /// Name prefixes of unimplemented headers.
 const UNIMPLEMENTED: &[&str] = &[
     "x-amz-object-lock-event-hold",
@@ -83,7 +85,7 @@ const READ: &[&str] = &[
 ///
 /// # Errors
 /// `NotImplemented` for a header that Cairn does not support, at all or for this operation. `InvalidArgument` or
-/// `InvalidStorageClass` for input that S3 rejects too.
+/// `InvalidStorageClass` for input that S3 rejects too. `InvalidRequest` for an upload of a partial range.
 pub fn check(row: &Row, headers: &HeaderMap) -> Result<(), S3Error> {
     for (name, value) in headers {
         let name = name.as_str();
@@ -95,6 +97,9 @@ pub fn check(row: &Row, headers: &HeaderMap) -> Result<(), S3Error> {
             // A read cannot choose the encryption, and S3 has a specific error for that.
             let is_choice = name.starts_with(ENCRYPTION) && matches!(row.method, "GET" | "HEAD");
             return Err(if is_choice { encryption::not_here(name) } else { not_implemented(name) });
+        }
+        if name == "content-range" {
+            content_range::check(row.operation, value, headers)?;
         }
         if !name.starts_with("x-amz-") {
             continue;

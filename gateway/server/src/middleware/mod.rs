@@ -6,6 +6,7 @@ mod certificate;
 mod compatibility;
 mod console;
 mod console_oidc;
+mod content_range;
 mod control;
 mod cors;
 mod faults;

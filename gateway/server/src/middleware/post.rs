@@ -49,6 +49,9 @@ pub(super) async fn respond(
     let gateway = &service.gateway;
     let length = head.headers.get(header::CONTENT_LENGTH).ok_or(Code::MissingContentLength)?;
     let length: u64 = length.to_str().ok().and_then(|text| text.trim().parse().ok()).ok_or(Code::BadRequest)?;
+    for range in head.headers.get_all(header::CONTENT_RANGE) {
+        super::content_range::check(row.operation, range, &head.headers)?;
+    }
     let delimiter = delimiter(&head.headers)?;
     let read = timeout(service.gateway.settings().bounds.body_timeout, read_fields(&mut body, &delimiter));
     let (begun, read) = read.await.map_err(|_| Code::RequestTimeout)??;
