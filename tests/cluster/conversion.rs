@@ -172,7 +172,7 @@ mod full {
     use rand::rngs::StdRng;
 
     use super::*;
-    use crate::cluster::mixed_releases::old_binary;
+    use crate::cluster::mixed_releases::{RELEASE_0_2, old_binary};
     use crate::cluster::power::Power;
     use crate::cluster::workload::Workload;
 
@@ -180,7 +180,7 @@ mod full {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn data_of_an_old_release_converts_through_two_schemes_and_back_despite_kills_and_power_cuts() {
-        let cluster = Cluster::start_release(&old_binary(), NODES, ARGUMENTS).await;
+        let cluster = Cluster::start_release(&old_binary(&RELEASE_0_2), NODES, ARGUMENTS).await;
         let mut drill = Drill::write(cluster, 16, 16 << 20).await;
         let all: Vec<usize> = (0..NODES).collect();
         all.iter().for_each(|node| drill.cluster.kill(*node));

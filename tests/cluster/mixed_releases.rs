@@ -1,6 +1,6 @@
-//! A rolling upgrade from release f172897 under load: old, new, old, new, finished, with kills at each step.
+//! Rolling upgrades from earlier releases under load: old, new, old, new, finished, with kills at each step.
 //!
-//! It builds the old binary, so only `make test-full` runs it.
+//! They build the old binaries, so only `make test-full` runs them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage::meta::GroupStore;
-use cairn_storage::types::GroupId;
+use cairn_storage::types::{GroupId, Level};
 use serde_json::Value;
 
 use super::Cluster;
@@ -16,16 +16,22 @@ use super::versions::Versions;
 use super::workload::{Workload, retry_until_ok};
 use crate::harness::{body, cairn_at, eventually, free_port};
 
-const OLD_RELEASE: &str = "f172897";
+pub(super) const RELEASE_0_2: Release = Release { commit: "f172897", level: Level::V1 };
+const RELEASE_0_3: Release = Release { commit: "af31652", level: Level::V5 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NODES: usize = 3;
 /// Number of groups in addition to the root group.
 const METADATA_GROUPS: u32 = 2;
 const BUCKET: &str = "steps";
 
-pub(super) fn old_binary() -> PathBuf {
+pub(super) struct Release {
+    commit: &'static str,
+    level: Level,
+}
+
+pub(super) fn old_binary(release: &Release) -> PathBuf {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/build-old-release");
-    let built = Command::new(script).arg(OLD_RELEASE).output().expect("the script starts");
+    let built = Command::new(script).arg(release.commit).output().expect("the script starts");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     String::from_utf8_lossy(&built.stdout).trim().into()
 }
@@ -65,20 +71,34 @@ impl Drill {
 
     /// Waits until `upgrade status` names the cause, then checks that `finish` is refused for it and changes nothing.
     async fn assert_finish_is_refused(&self, cause: &str) {
+        let levels = || -> Vec<_> {
+            let identities = self.cluster.nodes.iter().map(|node| identity(&node.directory));
+            identities.map(|identity| [identity["format"].clone(), identity["levels"].clone()]).collect()
+        };
+        let before = levels();
         let is_named = async || self.cluster.command(&["upgrade", "status"]).await.is_ok_and(|out| out.contains(cause));
         eventually(cause, TIMEOUT, is_named).await;
         // While the root group elects a leader, it is refused for that instead.
         let refusal = async || self.cluster.command(&["upgrade", "finish"]).await.expect_err("finish is refused");
         eventually(cause, TIMEOUT, async || refusal().await.contains(cause)).await;
-        for node in &self.cluster.nodes {
-            assert_eq!(identity(&node.directory)["format"], 2);
-        }
+        assert_eq!(levels(), before);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
-    let old = old_binary();
+async fn a_cluster_of_0_2_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
+    Box::pin(upgrade_from(RELEASE_0_2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_0_3_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
+    Box::pin(upgrade_from(RELEASE_0_3)).await;
+}
+
+async fn upgrade_from(release: Release) {
+    let old = old_binary(&release);
+    // If both releases have the same level, there is nothing to finish, and the way back stays open.
+    let raises_level = release.level < Level::NEWEST;
     let groups = METADATA_GROUPS.to_string();
     let cluster = Cluster::start_release(&old, NODES, &["--metadata-groups", &groups]).await;
     let s3 = cluster.s3();
@@ -93,12 +113,16 @@ async fn a_cluster_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
     }
     drill.replace_gateway(None).await;
     let status = drill.cluster.command(&["status"]).await.expect("a status");
-    assert!(status.contains("level 1 of") && status.contains("cairn upgrade finish"), "{status}");
+    let advises_finish =
+        status.contains(&format!("level {} of", release.level)) && status.contains("cairn upgrade finish");
+    assert_eq!(advises_finish, raises_level, "{status}");
 
     // And back, behind the new gateway.
     for node in 0..NODES {
         drill.replace_node(node, Some(&old)).await;
-        drill.assert_finish_is_refused("runs an older release").await;
+        if raises_level {
+            drill.assert_finish_is_refused("runs an older release").await;
+        }
     }
     drill.replace_gateway(Some(&old)).await;
 
@@ -114,13 +138,32 @@ async fn a_cluster_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
         drill.replace_node(node, None).await;
     }
 
+    if raises_level {
+        finish_and_lock_out(&mut drill, &old, release.level).await;
+    } else {
+        let finish = async || drill.cluster.command(&["upgrade", "finish"]).await.is_ok();
+        eventually("finish has nothing to do", TIMEOUT, finish).await;
+        drill.replace_node(0, Some(&old)).await;
+    }
+    let Drill { cluster, workload, steps } = drill;
+    tokio::join!(workload.end(), versions.end());
+    for step in 0..steps {
+        let found = retry_until_ok(async || s3.try_get(BUCKET, &step.to_string()).await).await;
+        assert!(found == Some(body(step, 200_000)), "the object of step {step}");
+    }
+    assert_replicas_are_equal(&cluster).await;
+    eventually("fsck is clean", TIMEOUT, async || cluster.run(&["fsck", "--verify"]).await.0 == 0).await;
+}
+
+/// Finishes the upgrade, which waits for every node and gateway, and checks that the `old` binary is refused afterwards.
+async fn finish_and_lock_out(drill: &mut Drill, old: &Path, old_level: Level) {
     drill.cluster.kill(2);
     drill.assert_finish_is_refused("does not respond").await;
     drill.cluster.restart(2);
     drill.cluster.wait_until_all_up(TIMEOUT).await;
 
     let old_gateway = || {
-        let mut command = cairn_at(&old);
+        let mut command = cairn_at(old);
         command.arg("gateway").args(["--listen", &format!("127.0.0.1:{}", free_port())]);
         command.args(["--join", &drill.cluster.addresses().join(",")]);
         let mut command = tokio::process::Command::from(command);
@@ -138,23 +181,18 @@ async fn a_cluster_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
     .await;
     let refused = tokio::time::timeout(TIMEOUT, old_gateway().output()).await.expect("it exits").expect("it runs");
     let log = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && log.contains("this release supports level 1: upgrade it"), "{log}");
+    assert!(
+        !refused.status.success() && log.contains(&format!("this release supports level {old_level}: upgrade it")),
+        "{log}"
+    );
     let status = drill.cluster.command(&["status"]).await.expect("a status");
     assert!(!status.contains("cairn upgrade finish"), "{status}");
 
     for node in 0..NODES {
         drill.cluster.kill(node);
-        assert_refuses_directory(&old, &drill.cluster.nodes[node].directory.join("disk"));
+        assert_refuses_directory(old, old_level, &drill.cluster.nodes[node].directory.join("disk"));
         drill.replace_node(node, None).await;
     }
-    let Drill { cluster, workload, steps } = drill;
-    tokio::join!(workload.end(), versions.end());
-    for step in 0..steps {
-        let found = retry_until_ok(async || s3.try_get(BUCKET, &step.to_string()).await).await;
-        assert!(found == Some(body(step, 200_000)), "the object of step {step}");
-    }
-    assert_replicas_are_equal(&cluster).await;
-    eventually("fsck is clean", TIMEOUT, async || cluster.run(&["fsck", "--verify"]).await.0 == 0).await;
 }
 
 fn identity(node: &Path) -> Value {
@@ -162,7 +200,7 @@ fn identity(node: &Path) -> Value {
 }
 
 /// Asserts that the old binary exits with the reason and changes no file.
-fn assert_refuses_directory(old: &Path, disk: &Path) {
+fn assert_refuses_directory(old: &Path, old_level: Level, disk: &Path) {
     let files = || {
         let entries = walkdir::WalkDir::new(disk).sort_by_file_name().into_iter();
         let describe = |entry: walkdir::Result<walkdir::DirEntry>| {
@@ -176,7 +214,8 @@ fn assert_refuses_directory(old: &Path, disk: &Path) {
     let rpc = format!("127.0.0.1:{}", free_port());
     let refused = cairn_at(old).arg("storage").arg(disk).args(["--rpc", &rpc]).output().expect("it runs");
     let log = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && log.contains("has format 3, which is newer"), "{log}");
+    let reason = if old_level == Level::V1 { "has format 3, which is newer" } else { "belongs to a cluster at level" };
+    assert!(!refused.status.success() && log.contains(reason), "{log}");
     assert_eq!(files(), before);
 }
 
