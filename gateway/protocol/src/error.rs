@@ -277,6 +277,7 @@ impl From<ServiceError> for S3Error {
             ServiceError::Unavailable => Code::ServiceUnavailable.into(),
             ServiceError::Busy => Code::SlowDown.into(),
             ServiceError::Full => Code::StorageFull.into(),
+            ServiceError::WrongCluster(problem) => Self::with(Code::ServiceUnavailable, problem),
             ServiceError::Refused(reason) => {
                 tracing::error!(reason, "metadata group rejected a request from this gateway");
                 Code::InternalError.into()

@@ -11,6 +11,7 @@ use cairn_storage_net::wire::message::MAX_LOOKUP_KEY_LEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::formation;
 use super::inner::Inner;
 
 /// The metadata service for this node's own requests. It must not serve requests from other processes, because two
@@ -35,7 +36,7 @@ impl Groups {
 
 impl MetaService for Groups {
     fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
-        self.0.replicas.command(group, envelope)
+        formation::submit(&self.0, group, envelope)
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
@@ -47,6 +48,23 @@ impl MetaService for Groups {
             }
             (query, _) => self.0.replicas.query(group, query),
         }
+    }
+
+    fn leader(&self, group: GroupId) -> Option<DiskId> {
+        MetaService::leader(&self.0.replicas, group)
+    }
+}
+
+/// The metadata service for the requests of other processes.
+pub struct PeerGroups(pub Arc<Inner>);
+
+impl MetaService for PeerGroups {
+    fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+        formation::submit(&self.0, group, envelope)
+    }
+
+    fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+        self.0.replicas.query(group, query)
     }
 
     fn leader(&self, group: GroupId) -> Option<DiskId> {

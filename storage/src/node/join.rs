@@ -6,26 +6,64 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_storage_api::cluster::StartError;
+use cairn_storage_api::cluster::{StartError, secret};
 use cairn_storage_base::types::{ClusterId, Epoch};
 use cairn_storage_net::cluster::ballot::Next;
-use cairn_storage_net::cluster::{Ballot, Credentials, Founding};
+use cairn_storage_net::cluster::formation::{Formation, Record};
+use cairn_storage_net::cluster::peers::SavedState;
+use cairn_storage_net::cluster::{Ballot, Credentials, Founding, survey};
 use cairn_storage_net::mdns;
+use cairn_storage_net::remote::seeds::{Seed, Seeds};
 use cairn_storage_net::remote::{CallError, Remote, resolve};
 use cairn_storage_net::server::{self, Server, Sockets};
 use cairn_storage_net::wire::View;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 use parking_lot::Mutex;
 
-use super::blocking;
 use super::options::NodeOptions;
+use super::{blocking, metadata_dir};
 
 /// Pause between rounds of polling the `--join` addresses.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often the node logs that it is still waiting for a cluster.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const SERVER_GRACE: Duration = Duration::from_secs(1);
+
+/// Decides whether a node with new directories forms or joins a cluster. For existing directories, checks that they
+/// belong to the same cluster as the `--join` nodes.
+pub async fn introduce(
+    options: &NodeOptions,
+    sockets: &Sockets,
+    own_address: &str,
+) -> Result<(Founding, Option<View>), StartError> {
+    let alone = Founding::Cluster { groups: options.metadata_groups };
+    if options.join.is_empty() {
+        return Ok((alone, None));
+    }
+    let paths = options.directories.clone();
+    let known = blocking(move || survey(&paths)).await??;
+    let secret = match &options.secret {
+        Some(secret) => secret.clone(),
+        None => {
+            let paths = options.directories.clone();
+            let kept = blocking(move || secret::kept_cluster_secret(&paths)).await?;
+            let missing = || StartError::Join("the cluster secret is required; set CAIRN_CLUSTER_SECRET".to_owned());
+            kept.ok_or_else(missing)?
+        }
+    };
+    let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
+    match known {
+        Some(cluster) => check_cluster(options, &credentials, cluster, own_address).await.map(|()| (alone, None)),
+        None => {
+            let (founding, view) = found(options, &credentials, sockets).await?;
+            if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
+                let remote = Remote::new(credentials, "joining", options.protocol);
+                metadata_dir::check_cluster_level(&remote, &view.map).await?;
+            }
+            Ok((founding, view))
+        }
+    }
+}
 
 /// Decides whether a node with only new directories forms or joins a cluster, and returns the existing cluster's map
 /// and disk locations if it joins. Waits indefinitely for a response.
@@ -50,29 +88,27 @@ pub async fn found(
     let found = loop {
         let mut others = Vec::new();
         let mut failures = Vec::new();
-        let mut view = None;
-        let addresses = resolve(&options.join).await;
-        // Poll concurrently and stop at the first member: other addresses may hang, or belong to this node.
-        let mut asked: FuturesUnordered<_> = addresses.iter().map(|address| poll_address(&remote, address)).collect();
-        while let Some((address, answer)) = asked.next().await {
-            match answer {
-                PollResult::Cluster(found) => {
-                    view = Some(*found);
-                    break;
-                }
-                PollResult::Waiting(other) => others.push(other),
+        let seeds = remote.seeds(&resolve(&options.join).await).await;
+        if let Some(seed) = seeds.best() {
+            let Some(why) = reason_to_wait(&seeds, seed) else {
+                seeds.log_outsiders(seed);
+                break (Founding::Node(seed.view.map.cluster), Some(seed.view.clone()));
+            };
+            failures.push(format!("{}: {why}", seed.address));
+        }
+        let polls = seeds.failures.iter().map(|(address, error)| poll_ballot(&remote, address, error));
+        for ((address, error), ballot) in seeds.failures.iter().zip(join_all(polls).await) {
+            match (ballot, error) {
+                (Some(ballot), _) => others.push(ballot),
                 // A node discovered on the LAN may belong to any cluster.
-                PollResult::Refusal(text) if mdns::is_among(&options.join) => {
-                    failures.push(format!("{address}: {text}"))
+                (None, CallError::Unauthorized(text)) if !mdns::is_among(&options.join) => {
+                    return Err(refused(address, text));
                 }
-                PollResult::Refusal(text) => return Err(refused(address, &text)),
-                PollResult::Nothing(why) => failures.push(format!("{address}: {why}")),
+                (None, error) => failures.push(format!("{address}: {error}")),
             }
         }
-        if let Some(view) = view {
-            break (Founding::Node(view.map.cluster), Some(view));
-        }
         if let Some(waiting) = &waiting
+            && seeds.members.is_empty()
             && waiting.forms(&others).await?
         {
             break (cluster, None);
@@ -146,62 +182,76 @@ impl Waiting {
     }
 }
 
-/// The result of polling one `--join` address.
-enum PollResult {
-    Cluster(Box<View>),
-    /// The polled node is also waiting for a cluster to form.
-    Waiting(Ballot),
-    Refusal(String),
-    Nothing(String),
+/// Returns why a new node must not join through `seed` yet. Joining establishes a cluster for good, so any claim to the
+/// seed's address is reason enough.
+fn reason_to_wait(seeds: &Seeds, seed: &Seed) -> Option<String> {
+    if seed.view.map.epoch == Epoch(0) {
+        return Some("the node is still forming its cluster".to_owned());
+    }
+    if let Some(problem) = seeds.mistake(seed) {
+        return Some(problem.to_string());
+    }
+    let conflict = seeds.claims(seed).pop()?.conflict;
+    Some(format!(
+        "the node at {} expects a member of its own cluster {} there; remove the wrong one of the two from --join",
+        conflict.caller, conflict.cluster
+    ))
 }
 
-async fn poll_address<'a>(remote: &Remote, address: &'a str) -> (&'a str, PollResult) {
-    let heard = match remote.view(address).await {
-        Ok(view) if view.map.epoch > Epoch(0) => PollResult::Cluster(Box::new(view)),
-        Ok(_) => PollResult::Nothing("the node is still forming its cluster".to_owned()),
-        Err(CallError::Unauthorized(text)) => PollResult::Refusal(text),
-        Err(CallError::Typed { text, .. }) => match remote.waiting(address).await {
-            Ok(ballot) => PollResult::Waiting(ballot),
-            Err(_) => PollResult::Nothing(text),
-        },
-        Err(error) => PollResult::Nothing(error.to_string()),
-    };
-    (address, heard)
+/// Returns the ballot of a node that refused its view with `error`, if it is also waiting for a cluster to form.
+async fn poll_ballot(remote: &Remote, address: &str, error: &CallError) -> Option<Ballot> {
+    match error {
+        CallError::Typed { .. } => remote.waiting(address).await.ok(),
+        _ => None,
+    }
 }
 
-/// Checks that the directories belong to the same cluster as the `--join` nodes that respond. If one node rejects this
-/// node while another accepts it, the rejecting node has a wrong clock or certificate itself, and does not block the
-/// start.
+/// Checks that the directories belong to the same cluster as the `--join` nodes that respond. One node of that cluster
+/// is enough: any other then has a wrong cluster, clock or certificate itself. Nor is an established cluster blocked by
+/// a node that formed a cluster by mistake, or by the remains of the cluster that it replaced.
 ///
 /// # Errors
-/// [`StartError::Join`] if a node belongs to another cluster, or one rejects this node and none accepts it.
+/// [`StartError::Join`] if no node accepts this one, and one rejects it or belongs to an unrelated cluster.
 pub async fn check_cluster(
     options: &NodeOptions,
     credentials: &Arc<Credentials>,
     cluster: ClusterId,
+    own_address: &str,
 ) -> Result<(), StartError> {
     if mdns::is_among(&options.join) {
         return Ok(());
     }
     let remote = Remote::new(credentials.clone(), "joining", options.protocol);
-    let (mut is_accepted, mut refusal) = (false, None);
-    for address in resolve(&options.join).await {
-        match remote.view(&address).await {
-            Ok(view) if view.map.cluster != cluster => {
-                let text = format!(
-                    "the directories belong to cluster {cluster}, but the node at {address} belongs to {}. If they formed a \
-                     new cluster by mistake, copy out anything that was written to it, and empty them. Otherwise \
-                     correct --join, or run `cairn status` to check that node",
-                    view.map.cluster
-                );
-                return Err(StartError::Join(text));
-            }
-            Ok(_) => is_accepted = true,
-            Err(CallError::Unauthorized(text)) => refusal = Some(refused(&address, &text)),
-            Err(_) => {}
+    // This node's own port is bound, but does not respond yet.
+    let names: Vec<String> = options.join.iter().filter(|name| *name != own_address).cloned().collect();
+    let seeds = remote.seeds(&resolve(&names).await).await;
+    if let Some(own) = seeds.members.iter().find(|seed| seed.view.map.cluster == cluster) {
+        seeds.log_outsiders(own);
+        return Ok(());
+    }
+    let paths = options.directories.clone();
+    let (record, saved) = blocking(move || (Record::load(&paths, cluster), SavedState::load(&paths))).await?;
+    let members = saved.map(|saved| saved.map.nodes).unwrap_or_default();
+    let is_own = |address: &str| address == own_address || members.iter().any(|node| node.address == address);
+    for Seed { address, view, formation } in &seeds.members {
+        let shares_address = view.map.nodes.iter().any(|node| is_own(&node.address));
+        let is_harmless = match members.len() {
+            2.. => shares_address || matches!(formation, Formation::Provisional | Formation::Mistaken(_)),
+            _ => shares_address && record == Record::Established,
+        };
+        if !is_harmless {
+            return Err(StartError::Join(format!(
+                "the directories belong to cluster {cluster}, but the node at {address} belongs to {}. If they formed a \
+                 new cluster by mistake, start without --join to copy out anything that was written to it, and empty \
+                 them. Otherwise correct --join, or run `cairn status` to check that node",
+                view.map.cluster
+            )));
         }
     }
-    refusal.filter(|_| !is_accepted).map_or(Ok(()), Err)
+    seeds.failures.iter().try_for_each(|(address, error)| match error {
+        CallError::Unauthorized(text) => Err(refused(address, text)),
+        _ => Ok(()),
+    })
 }
 
 fn refused(address: &str, text: &str) -> StartError {

@@ -90,7 +90,7 @@ async fn one_rejecting_peer_does_not_block_a_start_that_another_accepts() {
     for (nodes, starts) in [(&[&refuses][..], false), (&[&refuses, &takes][..], true)] {
         let join = nodes.iter().map(|node| node.rpc_address().to_string()).collect();
         let options = NodeOptions { join, ..options(dirs[0].path(), 1) };
-        assert_eq!(check_cluster(&options, &credentials, takes.map().cluster).await.is_ok(), starts);
+        assert_eq!(check_cluster(&options, &credentials, takes.map().cluster, "").await.is_ok(), starts);
     }
     refuses.shutdown().await;
     takes.shutdown().await;

@@ -4,6 +4,7 @@
 mod control;
 mod disk;
 mod form;
+mod formation;
 mod groups;
 mod heartbeat;
 mod identity_file;
@@ -38,7 +39,7 @@ use cairn_storage_base::types::{ClusterMap, Epoch, GroupId, NodeEntry};
 use cairn_storage_net::cluster::directory::claim_for_failures;
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::recovery::Recovery;
-use cairn_storage_net::cluster::{Claim, Credentials, Directory, Founding, Identity, survey};
+use cairn_storage_net::cluster::{Claim, Credentials, Directory, Identity};
 use cairn_storage_net::remote::Remote;
 use cairn_storage_net::server::{self, Server, Sockets};
 use cairn_storage_net::{mdns, wire};
@@ -124,7 +125,7 @@ impl Node {
             let message = "this recovery file is damaged; delete it and run `cairn recover` again".to_owned();
             return Err(StartError::Directory { path, message });
         }
-        let (founding, known) = introduce(&options, &sockets).await?;
+        let (founding, known) = join::introduce(&options, &sockets, &reached_at).await?;
         let claimed = options.clone();
         let claim = move || {
             // A restore may have begun while the node waited for its cluster.
@@ -212,6 +213,7 @@ impl Node {
         self.spawn(heartbeat::keep(view.inner.clone()));
         self.spawn(level::follow(view.clone()));
         self.spawn(report::follow(view.inner.clone()));
+        self.spawn(formation::follow(view.clone()));
         self.spawn(space::watch(view.inner.clone()));
         self.spawn(control::follow(view.clone()));
         let mut settle = self.spawn(form::settle(view.clone(), self.root.clone()));
@@ -234,6 +236,7 @@ impl Node {
         if disks.len() != expected {
             return Err(StartError::Metadata("all disks must be usable at the first start".to_owned()));
         }
+        formation::begin(&self.view.inner).await;
         let entry = self.view.inner.entry.clone();
         let forming = form::form(&self.view, disks, entry, self.root.as_ref());
         let text = match tokio::time::timeout(FORM_TIMEOUT, forming).await {
@@ -367,38 +370,6 @@ impl Watcher {
 
     pub fn status(&self) -> NodeStatus {
         status::status(&self.0)
-    }
-}
-
-/// Decides whether a node with new directories forms or joins a cluster. For existing directories, checks that they
-/// belong to the same cluster as the `--join` nodes.
-async fn introduce(options: &NodeOptions, sockets: &Sockets) -> Result<(Founding, Option<wire::View>), StartError> {
-    let alone = Founding::Cluster { groups: options.metadata_groups };
-    if options.join.is_empty() {
-        return Ok((alone, None));
-    }
-    let paths = options.directories.clone();
-    let known = blocking(move || survey(&paths)).await??;
-    let secret = match &options.secret {
-        Some(secret) => secret.clone(),
-        None => {
-            let paths = options.directories.clone();
-            let kept = blocking(move || secret::kept_cluster_secret(&paths)).await?;
-            let missing = || StartError::Join("the cluster secret is required; set CAIRN_CLUSTER_SECRET".to_owned());
-            kept.ok_or_else(missing)?
-        }
-    };
-    let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
-    match known {
-        Some(cluster) => join::check_cluster(options, &credentials, cluster).await.map(|()| (alone, None)),
-        None => {
-            let (founding, view) = join::found(options, &credentials, sockets).await?;
-            if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
-                let remote = Remote::new(credentials, "joining", options.protocol);
-                metadata_dir::check_cluster_level(&remote, &view.map).await?;
-            }
-            Ok((founding, view))
-        }
     }
 }
 

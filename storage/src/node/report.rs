@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_storage_api::client::Disks;
-use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, DiskWork, NodeReport, Unreachable};
+use cairn_storage_api::cluster::report::{DiskReport, DiskWork, NodeReport, Unreachable};
 use cairn_storage_api::status::NodeNews;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, DiskState, Incarnation, NodeId};
@@ -19,10 +19,6 @@ use parking_lot::Mutex;
 use super::inner::Inner;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a conflict (another cluster lists this node's address) is reported after it was last confirmed.
-const CONFLICT_LIFETIME: Duration = Duration::from_secs(30);
-/// An address conflict is logged once in this many checks that confirm it.
-const LOG_CONFLICT_EVERY: u32 = 30;
 
 /// The state from which this node's diagnostic report is built, and the cached reports of other nodes.
 pub struct Reports {
@@ -32,9 +28,6 @@ pub struct Reports {
     /// cannot block a report.
     paths: HashMap<PathBuf, PathBuf>,
     unreachable: Mutex<Vec<Unreachable>>,
-    /// The address of a node of another cluster that sent a heartbeat since the last poll.
-    foreign_caller: Mutex<Option<String>>,
-    conflict: Mutex<Option<(Instant, AddressConflict)>>,
     /// Each other node's last report, with its disks' incarnations at that time. This keeps a node's disk paths known
     /// while it is down.
     cache: Mutex<HashMap<NodeId, (Vec<Incarnation>, NodeReport)>>,
@@ -47,8 +40,6 @@ impl Reports {
             siblings: siblings.to_vec(),
             paths: directories.iter().map(|path| (path.clone(), directory::resolved(path))).collect(),
             unreachable: Mutex::default(),
-            foreign_caller: Mutex::default(),
-            conflict: Mutex::default(),
             cache: Mutex::default(),
         }
     }
@@ -64,16 +55,6 @@ impl Reports {
         *self.unreachable.lock() = failures.map(describe).collect();
     }
 
-    /// Records a heartbeat from a node of another cluster.
-    pub fn note_foreign_caller(&self, address: &str) {
-        *self.foreign_caller.lock() = Some(address.to_owned());
-    }
-
-    pub fn conflict(&self) -> Option<AddressConflict> {
-        let conflict = self.conflict.lock();
-        conflict.as_ref().filter(|(at, _)| at.elapsed() < CONFLICT_LIFETIME).map(|(_, conflict)| conflict.clone())
-    }
-
     fn resolved<'a>(&'a self, given: &'a Path) -> &'a Path {
         self.paths.get(given).map_or(given, PathBuf::as_path)
     }
@@ -87,7 +68,7 @@ pub fn has_metadata_directories(inner: &Inner) -> bool {
 
 /// Builds this node's diagnostic report.
 pub fn own(inner: &Inner) -> NodeReport {
-    let (disks, conflict) = (disks(inner), inner.reports.conflict());
+    let (disks, conflict) = (disks(inner), inner.formation.conflict());
     let unreachable = inner.reports.unreachable.lock().clone();
     NodeReport { node: inner.node, disks, unreachable, conflict, lagging: inner.replicas.lagging_voters() }
 }
@@ -162,10 +143,8 @@ pub async fn collect_directly(inner: &Inner) -> Vec<NodeReport> {
     reports
 }
 
-/// Caches the report of each node that has restarted or opened a disk, and checks heartbeats from other clusters for an
-/// address conflict. Runs until cancelled.
+/// Caches the report of each node that has restarted or opened a disk. Runs until cancelled.
 pub async fn follow(inner: Arc<Inner>) {
-    let mut confirmations = 0u32;
     loop {
         tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
         let is_cached = |news: &NodeNews| {
@@ -174,13 +153,6 @@ pub async fn follow(inner: Arc<Inner>) {
         if !inner.peers.lock().depends_on_relays() {
             refresh(&inner, |news| !is_cached(news)).await;
         }
-        let Some(conflict) = check_foreign_caller(&inner).await else { continue };
-        if confirmations.is_multiple_of(LOG_CONFLICT_EVERY) {
-            let problem = cairn_storage_api::cluster::diagnosis::address_conflict(&inner.entry.address, &conflict);
-            tracing::error!(cause = problem.cause, action = problem.action, "this node is in the wrong cluster");
-        }
-        confirmations = confirmations.wrapping_add(1);
-        *inner.reports.conflict.lock() = Some((Instant::now(), conflict));
     }
 }
 
@@ -208,17 +180,4 @@ async fn refresh(inner: &Inner, is_due: impl Fn(&NodeNews) -> bool) {
     });
     join_all(fetches).await;
     inner.reports.cache.lock().retain(|node, _| map.node(*node).is_some());
-}
-
-/// Returns a conflict if another cluster that sent a heartbeat lists this node's address in its cluster map. The
-/// heartbeat alone is no proof, because nodes also contact former members, whose addresses may be reused. Only a
-/// one-node cluster is checked: a larger one was not formed by accident, and no outsider may make it unready.
-async fn check_foreign_caller(inner: &Inner) -> Option<AddressConflict> {
-    let caller = inner.reports.foreign_caller.lock().take()?;
-    if inner.map().nodes.len() > 1 {
-        return None;
-    }
-    let map = inner.remote.view(&caller).await.ok()?.map;
-    let expected = map.nodes.iter().find(|node| node.address == inner.entry.address)?.id;
-    (map.cluster != inner.cluster).then_some(AddressConflict { cluster: map.cluster, caller, expected })
 }

@@ -21,8 +21,9 @@ const FORMAT: u32 = 1;
 const MAX_MARKER_LEN: u64 = 64 << 20;
 
 /// What a node creates in its data directory. Anything else is the operator's, and is never deleted.
-const OWN_ENTRIES: [&str; 14] = [
+const OWN_ENTRIES: [&str; 15] = [
     "cairn.json",
+    "cairn.json.formation",
     "lock",
     "cluster-map",
     "cluster-secret",

@@ -45,6 +45,9 @@ pub enum ServiceError {
     /// A limit was exceeded, or the caller and the node are incompatible. Retrying does not help.
     #[error("refused: {0}")]
     Refused(String),
+    /// The node formed its cluster by mistake, and refuses writes. Holds the cause and the remedy.
+    #[error("{0}")]
+    WrongCluster(String),
 }
 
 impl From<UnexpectedResponse> for ServiceError {

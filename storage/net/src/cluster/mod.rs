@@ -6,6 +6,7 @@
 pub mod ballot;
 mod credentials;
 pub mod directory;
+pub mod formation;
 pub mod identity;
 mod map_history;
 pub mod peers;

@@ -228,7 +228,7 @@ fn lane(target: &str, body: &Body, to: Option<DiskId>) -> Lane {
         _ if matches!(target, path::HELLO | path::VIEW | path::OVERVIEW | path::WAITING | path::LEVEL) => {
             Lane::Greetings
         }
-        _ if matches!(target, report::PATH | report::ALL_PATH) => Lane::Greetings,
+        _ if matches!(target, report::PATH | report::ALL_PATH | path::FORMATION) => Lane::Greetings,
         _ if matches!(target, path::BEAT | path::VIEW_CHANGES) => Lane::Greetings,
         _ => Lane::Metadata,
     }

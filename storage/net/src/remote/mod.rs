@@ -13,6 +13,7 @@ mod meta;
 mod pool;
 mod ranges;
 mod report;
+pub mod seeds;
 mod upload;
 
 use std::collections::{HashMap, HashSet};
@@ -69,8 +70,8 @@ pub enum ConnectError {
     Unreachable(String),
 }
 
-/// Connects to the cluster through any of `addresses` (`host:port`), retrying for up to `timeout`. The returned client
-/// refreshes its cluster map in the background until it is dropped.
+/// Connects to the cluster of the [best](seeds::Seeds::best) of `addresses` (`host:port`), retrying for up to `timeout`.
+/// The returned client refreshes its cluster map in the background until it is dropped.
 ///
 /// # Errors
 /// See [`ConnectError`]. A wrong cluster secret fails immediately.
@@ -94,11 +95,10 @@ async fn connect_unboxed(
         return Err(ConnectError::NoAddress);
     }
     let remote = Arc::new(Remote::new(credentials, "gateway", protocol));
-    *remote.joins.write() = resolve(addresses).await;
     let deadline = Instant::now() + patience;
     let mut has_warned = false;
     loop {
-        match remote.refresh(Freshness::Cached).await {
+        match remote.choose_cluster(addresses).await {
             Ok(()) => break,
             // A node discovered on the LAN may belong to any cluster.
             Err(CallError::Unauthorized(text)) if !mdns::is_among(addresses) => {
@@ -111,7 +111,6 @@ async fn connect_unboxed(
                     has_warned = true;
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
-                *remote.joins.write() = resolve(addresses).await;
             }
         }
     }
@@ -287,6 +286,22 @@ impl Remote {
         let answer =
             self.call_as((from, Some(disk)), &address, Method::POST, path::RAFT, Body::Raft(message), timeout).await?;
         Ok(answer.bytes(message::MAX_RAFT_LEN).await?.into())
+    }
+
+    /// Compares the seeds `names`, and adopts the cluster map of the best one.
+    async fn choose_cluster(&self, names: &[String]) -> Result<(), CallError> {
+        let mut addresses = resolve(names).await;
+        let seeds = self.seeds(&addresses).await;
+        let seed = seeds.best().ok_or_else(|| seeds.failure())?;
+        if let Some(problem) = seeds.reason_to_avoid(seed, names) {
+            return Err(CallError::Typed { code: message::WRONG_CLUSTER.to_owned(), text: problem.to_string() });
+        }
+        seeds.log_outsiders(seed);
+        // Call the chosen seed first, since the others may hang.
+        addresses.sort_by_key(|address| *address != seed.address);
+        *self.joins.write() = addresses;
+        self.take(&seed.address, seed.view.clone())?;
+        self.refresh_level(&seed.address).await
     }
 
     /// Fetches the cluster map from the first node that provides it.

@@ -51,7 +51,7 @@ impl Remote {
         Vec::new()
     }
 
-    async fn get_json<T: DeserializeOwned>(
+    pub(super) async fn get_json<T: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,

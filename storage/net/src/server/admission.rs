@@ -96,11 +96,11 @@ async fn whole_body(
 }
 
 /// Rejects callers whose release is too old, and callers of another cluster or generation (history of recoveries). The
-/// cluster map, heartbeat and level routes are exempt from the latter check, because callers learn of a recovery
-/// through them.
+/// cluster map, heartbeat, level and formation routes are exempt from the latter check, because callers choose their
+/// cluster and learn of a recovery through them.
 fn admit(state: &super::State, claims: &SignedClaims, request: &Request) -> Result<(), Refusal> {
     admit_release(state, request)?;
-    if matches!(request.uri().path(), path::VIEW | path::HELLO | path::BEAT | path::LEVEL) {
+    if matches!(request.uri().path(), path::VIEW | path::HELLO | path::BEAT | path::LEVEL | path::FORMATION) {
         return Ok(());
     }
     Ok(state.backend.admit(&claims.context)?)

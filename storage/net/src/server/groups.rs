@@ -68,6 +68,10 @@ pub(super) async fn view(State(state): Shared) -> Reply {
     encode_response(&View { map, up, places: state.backend.places() })
 }
 
+pub(super) async fn formation(State(state): Shared) -> Reply {
+    json(&state.backend.formation())
+}
+
 pub(super) async fn overview(State(state): Shared) -> Reply {
     encode_response(&state.backend.disks().overview().await?)
 }

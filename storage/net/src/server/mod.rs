@@ -36,6 +36,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::cluster::Ballot;
+use crate::cluster::formation::Formation;
 use crate::wire::beat::Beat;
 use crate::wire::map_delta::{MapRequest, MapUpdate};
 use crate::wire::{Context, Hello, Place, Stale, Verifier, message, path};
@@ -108,6 +109,11 @@ pub trait Backend: Send + Sync + 'static {
         std::future::ready(Ok(MapUpdate::Whole(self.disks().map()))).boxed()
     }
 
+    /// Returns whether this node's cluster may have been formed by mistake.
+    fn formation(&self) -> Formation {
+        Formation::Unknown
+    }
+
     /// Returns the cluster as this node sees it, without calling a relay.
     fn own_overview(&self) -> Option<Overview> {
         None
@@ -160,6 +166,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let challenge = state.verifier.challenge();
     let heartbeats = Router::new()
         .route(path::VIEW, get(groups::view))
+        .route(path::FORMATION, get(groups::formation))
         .route(path::HELLO, post(groups::hello))
         .route(path::BEAT, post(changes::beat))
         .route(path::VIEW_CHANGES, post(changes::view))

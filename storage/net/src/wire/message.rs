@@ -176,12 +176,16 @@ pub fn to_disk_error(code: &str, text: String) -> DiskError {
     }
 }
 
+/// The error code of [`ServiceError::WrongCluster`]. Earlier releases read it as [`ServiceError::Unavailable`].
+pub const WRONG_CLUSTER: &str = "wrong-cluster";
+
 /// Returns the HTTP status, error code and text with which a metadata group's error is sent.
 pub fn service_error(error: &ServiceError) -> (StatusCode, &'static str, String) {
     match error {
         ServiceError::Unavailable => (StatusCode::BAD_GATEWAY, "unavailable", error.to_string()),
         ServiceError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy", error.to_string()),
         ServiceError::Full => (StatusCode::INSUFFICIENT_STORAGE, "full", error.to_string()),
+        ServiceError::WrongCluster(text) => (StatusCode::CONFLICT, WRONG_CLUSTER, text.clone()),
         ServiceError::Refused(text) => (StatusCode::BAD_REQUEST, "refused", text.clone()),
     }
 }
@@ -192,6 +196,7 @@ pub fn to_service_error(code: &str, text: String) -> ServiceError {
         "busy" => ServiceError::Busy,
         "full" => ServiceError::Full,
         "refused" => ServiceError::Refused(text),
+        WRONG_CLUSTER => ServiceError::WrongCluster(text),
         _ => ServiceError::Unavailable,
     }
 }
@@ -235,7 +240,8 @@ mod tests {
     #[test]
     fn every_service_error_keeps_its_type_over_the_wire() {
         let refused = ServiceError::Refused("why".to_owned());
-        for error in [ServiceError::Unavailable, ServiceError::Busy, ServiceError::Full, refused] {
+        let wrong_cluster = ServiceError::WrongCluster("why".to_owned());
+        for error in [ServiceError::Unavailable, ServiceError::Busy, ServiceError::Full, refused, wrong_cluster] {
             let (_, code, text) = service_error(&error);
             assert_eq!(format!("{:?}", to_service_error(code, text)), format!("{error:?}"));
         }

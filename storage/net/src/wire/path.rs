@@ -27,6 +27,8 @@ pub const MAP_CHANGES: &str = "/v1/map/changes";
 pub const VIEW_CHANGES: &str = "/v1/view/changes";
 /// GET: returns the [`crate::cluster::Ballot`] of a node that waits for a cluster to be formed.
 pub const WAITING: &str = "/v1/waiting";
+/// GET: whether the node's cluster may have been formed by mistake, as JSON.
+pub const FORMATION: &str = "/v1/formation";
 /// GET: returns the node's [`cairn_storage_api::status::LevelReport`]. A release that supports only cluster level 1 has
 /// no such route.
 pub const LEVEL: &str = "/v1/level";

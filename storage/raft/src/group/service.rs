@@ -293,7 +293,7 @@ impl Replicas {
             // `Busy` means that another membership change is in progress. It will end soon, so retry.
             let missed = if matches!(missed, RequestFailure::Busy) { RequestFailure::Unavailable } else { missed };
             attempts.missed(missed).await.map_err(|error| match error {
-                ServiceError::Refused(why) => ChangeError::Refused(why),
+                ServiceError::Refused(why) | ServiceError::WrongCluster(why) => ChangeError::Refused(why),
                 ServiceError::Busy | ServiceError::Full | ServiceError::Unavailable => ChangeError::Unavailable,
             })?;
         }

@@ -8,6 +8,7 @@ use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError}
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::status::{LevelReport, Overview};
 use cairn_storage_base::types::{DiskId, Level, Levels};
+use cairn_storage_net::cluster::formation::Formation;
 use cairn_storage_net::server::Backend;
 use cairn_storage_net::wire::beat::Beat;
 use cairn_storage_net::wire::map_delta::{MapRequest, MapUpdate};
@@ -16,11 +17,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::View;
+use crate::node::groups::PeerGroups;
 use crate::node::{heartbeat, level, report};
 
 impl Backend for View {
     fn meta(&self) -> Arc<dyn MetaService> {
-        Arc::new(self.inner.replicas.clone())
+        Arc::new(PeerGroups(self.inner.clone()))
     }
 
     fn disks(&self) -> Arc<dyn Disks> {
@@ -87,6 +89,10 @@ impl Backend for View {
 
     fn map_update(&self, request: MapRequest) -> BoxFuture<'_, Result<MapUpdate, ServiceError>> {
         self.inner.map_update(request).boxed()
+    }
+
+    fn formation(&self) -> Formation {
+        self.inner.formation.current()
     }
 
     fn own_overview(&self) -> Option<Overview> {

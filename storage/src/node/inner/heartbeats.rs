@@ -102,7 +102,7 @@ impl Inner {
     /// Checks that the sender of a heartbeat belongs to this cluster and its generation.
     fn check_sender(&self, node: &NodeEntry, cluster: ClusterId, generation: Stamp) -> Result<(), Rejection> {
         if cluster != self.cluster {
-            self.reports.note_foreign_caller(&node.address);
+            self.formation.note_foreign_caller(&node.address);
             let why = format!("the sender belongs to cluster {cluster}, not to cluster {}", self.cluster);
             return Err(self.refuse(node, Stale::OtherCluster.code(), why));
         }

@@ -30,6 +30,7 @@ use tokio::sync::{Notify, watch};
 
 use self::maps::{MapExchange, publish_members};
 use super::disk::{AbsentDisk, LocalDisk, Memory};
+use super::formation::FormationState;
 use super::level::{self, NodeLevels};
 use super::options::NodeOptions;
 use super::report::{self, Reports};
@@ -50,6 +51,7 @@ pub struct Inner {
     pub peers: Mutex<Peers>,
     pub levels: NodeLevels,
     pub reports: Reports,
+    pub formation: FormationState,
     /// Whether a `cairn recover` on this node has yet to be committed to the cluster map. Until then, the map of any
     /// other recovery is not adopted.
     pub recovering: AtomicBool,
@@ -102,6 +104,7 @@ impl Inner {
             session,
             entry,
             siblings: identity.siblings.iter().map(|sibling| sibling.disk).collect(),
+            formation: FormationState::load(&options.directories, identity.cluster),
             reports: Reports::new(&identity.siblings, &options.directories),
             options,
             memory,
@@ -254,7 +257,7 @@ impl Inner {
     /// address.
     pub fn is_ready(&self) -> bool {
         let ready = self.ready();
-        !ready.is_empty() && ready.iter().all(|(_, ready)| *ready) && self.reports.conflict().is_none()
+        !ready.is_empty() && ready.iter().all(|(_, ready)| *ready) && self.formation.conflict().is_none()
     }
 
     /// Whether the leader of the group is a replica of this process.

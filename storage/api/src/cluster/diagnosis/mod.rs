@@ -196,12 +196,13 @@ pub fn address_conflict(address: &str, conflict: &AddressConflict) -> Problem {
         "wrong-cluster",
         format!(
             "The node at {address} is a separate cluster of its own, but cluster {cluster} expects its node {expected} \
-             there. It was probably started on empty directories without --join, and holds none of that cluster's data."
+             there. It was probably started on empty directories without --join. It holds none of that cluster's data, \
+             and refuses writes."
         ),
         format!(
             "Stop it. If its volumes were not mounted, mount them and start it. Otherwise copy out anything that was \
              written to it, empty its directories, start it with `--join {caller}`, and run \
-             `cairn node remove {expected} --force`."
+             `cairn node remove {expected} --force`. If the new cluster is intended, stop the nodes of the old one."
         ),
     )
 }

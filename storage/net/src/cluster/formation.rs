@@ -1,0 +1,114 @@
+//! Recognizes a cluster that was formed by mistake: by a member of another cluster that lost its directories and has no
+//! `--join`.
+//!
+//! Only a *provisional* cluster can be a mistake. That is a node which formed a cluster alone, until a second node joins
+//! or a day passes without a claim to its address. Every other cluster is *established*, and no outsider can stop it.
+
+use std::path::{Path, PathBuf};
+
+use cairn_storage_api::cluster::report::AddressConflict;
+use cairn_storage_base::types::{ClusterId, DiskId, NodeId, ROOT_GROUP, UnixMillis};
+use cairn_storage_base::{durable, text_file};
+use serde::{Deserialize, Serialize};
+
+use crate::wire::View;
+
+/// The file that holds the [`Record`]. Earlier releases ignore names that start like the identity file's.
+const FILE: &str = "cairn.json.formation";
+const FORMAT: u32 = 1;
+
+/// A node's own assessment of its cluster. It travels as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Formation {
+    Established,
+    Provisional,
+    /// Another cluster claims the address of a provisional one, which therefore refuses writes.
+    Mistaken(AddressConflict),
+    /// The node's release makes no such assessment.
+    Unknown,
+}
+
+/// The stored part of a [`Formation`]. A greater record supersedes a lesser one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Record {
+    ProvisionalUntil(UnixMillis),
+    Established,
+}
+
+#[derive(Serialize, Deserialize)]
+struct File {
+    format: u32,
+    cluster: String,
+    record: Record,
+}
+
+impl Record {
+    /// Returns the newest record of `cluster`. Directories without a readable one, such as those of an earlier release,
+    /// count as having completed their provisional time. Blocks on the file system.
+    pub fn load(directories: &[PathBuf], cluster: ClusterId) -> Self {
+        let read = |directory: &PathBuf| {
+            let file: File = serde_json::from_str(&text_file::read(&directory.join(FILE)).ok()?).ok()?;
+            (file.format == FORMAT && file.cluster == cluster.to_string()).then_some(file.record)
+        };
+        directories.iter().filter_map(read).max().unwrap_or(Self::ProvisionalUntil(0))
+    }
+
+    /// Writes the record durably. Blocks on the file system.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn store(self, directory: &Path, cluster: ClusterId) -> std::io::Result<()> {
+        let bytes = serde_json::to_vec(&File { format: FORMAT, cluster: cluster.to_string(), record: self })?;
+        durable::write_atomic(&directory.join(FILE), &bytes, durable::PRIVATE)
+    }
+}
+
+/// Another cluster's claim to the address of a one-node cluster.
+#[derive(Debug, Clone)]
+pub struct AddressClaim {
+    pub conflict: AddressConflict,
+    /// Whether the claimant works without that member. Otherwise it may be the remains of an abandoned cluster.
+    pub has_majority: bool,
+}
+
+impl AddressClaim {
+    /// Returns the claim that `view`, received from `caller`, makes on the node of `cluster` at `address`.
+    pub fn find(cluster: ClusterId, address: &str, caller: &str, view: &View) -> Option<Self> {
+        let map = &view.map;
+        if map.cluster == cluster || map.nodes.len() < 2 {
+            return None;
+        }
+        let expected = map.nodes.iter().find(|node| node.address == address)?.id;
+        let conflict = AddressConflict { cluster: map.cluster, caller: caller.to_owned(), expected };
+        Some(Self { conflict, has_majority: has_majority(view, Some(expected)) })
+    }
+}
+
+/// Whether most voters of the root group are up, not counting those on the node `without`.
+pub fn has_majority(view: &View, without: Option<NodeId>) -> bool {
+    let is_up = |id: DiskId| view.up.contains(&id) && view.map.disk(id).is_some_and(|disk| Some(disk.node) != without);
+    let Some(root) = view.map.group(ROOT_GROUP) else { return false };
+    2 * root.replicas.iter().filter(|(_, disk)| is_up(*disk)).count() > root.replicas.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_record_of_the_own_cluster_and_a_known_format_is_loaded() {
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let paths = directories.each_ref().map(|directory| directory.path().to_owned());
+        let own = ClusterId([1; 16]);
+        Record::ProvisionalUntil(7).store(&paths[0], own).unwrap();
+        Record::Established.store(&paths[1], own).unwrap();
+        assert_eq!(Record::load(&paths, own), Record::Established);
+        assert_eq!(Record::load(&paths, ClusterId([2; 16])), Record::ProvisionalUntil(0));
+
+        let newer = format!(r#"{{"format":2,"cluster":"{own}","record":"established"}}"#);
+        durable::write_atomic(&paths[1].join(FILE), newer.as_bytes(), durable::PRIVATE).unwrap();
+        assert_eq!(Record::load(&paths, own), Record::ProvisionalUntil(7));
+    }
+}

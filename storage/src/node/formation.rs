@@ -1,0 +1,174 @@
+//! Decides whether this node formed its cluster by mistake, and refuses writes if so. See
+//! [`cairn_storage_net::cluster::formation`] for the terms.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cairn_storage_api::client::{CommandResult, Disks, MetaService, ServiceError};
+use cairn_storage_api::cluster::diagnosis::address_conflict;
+use cairn_storage_api::cluster::report::AddressConflict;
+use cairn_storage_api::meta::{Command, Envelope, RootCommand, queries};
+use cairn_storage_base::timer;
+use cairn_storage_base::types::{ClusterId, GroupId, now_ms};
+use cairn_storage_net::cluster::formation::{AddressClaim, Formation, Record};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::inner::{Inner, View};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a cluster stays provisional after its formation, and after a conflict.
+const PROVISIONAL_MS: u64 = 24 * 3_600_000;
+/// How often a lasting conflict extends the stored provisional time.
+const EXTENSION_INTERVAL_MS: u64 = 3_600_000;
+/// How long a node runs before time alone establishes its cluster. It cannot hear a claim while it is stopped.
+const MIN_UPTIME: Duration = Duration::from_secs(10);
+/// How long a conflict lasts after it was last confirmed, and how often it is logged.
+const CONFLICT_LIFETIME: Duration = Duration::from_secs(30);
+/// How long the disks may take to store the record.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The evidence from which this node derives its [`Formation`].
+pub struct FormationState {
+    record: Mutex<Record>,
+    /// The address of a node of another cluster that sent a heartbeat since the last check.
+    foreign_caller: Mutex<Option<String>>,
+    called: Notify,
+    conflict: Mutex<Option<(Instant, AddressConflict)>>,
+}
+
+impl FormationState {
+    /// Reads the stored record. Blocks on the file system.
+    pub fn load(directories: &[PathBuf], cluster: ClusterId) -> Self {
+        let record = Mutex::new(Record::load(directories, cluster));
+        Self { record, foreign_caller: Mutex::default(), called: Notify::new(), conflict: Mutex::default() }
+    }
+
+    /// Records a heartbeat from a node of another cluster.
+    pub fn note_foreign_caller(&self, address: &str) {
+        *self.foreign_caller.lock() = Some(address.to_owned());
+        self.called.notify_one();
+    }
+
+    pub fn conflict(&self) -> Option<AddressConflict> {
+        let conflict = self.conflict.lock();
+        conflict.as_ref().filter(|(at, _)| at.elapsed() < CONFLICT_LIFETIME).map(|(_, conflict)| conflict.clone())
+    }
+
+    pub fn current(&self) -> Formation {
+        match self.record() {
+            Record::Established => Formation::Established,
+            Record::ProvisionalUntil(_) => self.conflict().map_or(Formation::Provisional, Formation::Mistaken),
+        }
+    }
+
+    fn record(&self) -> Record {
+        *self.record.lock()
+    }
+}
+
+/// Records how this node is forming its cluster. A restore and an election by `--bootstrap-expect` are deliberate.
+pub async fn begin(inner: &Inner) {
+    let is_deliberate = inner.options.is_restoring || inner.options.bootstrap_expect.is_some_and(|nodes| nodes > 1);
+    save(inner, if is_deliberate { Record::Established } else { provisional_for(PROVISIONAL_MS) }).await;
+}
+
+/// Checks heartbeats from other clusters for an address conflict, until this node's cluster is established.
+pub async fn follow(view: Arc<View>) {
+    let (inner, state) = (&*view.inner, &view.inner.formation);
+    let started_at = Instant::now();
+    let mut logged_at: Option<Instant> = None;
+    while let Record::ProvisionalUntil(until_ms) = state.record() {
+        if inner.map().nodes.len() > 1 {
+            *state.conflict.lock() = None;
+            save(inner, Record::Established).await;
+        } else if let Some(conflict) = check_foreign_caller(&view).await {
+            if logged_at.is_none_or(|at| at.elapsed() >= CONFLICT_LIFETIME) {
+                logged_at = Some(Instant::now());
+                let problem = address_conflict(&inner.entry.address, &conflict);
+                tracing::error!(cause = problem.cause, action = problem.action, "this node is in the wrong cluster");
+            }
+            *state.conflict.lock() = Some((Instant::now(), conflict));
+            if state.record() < provisional_for(PROVISIONAL_MS - EXTENSION_INTERVAL_MS) {
+                save(inner, provisional_for(PROVISIONAL_MS)).await;
+            }
+        } else if now_ms() >= until_ms && started_at.elapsed() >= MIN_UPTIME && state.conflict().is_none() {
+            save(inner, Record::Established).await;
+        }
+        let _ = tokio::time::timeout(timer::until_next(POLL_INTERVAL), state.called.notified()).await;
+    }
+}
+
+fn provisional_for(duration_ms: u64) -> Record {
+    Record::ProvisionalUntil(now_ms().saturating_add(duration_ms))
+}
+
+async fn save(inner: &Inner, record: Record) {
+    *inner.formation.record.lock() = record;
+    let mut saves = Vec::new();
+    for disk in inner.local_disks().iter().filter(|disk| disk.is_up()) {
+        let (path, cluster) = (disk.path().to_owned(), inner.cluster);
+        saves.push(tokio::task::spawn_blocking(move || {
+            if let Err(error) = record.store(&path, cluster) {
+                tracing::warn!(path = %path.display(), %error, "failed to save the record of the cluster's formation");
+            }
+        }));
+    }
+    // Do not wait for a hung disk; its supervisor handles it.
+    let _ = tokio::time::timeout(SAVE_TIMEOUT, join_all(saves)).await;
+}
+
+/// Returns a conflict if another cluster that sent a heartbeat lists this node's address in its cluster map. The
+/// heartbeat alone is no proof, because nodes also contact former members, whose addresses may be reused. A cluster
+/// without a majority may have been abandoned, so it cannot start a conflict with a node that holds objects.
+async fn check_foreign_caller(view: &View) -> Option<AddressConflict> {
+    let inner = &view.inner;
+    let caller = inner.formation.foreign_caller.lock().take()?;
+    let claimant = inner.remote.view(&caller).await.ok()?;
+    let claim = AddressClaim::find(inner.cluster, &inner.entry.address, &caller, &claimant)?;
+    (claim.has_majority || inner.formation.conflict().is_some() || is_empty(view).await).then_some(claim.conflict)
+}
+
+async fn is_empty(view: &View) -> bool {
+    let groups: Vec<GroupId> = view.inner.map().metadata_groups().collect();
+    for group in groups {
+        if !view.client.read(group, queries::Statistics {}).await.is_ok_and(|statistics| statistics.objects == 0) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Sends a command to its group, unless it is a write to a cluster that was formed by mistake.
+pub fn submit(inner: &Inner, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+    match inner.formation.conflict() {
+        Some(conflict) if !is_maintenance(&envelope.command) => {
+            let problem = address_conflict(&inner.entry.address, &conflict);
+            let error = ServiceError::WrongCluster(format!("{} {}", problem.cause, problem.action));
+            std::future::ready(Err(error)).boxed()
+        }
+        _ => inner.replicas.command(group, envelope),
+    }
+}
+
+/// Whether the node needs the command to start, to keep its data readable, or to let it be copied out.
+fn is_maintenance(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Nothing
+            | Command::Root(
+                RootCommand::ReplaceMap { .. } | RootCommand::SetRootUser { .. } | RootCommand::ChangePressure(_)
+            )
+            | Command::SetLevel { .. }
+            | Command::SetGrace { .. }
+            | Command::CollectGarbage { .. }
+            | Command::QueueRepair { .. }
+            | Command::FinishRepair { .. }
+            | Command::Share { .. }
+            | Command::ServeEvents { .. }
+            | Command::Backup(_)
+    )
+}
