@@ -31,6 +31,7 @@ x-storage: &storage
     timeout: 5s
 
 services:
+  # Every node has --join, so one that loses its volume joins the others instead of forming a new cluster.
   storage1:
     <<: *storage
     # Only one service builds: Docker can refuse concurrent builds of one tag.
@@ -38,17 +39,20 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     hostname: storage1
-    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage1:9001"]
+    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage1:9001",
+              "--join", "storage1:9001,storage2:9001,storage3:9001", "--bootstrap-expect", "3"]
     volumes: ["storage1:/data"]
   storage2:
     <<: *storage
     hostname: storage2
-    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage2:9001", "--join", "storage1:9001,storage3:9001"]
+    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage2:9001",
+              "--join", "storage1:9001,storage2:9001,storage3:9001", "--bootstrap-expect", "3"]
     volumes: ["storage2:/data"]
   storage3:
     <<: *storage
     hostname: storage3
-    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage3:9001", "--join", "storage1:9001,storage2:9001"]
+    command: ["storage", "/data", "--rpc", "0.0.0.0:9001", "--advertise", "storage3:9001",
+              "--join", "storage1:9001,storage2:9001,storage3:9001", "--bootstrap-expect", "3"]
     volumes: ["storage3:/data"]
 
   gateway1: &gateway

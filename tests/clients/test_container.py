@@ -148,6 +148,8 @@ def test_the_documented_service_applies_a_state_file(container):
 def test_the_gateways_of_the_compose_cluster_apply_its_state_file(container):
     services = services_of((TOP / "docker/compose.yaml").read_text())
     storage, gateway = services["storage1"], services["gateway1"]
+    # Only one of the nodes runs here.
+    storage["command"][storage["command"].index("--bootstrap-expect") + 1] = "1"
     # The two services share a network namespace here, and so cannot both listen on the metrics port.
     del storage["environment"]["CAIRN_METRICS"]
     (container.root / "etc/hosts").write_text("127.0.0.1 localhost storage1 storage2 storage3\n")
