@@ -108,6 +108,12 @@ impl DataPath {
         self.0.client.level()
     }
 
+    /// Fails with `ServiceUnavailable` if a new object could reach only one node of a cluster that requires two.
+    /// [`Self::store`] checks this itself; operations that create an object from stored data must call it.
+    pub fn check_second_node(&self) -> Result<(), S3Error> {
+        self.0.writer.check_second_node()
+    }
+
     /// Reads a whole body, verifies its declared length and checksums, and stores it. On success its chunks are fsynced
     /// on a quorum of disks; see `quorum`. On failure nothing becomes visible.
     ///

@@ -1,7 +1,7 @@
 //! The write quorum: which acknowledgements make a chunk durable, as copies or as shards. No I/O.
 
 use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form, NodeId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Form};
 
 /// Whether the disks that have acknowledged a chunk are enough to make it durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,9 +16,9 @@ pub(crate) enum Durability {
 /// The rule for how many disks must acknowledge a chunk in one form, under one cluster map.
 ///
 /// The acknowledged pieces must survive the failures that the cluster promises to survive, and at least the loss of one
-/// disk unless it has only one. If several nodes take chunks, copies must also be on two nodes. Rather than refuse
-/// writes that the metadata groups accept, copies may fall back to surviving one failure, and to a single node in a
-/// cluster of only two.
+/// disk unless it has only one. If several nodes take chunks, or the cluster has three counting those that are out,
+/// copies must also be on two nodes. Rather than refuse writes that the metadata groups accept, copies may fall back to
+/// surviving one failure, and to a single node in a cluster of only two.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Quorum<'a> {
     map: &'a ClusterMap,
@@ -38,15 +38,12 @@ impl<'a> Quorum<'a> {
             let sufficient = promised_or(Tolerance { disks: 1, ..Tolerance::default() });
             return Self { map, needed: scheme.data(), sufficient, fallback: sufficient };
         }
-        let nodes = |states: &[DiskState]| {
-            let disks = map.disks.iter().filter(|disk| disk.weight > 0 && states.contains(&disk.state));
-            count_up_to_three(disks.map(|disk| disk.node))
-        };
-        let (disks, has_second_node) = (usize::from(map.copies() > 1), nodes(&[DiskState::Active]) > 1);
-        let one_failure = Tolerance { disks, nodes: has_second_node.into(), racks: 0 };
         // A node that is temporarily out is still a member, so the durability guarantee does not weaken.
-        let is_pair = nodes(&[DiskState::Active, DiskState::Out]) == 2;
-        let fallback = if is_pair { Tolerance { nodes: 0, ..one_failure } } else { one_failure };
+        let members = map.nodes_up_to_three(&[DiskState::Active, DiskState::Out]);
+        let needs_two_nodes = members > 2 || map.nodes_up_to_three(&[DiskState::Active]) > 1;
+        let needs_two_disks = needs_two_nodes || map.copies() > 1;
+        let one_failure = Tolerance { disks: needs_two_disks.into(), nodes: needs_two_nodes.into(), racks: 0 };
+        let fallback = if members == 2 { Tolerance { nodes: 0, ..one_failure } } else { one_failure };
         let sufficient = if map.layout.failures > 1 { promised_or(one_failure) } else { one_failure };
         Self { map, needed: 1, sufficient, fallback }
     }
@@ -65,17 +62,10 @@ impl<'a> Quorum<'a> {
     }
 }
 
-/// Counts distinct nodes, saturating at three.
-fn count_up_to_three(mut nodes: impl Iterator<Item = NodeId>) -> usize {
-    let Some(first) = nodes.next() else { return 0 };
-    let Some(second) = nodes.find(|node| *node != first) else { return 1 };
-    if nodes.any(|node| node != first && node != second) { 3 } else { 2 }
-}
-
 #[cfg(test)]
 mod tests {
 
-    use cairn_storage_base::types::DiskEntry;
+    use cairn_storage_base::types::{DiskEntry, NodeId};
 
     use super::Durability::{Fallback, Insufficient, Sufficient};
     use super::*;
@@ -113,6 +103,18 @@ mod tests {
             (&[1, 1, 2, 3], &[3], &[0, 2], Sufficient),
         ];
         check(1, "copies", &cases);
+    }
+
+    #[test]
+    fn nodes_that_are_out_do_not_lower_the_quorum_of_three_members() {
+        let cases: [Case; 3] = [
+            (&[1, 2, 3], &[2, 3], &[0], Insufficient),
+            (&[1, 1, 1, 2, 3], &[2, 3], &[0, 1, 2], Insufficient),
+            (&[1, 2, 3, 4, 5], &[2, 3, 4, 5], &[0], Insufficient),
+        ];
+        check(1, "copies", &cases);
+        check(2, "copies", &cases);
+        check(1, "copies", &[(&[1, 2], &[2], &[0], Sufficient)]);
     }
 
     #[test]

@@ -44,6 +44,7 @@ pub(crate) async fn store(
     spec: BodySpec,
     rule: StorageRule,
 ) -> Result<Stored, S3Error> {
+    shared.writer.check_second_node()?;
     let digests = Digests::new(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
     let mut seal = None;

@@ -11,6 +11,9 @@ pub(super) fn summarize(status: &Status) -> (&'static str, &'static str, Vec<Str
         Condition::MetadataUnavailable => ("bad", t("Some buckets are currently unavailable.")),
         Condition::DataUnavailable => ("bad", t("Some objects cannot be read until disks come back.")),
         Condition::DataLost => ("bad", t("Some data is lost and cannot be read.")),
+        Condition::WritesFail if status.problems.iter().any(|problem| problem.kind == "too-few-nodes") => {
+            ("bad", t("Too many nodes are out: uploads fail."))
+        }
         Condition::WritesFail => ("bad", t("Disks are full: uploads fail.")),
         Condition::NoTolerance => ("bad", t("One more failure can stop the cluster.")),
         Condition::ToleranceUnknown | Condition::Unknown => {

@@ -155,6 +155,16 @@ impl Writer {
         }
     }
 
+    /// Fails with `ServiceUnavailable` if a new body could reach only one node of a cluster that requires two. This holds
+    /// for inline bodies too, because voters also move off the disks that are out.
+    pub(super) fn check_second_node(&self) -> Result<(), S3Error> {
+        if self.client.map().lacks_second_node() {
+            let message = "An upload must be stored on two nodes, and too many nodes are out. See `cairn status`.";
+            return Err(S3Error::with(Code::ServiceUnavailable, message));
+        }
+        Ok(())
+    }
+
     /// Stores the chunk made of `data`, which holds `len` bytes of the body. Without memory for its `parity`, it is
     /// stored as copies. Fails with `StorageFull` if disks are full, `SlowDown` if they are busy, and
     /// `ServiceUnavailable` if too few are available.

@@ -213,6 +213,18 @@ async fn copies_on_a_disk_removed_during_the_upload_do_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_node_of_three_takes_writes_only_if_the_others_left_on_purpose() {
+    for (state, is_accepted) in [(DiskState::Out, false), (DiskState::Draining, true), (DiskState::Removed, true)] {
+        let fake = Fake::on_nodes(&[1, 1, 2, 3]);
+        (2..4).for_each(|disk| fake.set_state(disk, state));
+        assert_eq!(store(&fake.path(settings()), 1).await.is_ok(), is_accepted, "{state:?}");
+        let map = fake.client().map();
+        assert_eq!(map.pins_pieces_on(map.disks[3].id), !is_accepted);
+        assert!(!map.pins_pieces_on(map.disks[0].id));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn clusters_of_one_or_two_disks_need_all_of_them() {
     let fake = Fake::new(2);
     let path = fake.path(settings());

@@ -38,6 +38,7 @@ const MAX_TRIES: usize = 4;
 /// first request.
 pub async fn handle(access: Access, mut request: Request) -> Reply {
     let gateway = access.gateway();
+    gateway.data().check_second_node()?;
     let condition = conditions::write_condition(&request.headers)?;
     let expected = Expected::take_from(Arc::make_mut(&mut request.headers))?;
     let id = upload_id(&request.query)?;

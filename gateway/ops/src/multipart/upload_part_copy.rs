@@ -22,6 +22,7 @@ use crate::object::{conditions, group, locate, range, version};
 pub async fn handle(access: Access, request: Request) -> Reply {
     let request = request.without_body();
     let gateway = access.gateway();
+    gateway.data().check_second_node()?;
     let number = part_number_within(&request.query, access.gateway().settings().bounds.parts)?;
     let source = CopySource::from_headers(&request.headers)?;
     let span = match request.headers.get("x-amz-copy-source-range") {

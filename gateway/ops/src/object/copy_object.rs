@@ -67,6 +67,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
     let request = request.without_body();
     let mut options = CopyOptions::from_request(&request)?;
     storage_class::wanted(&request.headers, access.gateway().settings())?;
+    access.gateway().data().check_second_node()?;
     options.lock = group::requested_lock(&access, &request.headers).await?;
     access.admit_acl(&options.acl).await?;
     if options.tags.as_ref().is_some_and(|tags| !tags.is_empty()) {

@@ -173,6 +173,28 @@ impl ClusterMap {
         self.disks.iter().filter(|disk| disk.accepts_chunks()).take(self.layout.wanted_copies()).count()
     }
 
+    /// Whether the cluster has three or more nodes, so that new data must reach two, but disks that are out leave fewer
+    /// than two that accept chunks. Nodes that are draining or removed do not count.
+    pub fn lacks_second_node(&self) -> bool {
+        self.nodes_up_to_three(&[DiskState::Active]) < 2
+            && self.nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2
+    }
+
+    /// Counts the nodes that have a disk with a weight in one of `states`, saturating at three.
+    pub fn nodes_up_to_three(&self, states: &[DiskState]) -> usize {
+        let mut nodes =
+            self.disks.iter().filter(|disk| disk.weight > 0 && states.contains(&disk.state)).map(|disk| disk.node);
+        let Some(first) = nodes.next() else { return 0 };
+        let Some(second) = nodes.find(|node| *node != first) else { return 1 };
+        if nodes.any(|node| node != first && node != second) { 3 } else { 2 }
+    }
+
+    /// Whether `disk` must keep pieces that are assigned elsewhere, because it is out and they would otherwise end up on
+    /// a single node.
+    pub fn pins_pieces_on(&self, disk: DiskId) -> bool {
+        self.lacks_second_node() && self.disk(disk).is_some_and(|entry| entry.state == DiskState::Out)
+    }
+
     /// Returns `new` as the successor of this map, with the next epoch. Only `cairn recover` skips epochs, so that no
     /// epoch is used twice, even by nodes that missed the recovery. Returns `None` if `new` belongs to another cluster,
     /// or to an older or diverged generation (history of recoveries).

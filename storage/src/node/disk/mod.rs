@@ -264,6 +264,9 @@ impl LocalDisk {
     pub async fn release(&self, id: ChunkId, epoch: Epoch) -> Result<bool, DiskError> {
         let _release_guard = self.release_lock.read().await;
         self.check_epoch(epoch)?;
+        if self.map.read().pins_pieces_on(self.id()) {
+            return Ok(false);
+        }
         let store = self.serving()?;
         store.condemn(vec![id]).await?;
         store.drop_condemned(id, 0).await

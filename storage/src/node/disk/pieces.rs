@@ -120,6 +120,7 @@ impl RangeService for LocalDisk {
             let deletion = |(piece, info): (&Release, Option<ChunkInfo>)| {
                 let info = info?;
                 let may_go = map.layout.uses_ranges()
+                    && !map.pins_pieces_on(self.id())
                     && map.layout.assignment_epoch(&piece.id) == piece.epoch
                     && !map.layout.belongs_on(&piece.id, info.len, self.id())
                     && self.ranges.fence.describe(piece.id, info).touched_ms == piece.touched_ms;

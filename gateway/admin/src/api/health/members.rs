@@ -39,7 +39,7 @@ impl Observation {
         map.disks.iter().any(|disk| is_full(disk.id))
             && (map.groups.iter().any(is_stuck)
                 || writable.len() < map.copies().min(2)
-                || nodes(&accepting) > 2 && nodes(&writable) < 2)
+                || map.nodes_up_to_three(&[DiskState::Active, DiskState::Out]) > 2 && nodes(&writable) < 2)
     }
 
     /// The last heartbeat of each disk that is not removed.
