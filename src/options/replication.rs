@@ -41,6 +41,8 @@ pub struct ReplicationArgs {
     /// Buckets of this cluster that may use each target
     ///
     /// Repeat a name for several buckets. `NAME=PREFIX*` allows all buckets with that prefix, and `NAME=*` all buckets.
+    /// Under those two forms, root must approve each destination. A bucket that is named in full may replicate to any
+    /// bucket that the target's keys can write.
     #[arg(
         long,
         env = "CAIRN_REPLICATION_ALLOW",

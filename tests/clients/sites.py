@@ -95,9 +95,9 @@ class Site:
         eventually(lambda: not (found := self.backlog(bucket))["entries"] and not found["scanning"], seconds)
 
 
-def versioned_bucket(*clients, lock=False):
+def versioned_bucket(*clients, lock=False, name=None):
     """Creates a versioned bucket of one new name with each client."""
-    name = f"sent-{uuid.uuid4().hex[:16]}"
+    name = name or f"sent-{uuid.uuid4().hex[:16]}"
     for s3 in clients:
         s3.create_bucket(Bucket=name, **({"ObjectLockEnabledForBucket": True} if lock else {}))
         s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})

@@ -320,6 +320,7 @@ ROOTS_ROUTES = [
     "POST disks/x/remove",
     "POST disks/x/drain?force=",
     "POST replication/resync/none?force=",
+    "POST replication/approve/none",
     "POST keys/rotate",
     "POST keys/none/verify",
     "PUT keys/none",

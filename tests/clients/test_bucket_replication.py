@@ -221,6 +221,7 @@ def test_rules_need_versioning_and_keep_it_enabled(owner, source):
 
 def test_whoever_puts_rules_must_be_allowed_to_read_what_they_cover(site, owner, source):
     user, arn = add_user(site)
+    configure(owner, source, rule())
     secret = {"StringEquals": {"s3:ExistingObjectTag/k": "secret"}}
     set_policy(
         owner,

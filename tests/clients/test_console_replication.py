@@ -12,12 +12,17 @@ from playwright.sync_api import expect
 from sites import Site, replicate, rule, status, versioned_bucket
 from tools import eventually
 
+# The operator names these buckets, so that their owner may choose the destinations.
+UNUSED_NAMES = [f"sent-{number}" for number in range(10)]
+
 
 @pytest.fixture(scope="module")
 def sites(tmp_path_factory):
     source, target = (Site(tmp_path_factory.mktemp(name)) for name in ("source", "target"))
     for name, allow in [("north", "sent-*"), ("south", "sent-*"), ("vault", "payroll")]:
         source.add_target(name, target.url, target.keys, allow)
+    for bucket in UNUSED_NAMES:
+        source.flags += ["--replication-allow", f"north={bucket},south={bucket}"]
     try:
         source.start(), target.start()
         user = json.loads(source.cairn("user", "add", "anna", "--json"))
@@ -42,7 +47,7 @@ def s3(sites):
 
 @pytest.fixture
 def name(sites, s3):
-    return versioned_bucket(s3, sites[1].s3)
+    return versioned_bucket(s3, sites[1].s3, name=UNUSED_NAMES.pop())
 
 
 def rules(s3, name):

@@ -163,6 +163,7 @@ def call_replication(api, s3, target):
     replicate(s3, bucket, rule("far", "copy"))
     for operation in ["verify_replication", "resync_replication"]:
         assert api(operation, bucket, body={"target": "far", "destination": "copy", "cursor": None})["differences"]
+    api("approve_replication", bucket, body={"target": "far", "destination": "copy"})
     api("replication")
 
 

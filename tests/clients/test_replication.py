@@ -186,7 +186,7 @@ def test_a_deny_holds_back_its_keys_until_it_is_lifted(near, far, action):
     user = json.loads(near.cairn("user", "add", f"owner-{len(action)}", "--json"))
     s3 = near.client(near.port, Keys(user["access_key"], user["secret_key"]))
     bucket = versioned_bucket(s3, far.s3)
-    replicate(s3, bucket, rule("far", bucket))
+    replicate(near.s3, bucket, rule("far", bucket))
     deny = {"Effect": "Deny", "Principal": "*", "Action": action}
     by_key = deny | {"Resource": f"arn:aws:s3:::{bucket}/secret"}
     by_tag = deny | {

@@ -1,4 +1,4 @@
-//! The comparison of a replicated bucket with its destination.
+//! The comparison of a replicated bucket with its destination, and the approval of a destination.
 
 keywords! {
     /// How a destination differs from its source.
@@ -29,6 +29,13 @@ keywords! {
 }
 
 bodies! {
+    /// The destination that root approves for a bucket.
+    pub struct DestinationApproval {
+        pub target: String,
+        /// The bucket at the target.
+        pub destination: String,
+    }
+
     /// Selects one page of a comparison.
     pub struct ComparisonStep {
         pub target: String,

@@ -63,6 +63,8 @@ routes! {
     verify_replication(bucket) ["dry-run"] <= replication::ComparisonStep => replication::ComparisonPage = POST "admin/v1/replication/verify/{bucket}", "ReplicationDiff";
     /// Compare one page, and queue what the destination lacks. `force` also replaces what is newer or extra there.
     resync_replication(bucket) ["force"] <= replication::ComparisonStep => replication::ComparisonPage = POST "admin/v1/replication/resync/{bucket}", "ResyncReplication";
+    /// Approve the destination of one of a bucket's replication rules, which releases its queue.
+    approve_replication(bucket) <= replication::DestinationApproval => () = POST "admin/v1/replication/approve/{bucket}";
 
     /// Show a bucket's quota and usage.
     quota(bucket) => settings::BucketQuota = GET "admin/v1/quota/{bucket}", "GetBucketQuota";

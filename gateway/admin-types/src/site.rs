@@ -101,6 +101,9 @@ bodies! {
         pub left_out: Vec<String>,
         /// The replication rules. The value is internal.
         pub replication: Option<String>,
+        /// The rules' destinations, as `TARGET/BUCKET`, that get objects only if they have this bucket's owner.
+        #[serde(default)]
+        pub unapproved: Vec<String>,
         pub versioned: bool,
         /// Whether the bucket has no version or delete marker.
         pub empty: bool,

@@ -33,7 +33,7 @@ bodies! {
         MetadataUnavailable,
         DataUnavailable,
         DataLost,
-        /// Too few disks have space.
+        /// Too few disks have space, or too many nodes are out.
         WritesFail,
         NoTolerance,
         ToleranceUnknown,
@@ -261,6 +261,8 @@ bodies! {
         /// Whether all rules for the destination are disabled.
         pub disabled: bool,
         pub paused: bool,
+        /// Whether nothing is sent because the destination lacks approval.
+        pub held: bool,
         /// When the sides were last compared, in milliseconds since the Unix epoch.
         pub verified_ms: Option<u64>,
         /// How many differences that comparison found.

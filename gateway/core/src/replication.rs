@@ -3,7 +3,7 @@
 //! The targets' keys are not here: only the sender, `cairn-gateway-replication`, has them.
 //!
 //! A version is sent only to a target that the operator allows for its bucket, and only while the bucket's owner may
-//! read it.
+//! read it. Its destination must be [approved](Targets::approves), or belong to the same owner.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::replication::{ComparisonPage, ComparisonStep};
 use cairn_gateway_protocol::error::S3Error;
-use cairn_storage_api::meta::record::DirectoryEntry;
-use cairn_storage_api::meta::replication::{Audit, Destination};
-use cairn_storage_base::types::{BucketId, GroupId};
+use cairn_storage_api::meta::record::{BucketRecord, DirectoryEntry};
+use cairn_storage_api::meta::replication::{Audit, Configuration, Destination};
+use cairn_storage_base::types::{BucketId, GroupId, Level};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -62,6 +62,17 @@ pub enum TargetState {
     Replaced,
     /// It lacks an object that it had.
     Emptied,
+    /// It is not approved, and the target does not prove that it belongs to the source's owner.
+    Unapproved,
+}
+
+/// Returns the remedy for [`TargetState::Unapproved`] in a cluster at `level`.
+pub fn approval_remedy(source: &str, Destination { target, bucket }: &Destination, level: Level) -> String {
+    let step = match level >= Level::V5 {
+        true => format!("run `cairn replication approve {source} {target}/{bucket}` as root"),
+        false => format!("add {target}={source} to --replication-allow"),
+    };
+    format!("If the owner of {source} may overwrite objects in {target}/{bucket}, {step}. Otherwise delete the rule.")
 }
 
 /// The operations of the admin API that need the targets' keys. The sender implements them.
@@ -76,6 +87,15 @@ pub trait Comparer: Send + Sync {
 
     /// Checks the destination of `audit`, unless that was done within `max_age`. Takes less than two seconds.
     fn probe(&self, group: GroupId, bucket: &str, audit: &Audit, max_age: Duration) -> BoxFuture<'_, TargetState>;
+
+    /// Like [`Self::probe`], but checks only that the bucket may write to the destination.
+    fn probe_approval(
+        &self,
+        group: GroupId,
+        bucket: &str,
+        audit: &Audit,
+        max_age: Duration,
+    ) -> BoxFuture<'_, TargetState>;
 
     /// See [`Targets::access_key`].
     fn access_key(&self, target: &str) -> Option<String>;
@@ -114,6 +134,18 @@ impl Targets {
     /// Whether `target` exists and the operator lets `bucket` use it.
     pub fn allows(&self, target: &str, bucket: &str) -> bool {
         self.all().iter().any(|own| own.name == target && own.allows(bucket))
+    }
+
+    /// Whether the operator lists `bucket` for `target` by its full name, which approves all destinations there. A
+    /// pattern approves none, because any user can create a bucket that matches it.
+    pub fn names(&self, target: &str, bucket: &str) -> bool {
+        self.all().iter().any(|own| own.name == target && own.buckets.iter().any(|listed| listed == bucket))
+    }
+
+    /// Whether a destination in the stored `rules` of `bucket` is approved: the bucket is root's, the operator names it,
+    /// or the rules hold root's approval.
+    pub fn approves(&self, bucket: &BucketRecord, is_roots: bool, rules: &Configuration, to: &Destination) -> bool {
+        is_roots || self.names(&to.target, &bucket.name) || rules.is_approved((bucket.id, bucket.owner), to)
     }
 
     /// Returns the names of the targets that `bucket` may use.
@@ -178,6 +210,7 @@ mod tests {
         assert_eq!(targets.usable_by("logs-1"), ["a", "b"]);
         assert_eq!(targets.usable_by("photos-2"), ["b"]);
         assert!(targets.allows("a", "photos"));
+        assert!(targets.names("a", "photos") && !targets.names("a", "logs-1") && !targets.names("b", "photos"));
         assert!(!targets.allows("a", "logs") && !targets.allows("c", "photos") && !targets.allows("d", "photos"));
         assert!(Targets::default().usable_by("photos").is_empty());
     }

@@ -26,14 +26,17 @@
 //! A transfer fails after two minutes without progress, and has no total deadline. A failed change of tags or lock
 //! holds back no content. A version that the target refuses for good (501, most 400s) leaves the queue; below level 5
 //! it is retried hourly, and holds back its key. Entries of a bucket that `--replication-allow` no longer lists stay
-//! queued. Only the lease holder knows a queue's last error.
+//! queued, and so do those for a destination that lacks approval (`hold`). Only the lease holder knows a queue's
+//! last error.
 
 mod applied;
+mod approval;
 mod deliver;
 mod entry;
 mod failure;
 mod gauges;
 mod group;
+mod hold;
 mod key;
 mod lease;
 mod link;

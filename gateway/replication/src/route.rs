@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_gateway_core::gate::EXPECTED_OWNER;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::Targets;
 use cairn_gateway_remote::S3Request;
@@ -11,7 +12,7 @@ use cairn_storage_api::meta::lineage::SiteId;
 use cairn_storage_api::meta::record::BucketRecord;
 use cairn_storage_api::meta::replication::Destination;
 use cairn_storage_base::types::{GroupId, UnixMillis};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::Response;
 use tokio_util::sync::CancellationToken;
 
@@ -57,6 +58,9 @@ pub(crate) struct Route {
     pub(crate) lease: Lease,
     /// When this process took the lease.
     pub(crate) leased_ms: UnixMillis,
+    /// The owner that the destination must have, unless it is approved. Every request names it, because the bucket there
+    /// can be deleted and created by someone else at any time.
+    pub(crate) expected_owner: Option<HeaderValue>,
 }
 
 impl Route {
@@ -76,6 +80,12 @@ impl Route {
         S3Request { query: query.into_iter().flatten().collect(), ..self.request(method, key) }
     }
 
+    /// Adds [`Self::expected_owner`] to a request that is about to be sent.
+    pub(crate) fn with_expected_owner<'a>(&self, mut request: S3Request<'a>) -> S3Request<'a> {
+        request.headers.extend(self.expected_owner.clone().map(|owner| (EXPECTED_OWNER, owner)));
+        request
+    }
+
     /// Sends a request without object data, once.
     pub(crate) async fn send(&self, request: &S3Request<'_>, body: Vec<u8>) -> Result<Response, Failure> {
         self.send_within(request, body, RESPONSE_TIMEOUT).await
@@ -90,7 +100,7 @@ impl Route {
     ) -> Result<Response, Failure> {
         let _permit = self.link.permit(0).await?;
         self.lease.check()?;
-        Ok(self.link.store.send_once(request, body, timeout).await?)
+        Ok(self.link.store.send_once(&self.with_expected_owner(request.clone()), body, timeout).await?)
     }
 
     /// Returns the headers of a version of `key` at the destination, or of its current version. `None` if there is none.

@@ -10,8 +10,8 @@ use cairn_storage_base::types::{BucketId, GroupId, now_ms};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::hold;
 use crate::lease::{self, Lease};
-use crate::queue;
 use crate::route::{Route, Shared};
 
 /// How a session ended.
@@ -73,8 +73,9 @@ async fn send_queues(
                 link: link.clone(),
                 lease: lease.clone(),
                 leased_ms,
+                expected_owner: None,
             };
-            running.insert(destination, tasks.spawn(queue::run(route, backlogs.clone())));
+            running.insert(destination, tasks.spawn(hold::run(route, backlogs.clone())));
         }
         loop {
             tokio::select! {

@@ -165,7 +165,7 @@ async fn put(
         std::io::Error::other("failed to read the object")
     });
     route.lease.check()?;
-    let response = route.link.store.put(request, range.1, Body::wrap_stream(pieces)).await;
+    let response = route.link.store.put(route.with_expected_owner(request), range.1, Body::wrap_stream(pieces)).await;
     let response =
         response.map_err(|error| read_error.lock().take().map_or(Failure::Target(error), Failure::Source))?;
     // A web server at the wrong address may respond to everything with 200.

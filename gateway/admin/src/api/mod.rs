@@ -18,6 +18,7 @@ pub(crate) mod identities;
 pub mod quota;
 mod redundancy;
 mod replication;
+mod replication_approval;
 pub mod restore;
 mod rotate;
 #[cfg(test)]
@@ -99,9 +100,10 @@ async fn handle_unboxed(gateway: &Gateway, pass: Pass, request: Request) -> Repl
         ("GET", ("replication", "")) => {
             Ok(json_response(replication::status(client, &gateway.settings().replication).await))
         }
-        ("POST", ("replication", rest)) => {
-            Box::pin(replication::compare(gateway, pass, request, rest)).await.map(json_response)
-        }
+        ("POST", ("replication", rest)) => match rest.strip_prefix("approve/") {
+            Some(bucket) => Box::pin(replication_approval::approve(gateway, pass, request, bucket)).await,
+            None => Box::pin(replication::compare(gateway, pass, request, rest)).await.map(json_response),
+        },
         (_, ("quota", bucket)) => quota::handle(client, &request, bucket).await.map(json_response),
         (_, ("storage-rules", bucket)) => {
             storage_rules::handle(gateway, pass, request, bucket).await.map(json_response)

@@ -9,7 +9,7 @@ use cairn_gateway_admin_types::replication::ComparisonPage;
 use cairn_gateway_admin_types::status::ReplicationQueue;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::replication::{Mode, TargetState, Targets};
+use cairn_gateway_core::replication::{Mode, TargetState, Targets, approval_remedy};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
@@ -90,15 +90,18 @@ struct Facts {
     group: GroupId,
     backlog: Backlog,
     audit: Audit,
-    /// False below cluster level 5, where skipped changes are not counted.
-    is_audited: bool,
+    /// Skipped changes are counted from level 5.
+    level: Level,
 }
 
 async fn of_group(client: &Client, group: GroupId) -> Result<Vec<Facts>, S3Error> {
     // The audits are read last, so that an entry that is refused in between appears in one of the two.
-    let (backlogs, is_audited) = (client.read(group, queries::Backlogs {}).await?, client.level() >= Level::V5);
-    let audits =
-        if is_audited && !backlogs.is_empty() { client.read(group, queries::Audits {}).await? } else { Vec::new() };
+    let (backlogs, level) = (client.read(group, queries::Backlogs {}).await?, client.level());
+    let audits = if level >= Level::V5 && !backlogs.is_empty() {
+        client.read(group, queries::Audits {}).await?
+    } else {
+        Vec::new()
+    };
     let mut audits: HashMap<_, _> = audits.into_iter().map(|it| ((it.bucket, it.destination.clone()), it)).collect();
     let mut facts = Vec::new();
     for backlog in backlogs {
@@ -106,7 +109,7 @@ async fn of_group(client: &Client, group: GroupId) -> Result<Vec<Facts>, S3Error
             Some(audit) => audit,
             None => audit_from_rules(client, group, &backlog).await?,
         };
-        facts.push(Facts { group, backlog, audit, is_audited });
+        facts.push(Facts { group, backlog, audit, level });
     }
     Ok(facts)
 }
@@ -133,6 +136,12 @@ async fn audit_from_rules(client: &Client, group: GroupId, backlog: &Backlog) ->
 
 async fn evaluate(facts: &Facts, targets: &Targets, probe_age: Duration) -> ReplicationQueue {
     let (queue, audit) = (render(facts, targets, &TargetState::Plausible), &facts.audit);
+    if let Some(comparer) = targets.comparer().filter(|_| !audit.disabled || queue.entries > 0) {
+        let state = comparer.probe_approval(facts.group, &queue.bucket, audit, probe_age).await;
+        if state != TargetState::Plausible {
+            return render(facts, targets, &state);
+        }
+    }
     let has_copies = audit.has_sent || audit.verified.is_some() || audit.target_site.is_some();
     match targets.comparer().filter(|_| queue.up_to_date && has_copies) {
         Some(comparer) => render(facts, targets, &comparer.probe(facts.group, &queue.bucket, audit, probe_age).await),
@@ -140,11 +149,7 @@ async fn evaluate(facts: &Facts, targets: &Targets, probe_age: Duration) -> Repl
     }
 }
 
-fn render(
-    Facts { backlog, audit, is_audited, .. }: &Facts,
-    targets: &Targets,
-    probed: &TargetState,
-) -> ReplicationQueue {
+fn render(Facts { backlog, audit, level, .. }: &Facts, targets: &Targets, probed: &TargetState) -> ReplicationQueue {
     let (bucket, target) = (&backlog.bucket_name, &backlog.destination.target);
     let (failed, is_allowed) = (backlog.failed.saturating_add(audit.refused), targets.allows(target, bucket));
     let last_error = match probed {
@@ -154,6 +159,7 @@ fn render(
         TargetState::Failing(error) => Some(format!("failed to check the target: {error}")),
         _ => targets.last_error(backlog.bucket, &backlog.destination).filter(|_| failed > 0),
     };
+    let held = *probed == TargetState::Unapproved;
     let differences = audit.verified.map_or(0, |last| last.differences);
     let is_replaced = audit.target_replaced || *probed == TargetState::Replaced;
     let is_unchecked = !is_allowed || matches!(probed, TargetState::Unchecked | TargetState::Failing(_));
@@ -162,6 +168,7 @@ fn render(
     let rows = [
         (audit.disabled, "rule disabled", Some("Enable the rule, then run")),
         (audit.paused, "paused", None),
+        (held, "held because the destination is not approved", None),
         (*probed == TargetState::NoBucket, "the target's bucket is missing", Some("Create the bucket, then run")),
         (audit.refused > 0, "the target refused versions", Some("Fix the cause, then run")),
         (audit.skipped > 0, "changes were skipped", Some("Run")),
@@ -185,16 +192,23 @@ fn render(
         scanning: backlog.scanning,
         last_error,
         refused: audit.refused,
-        skipped: is_audited.then_some(audit.skipped),
+        skipped: (*level >= Level::V5).then_some(audit.skipped),
         disabled: audit.disabled,
         paused: audit.paused,
+        held,
         verified_ms: audit.verified.map(|last| last.at_ms),
         differences,
         up_to_date: false,
         // A disabled rule alone has lost nothing.
         needs_resync: rows().skip(audit.disabled.into()).any(|(.., first)| first.is_some()),
         reasons: rows().map(|(_, reason, _)| (*reason).to_owned()).collect(),
-        action: if audit.paused { Some("Enable the rule to send what is queued.".to_owned()) } else { resync },
+        action: if held {
+            Some(approval_remedy(bucket, &backlog.destination, *level))
+        } else if audit.paused {
+            Some("Enable the rule to send what is queued.".to_owned())
+        } else {
+            resync
+        },
     };
     ReplicationQueue { up_to_date: queue.is_up_to_date(), ..queue }
 }

@@ -28,7 +28,8 @@ pub async fn get(access: Access, _: Request) -> Reply {
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketReplication.html>
 ///
-/// The caller must be allowed to read the objects that the enabled rules cover. The destinations are not contacted.
+/// The caller must be allowed to read the objects that the enabled rules cover, and to add any new destination.
+/// The destinations are not contacted.
 pub async fn put(access: Access, mut request: Request) -> Reply {
     let gateway = access.gateway();
     let mut found = access.settings().await?;
@@ -45,14 +46,16 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
     };
     let allowed = gateway.level().require(configuration.level(), &feature);
     allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
-    let value = configuration.encode();
-    check_setting(Some(&value))?;
     for _ in 0..MAX_TRIES {
         if found.versioning != Versioning::Enabled {
             let problem = "Versioning must be 'Enabled' on the bucket to apply a replication configuration";
             return Err(S3Error::with(Code::InvalidRequest, problem));
         }
         access.admit_to_replicate(&found, &configuration)?;
+        // If these rules are newer than `found`, the command is rejected.
+        let stored = setting(&access, Setting::Replication).await?.and_then(|value| Configuration::decode(&value));
+        let value = access.admit_destinations(&found, &stored.unwrap_or_default(), &configuration)?.encode();
+        check_setting(Some(&value))?;
         let command =
             |bucket| Command::SetBucketSetting { bucket, setting: Setting::Replication, value: Some(value.clone()) };
         match access.submit_under(&found, command).await? {

@@ -367,6 +367,8 @@ fn status(is_enabled: bool) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_base::types::{BucketId, UserId};
+
     use super::*;
 
     /// Returns a rule with the shorthands `ON` and `OFF` for a status, and `TO` for a destination.
@@ -429,6 +431,19 @@ mod tests {
         assert_eq!(target(to("arn:aws:s3:::bbb", ""), &[]), Err(Code::InvalidRequest));
         assert_eq!(target(to("arn:cairn:replication::u:bbb", ""), &["t"]), Err(Code::InvalidRequest));
         assert_eq!(target(to("arn:aws:s3:::b/../c", ""), &["t"]), Err(Code::InvalidArgument));
+    }
+
+    #[test]
+    fn an_approval_holds_for_one_source_and_destination_and_is_not_in_the_document() {
+        let plain = read(&[to("arn:aws:s3:::bbb", ""), to("arn:aws:s3:::ccc", "")], &["t"]).unwrap();
+        let (approved, other) = (&plain.rules[0].destination, &plain.rules[1].destination);
+        let (mut rules, source) = (plain.clone(), (BucketId(1), UserId([1; 16])));
+        rules.approve(source, approved);
+        let rules = Configuration::decode(&rules.encode()).unwrap();
+        assert!(rules.is_approved(source, approved) && !rules.is_approved(source, other));
+        assert!(!rules.is_approved((BucketId(2), source.1), approved));
+        assert!(!rules.is_approved((source.0, UserId([2; 16])), approved));
+        assert_eq!(write_replication(&rules).finish(), write_replication(&plain).finish());
     }
 
     #[test]

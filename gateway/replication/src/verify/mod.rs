@@ -38,7 +38,7 @@ use tokio::sync::Semaphore;
 use self::cursor::Cursor;
 use self::finding::{Finding, Fix};
 use self::pair::Pair;
-use self::probe::Probes;
+use self::probe::{Check, Probes};
 use crate::route::Shared;
 
 /// How many versions of each side a page reads. An unordered target may need further requests for each object.
@@ -53,13 +53,15 @@ pub(crate) struct Verifier {
     shared: Arc<Shared>,
     pages: Semaphore,
     probes: Probes,
+    approvals: Probes,
 }
 
 impl Verifier {
     /// Offers a verifier to the admin API, for as long as the result is kept.
     pub(crate) fn register(shared: &Arc<Shared>) -> Arc<dyn Comparer> {
-        let (pages, probes) = (Semaphore::new(CONCURRENT_PAGES), Probes::new(shared.clone()));
-        let verifier: Arc<dyn Comparer> = Arc::new(Self { shared: shared.clone(), pages, probes });
+        let pages = Semaphore::new(CONCURRENT_PAGES);
+        let [probes, approvals] = [Check::Contents, Check::Approval].map(|check| Probes::new(shared.clone(), check));
+        let verifier: Arc<dyn Comparer> = Arc::new(Self { shared: shared.clone(), pages, probes, approvals });
         shared.targets().set_comparer(&verifier);
         verifier
     }
@@ -111,6 +113,7 @@ impl Verifier {
         } else if mode != Mode::DryRun {
             Box::pin(record(&pair, &cursor)).await?;
             self.probes.forget(bucket.id, &pair.rules.destination);
+            self.approvals.forget(bucket.id, &pair.rules.destination);
         }
         page.differences = found.iter().map(Finding::render).collect();
         Ok(page)
@@ -133,6 +136,16 @@ impl Comparer for Verifier {
 
     fn probe(&self, group: GroupId, bucket: &str, audit: &Audit, max_age: Duration) -> BoxFuture<'_, TargetState> {
         Box::pin(self.probes.state(group, bucket.to_owned(), audit.clone(), max_age))
+    }
+
+    fn probe_approval(
+        &self,
+        group: GroupId,
+        bucket: &str,
+        audit: &Audit,
+        max_age: Duration,
+    ) -> BoxFuture<'_, TargetState> {
+        Box::pin(self.approvals.state(group, bucket.to_owned(), audit.clone(), max_age))
     }
 
     fn access_key(&self, target: &str) -> Option<String> {

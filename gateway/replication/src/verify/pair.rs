@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use anyhow::anyhow;
 use cairn_gateway_core::gate::{Access, owner};
+use cairn_gateway_core::replication::approval_remedy;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::lineage;
 use cairn_gateway_remote::list::Lister;
@@ -19,6 +20,7 @@ use md5::{Digest, Md5};
 
 use super::cursor::{Cursor, Original, Replica};
 use super::rules::Rules;
+use crate::approval::{has_owner, is_approved};
 use crate::route::Shared;
 
 /// Maximum length of a target's error in a message, in characters.
@@ -65,6 +67,12 @@ impl<'a> Pair<'a> {
         let failed = |error| target_error(&to, "s3:ListBucket", &error);
         // Unlike a HEAD, a listing returns the cause of an error, and the region to sign for.
         store.send(&first_key_request(&rules), b"").await.map_err(failed)?;
+        if !is_approved(shared, group, &bucket, &to).await?
+            && !has_owner(store, &to, bucket.owner).await.map_err(failed)?
+        {
+            let remedy = approval_remedy(name, &to, shared.client.level());
+            return Err(invalid(format!("The destination is not approved. {remedy}")));
+        }
         let target_site = match store.send(&site_request(&to), b"").await {
             Ok(response) => lineage::site(response.headers()),
             // The keys may list only a prefix.

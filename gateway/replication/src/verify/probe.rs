@@ -1,4 +1,4 @@
-//! Notices a destination that has lost its objects while nothing is being sent to it.
+//! Notices a destination that has lost its objects while nothing is being sent to it, or that lacks approval.
 //!
 //! A probe runs only when a status is requested, and takes at most three small requests. It outlives a status that
 //! cannot wait for it, so that the next one has its result.
@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pair::{first_key_request, shortened, site_request};
 use super::rules::Rules;
+use crate::approval::{has_owner, is_approved};
 use crate::route::Shared;
 
 /// How long after its start a status waits for a probe, and how long the probe may take.
@@ -37,7 +38,17 @@ const CONCURRENT_PROBES: usize = 8;
 /// How many of the source's versions are searched for a replicated object.
 const SAMPLE_LEN: u32 = 1_000;
 
+/// The question that a set of probes answers.
+#[derive(Clone, Copy)]
+pub(super) enum Check {
+    /// Whether the destination still has its objects.
+    Contents,
+    /// Whether the bucket may write to the destination.
+    Approval,
+}
+
 pub(super) struct Probes {
+    check: Check,
     shared: Arc<Shared>,
     permits: HashMap<String, Arc<Semaphore>>,
     latest: Mutex<HashMap<(BucketId, Destination), Probe>>,
@@ -57,10 +68,10 @@ impl Probe {
 }
 
 impl Probes {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, check: Check) -> Self {
         let names = shared.links.iter().map(|link| link.target.name.clone());
         let permits = names.map(|name| (name, Arc::new(Semaphore::new(CONCURRENT_PROBES)))).collect();
-        Self { shared, permits, latest: Mutex::default() }
+        Self { check, shared, permits, latest: Mutex::default() }
     }
 
     pub(super) fn forget(&self, bucket: BucketId, destination: &Destination) {
@@ -89,18 +100,40 @@ impl Probes {
         let (shared, target) = (self.shared.clone(), &audit.destination.target);
         let (link, permits) = (shared.link(target, bucket)?.clone(), self.permits.get(target)?.clone());
         let (result, state) = watch::channel(previous.clone());
+        let (check, was_emptied) = (self.check, previous == TargetState::Emptied);
         tokio::spawn(async move {
-            let _permit = permits.acquire().await;
-            let examining = Box::pin(examine(&shared, &link.store, (group, &audit), previous == TargetState::Emptied));
-            result.send_replace(match timeout(PROBE_TIMEOUT, examining).await {
-                Ok(Ok(state)) => state,
-                Ok(Err(error)) if code_of(&error) == Some("NoSuchBucket") => TargetState::NoBucket,
-                Ok(Err(error)) => TargetState::Failing(shortened(&error)),
-                Err(_) => TargetState::Failing("no response".to_owned()),
+            let (store, queue) = (&link.store, (group, &audit));
+            let examined = match check {
+                Check::Contents => limited(&permits, Box::pin(examine(&shared, store, queue, was_emptied))).await,
+                Check::Approval => Box::pin(examine_approval(&shared, store, queue, &permits)).await,
+            };
+            result.send_replace(match examined {
+                Ok(state) => state,
+                Err(error) if code_of(&error) == Some("NoSuchBucket") => TargetState::NoBucket,
+                Err(error) => TargetState::Failing(shortened(&error)),
             });
         });
         Some(latest.entry(queue).insert_entry(Probe { started: Instant::now(), state }).get().clone())
     }
+}
+
+/// Runs `requests` with one of a target's `permits`, for at most [`PROBE_TIMEOUT`].
+async fn limited<T>(permits: &Semaphore, requests: impl Future<Output = Result<T>>) -> Result<T> {
+    let _permit = permits.acquire().await;
+    timeout(PROBE_TIMEOUT, requests).await.ok().context("no response")?
+}
+
+async fn examine_approval(
+    shared: &Shared,
+    store: &Store,
+    (group, audit): (GroupId, &Audit),
+    permits: &Semaphore,
+) -> Result<TargetState> {
+    let found = shared.client.read(group, queries::Bucket { bucket: audit.bucket }).await?;
+    let (bucket, _) = found.context("the source bucket was deleted")?;
+    let may_send = is_approved(shared, group, &bucket, &audit.destination).await?
+        || limited(permits, has_owner(store, &audit.destination, bucket.owner)).await?;
+    Ok(if may_send { TargetState::Plausible } else { TargetState::Unapproved })
 }
 
 async fn examine(

@@ -9,11 +9,13 @@ pub(crate) mod status;
 pub mod verify;
 pub mod wait;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cairn_cli_common::confirm::must_ask;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::terminal::printable;
 use cairn_cli_common::{json::show, outln};
+use cairn_gateway_admin_types::replication::DestinationApproval;
+use cairn_gateway_admin_types::routes;
 use clap::{Args, Subcommand};
 use futures::future::BoxFuture;
 
@@ -38,6 +40,11 @@ pub enum Replication {
     /// Needs admin:ResyncReplication besides the permissions of verify. It cannot send SSE-C versions, versions under a
     /// disabled rule, or versions that the owner may not read or that the target refuses.
     Resync(Resync),
+    /// Approve the destination of a bucket's rule, and send what is held for it. Needs root.
+    ///
+    /// Anyone who can write to the bucket can then overwrite objects at the destination. The approval ends when the
+    /// bucket's last rule for that destination is deleted. A new bucket of the same name does not inherit it.
+    Approve(Approve),
     /// Make a target the standby of this cluster: copy users, keys, policies and bucket settings, and set the rules.
     ///
     /// Copies all users, groups, policies and access keys, with their secrets and restrictions. Only the default
@@ -70,8 +77,21 @@ pub struct Selection {
 
 impl Selection {
     fn split(self) -> (Endpoint, Scope) {
-        (self.endpoint, Scope { buckets: self.buckets, target: self.target })
+        (self.endpoint, Scope { buckets: self.buckets, target: self.target, ..Scope::default() })
     }
+}
+
+#[derive(Debug, Args)]
+pub struct Approve {
+    /// The source bucket.
+    bucket: String,
+
+    /// The destination, as `cairn replication status` shows it.
+    #[arg(value_name = "TARGET/BUCKET")]
+    destination: String,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
 }
 
 #[derive(Debug, Args)]
@@ -121,6 +141,7 @@ pub fn replication(command: Replication) -> BoxFuture<'static, Result<()>> {
         Replication::Status(selection) => Box::pin(run_status(selection)),
         Replication::Verify(arguments) => Box::pin(run_verify(arguments)),
         Replication::Resync(arguments) => Box::pin(run_resync(arguments)),
+        Replication::Approve(arguments) => Box::pin(run_approve(arguments)),
         Replication::Standby(arguments) => Box::pin(sites::standby::run(arguments)),
         Replication::Failover(arguments) => Box::pin(sites::failover::run(arguments)),
         Replication::Failback(arguments) => Box::pin(sites::failback::run(arguments)),
@@ -131,6 +152,15 @@ async fn run_status(selection: Selection) -> Result<()> {
     let (endpoint, scope) = selection.split();
     let state = scope.state(&endpoint).await?;
     show(&endpoint, &state, || status::print_all(&state.buckets));
+    Ok(())
+}
+
+async fn run_approve(Approve { bucket, destination, endpoint }: Approve) -> Result<()> {
+    let bucket = bucket.trim_start_matches("s3://").trim_end_matches('/');
+    let (target, name) = destination.split_once('/').context("give the destination as TARGET/BUCKET")?;
+    let approval = DestinationApproval { target: target.to_owned(), destination: name.to_owned() };
+    endpoint.call(routes::approve_replication(bucket, &approval)).await?;
+    show(&endpoint, &approval, || outln!("Approved replication of {bucket} to {destination}."));
     Ok(())
 }
 

@@ -13,6 +13,8 @@ pub struct Scope {
     /// Empty for all buckets that have rules.
     pub buckets: Vec<String>,
     pub target: Option<String>,
+    /// Selects only the destinations that have their source's name.
+    pub same_name: bool,
 }
 
 impl Scope {
@@ -37,7 +39,9 @@ impl Scope {
             self.buckets.iter().map(|it| it.trim_start_matches("s3://").trim_end_matches('/')).collect();
         state.buckets.retain(|queue| {
             let is_named = named.is_empty() || named.contains(&queue.bucket.as_str());
-            is_named && self.target.as_ref().is_none_or(|target| *target == queue.target)
+            is_named
+                && (!self.same_name || queue.destination == queue.bucket)
+                && self.target.as_ref().is_none_or(|target| *target == queue.target)
         });
         for bucket in named {
             let has_rules = state.buckets.iter().any(|queue| queue.bucket == bucket);

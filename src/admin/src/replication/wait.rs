@@ -40,7 +40,9 @@ pub async fn wait(endpoint: &Endpoint, scope: &Scope, stall_timeout: Duration) -
             let transfer = if is_failing(queue) { 0 } else { queue.bytes / entries.max(1) / MIN_RATE };
             let stalled = watch.queues.get(&name).map_or(Duration::ZERO, |progress| progress.advanced.elapsed());
             if stalled > stall_timeout.saturating_add(Duration::from_secs(transfer)) {
-                let cause = printable(queue.last_error.as_deref().unwrap_or("see the sending gateway's log"));
+                let remedy = queue.action.as_deref().filter(|_| queue.held);
+                let cause =
+                    printable(remedy.or(queue.last_error.as_deref()).unwrap_or("see the sending gateway's log"));
                 bail!("replication of {name} is stuck with {entries} queued, which will be retried: {cause}");
             }
         }
@@ -62,8 +64,9 @@ pub(super) async fn settle(
     let mut watch = Watch::new();
     loop {
         let queues = watch.poll(endpoint, scope).await?;
-        let is_settled =
-            queues.iter().all(|(queue, has_caught_up)| *has_caught_up || queue.paused || is_failing(queue));
+        let is_settled = queues
+            .iter()
+            .all(|(queue, has_caught_up)| *has_caught_up || queue.paused || queue.held || is_failing(queue));
         if is_settled || watch.started.elapsed() >= limit {
             return Ok(queues);
         }

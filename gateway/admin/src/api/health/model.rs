@@ -60,6 +60,14 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     findings.0.extend(outages);
     let is_metadata_down = !findings.0.is_empty();
     damage::add_problems(&mut findings, seen, &facts);
+    if map.lacks_second_node() {
+        findings.add(
+            Health::Unavailable,
+            "too-few-nodes",
+            "Uploads fail: they must be stored on two nodes, and too many nodes are out.",
+            "Bring a node back, or add one. A cluster whose lost nodes are removed also takes uploads again.",
+        );
+    }
     findings.0.extend(others);
     let progress = work::evaluate(&mut findings, seen, &facts, &spaces);
     if let Some(why) = &reached.unknown {
@@ -83,7 +91,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         () if is_metadata_down => Condition::MetadataUnavailable,
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
         () if findings.has("data-lost") => Condition::DataLost,
-        () if seen.lacks_space_for_writes(map) => Condition::WritesFail,
+        () if map.lacks_second_node() || seen.lacks_space_for_writes(map) => Condition::WritesFail,
         () if reached.unknown.is_some() || findings.has("data-unchecked") => Condition::ToleranceUnknown,
         () if reached.is_exhausted => Condition::NoTolerance,
         () if seen.members().any(|disk| spaces.is_tight_for_voters(disk.id)) => Condition::NearlyFull,
@@ -191,6 +199,15 @@ fn add_replication_problems(findings: &mut Findings, seen: &Observation) {
                 0 => "Fix the cause. The versions stay queued, and are sent again.",
                 _ => "Fix the cause. Queued versions are sent again, and refused ones need a resync.",
             },
+        );
+    }
+    for queue in seen.replication.iter().filter(|queue| queue.held) {
+        let (bucket, target, destination) = (&queue.bucket, &queue.target, &queue.destination);
+        findings.add(
+            Health::Healthy,
+            "replication-held",
+            format!("Replication of {bucket} to {target}/{destination} is held: the destination is not approved."),
+            queue.action.as_deref().unwrap_or_default(),
         );
     }
     for queue in seen.replication.iter().filter(|queue| queue.needs_resync) {

@@ -16,11 +16,11 @@ use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::bucket_settings::describe;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
-use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::query::ListFrom;
 use cairn_storage_api::meta::record::{
     DirectoryEntry, DirectoryState, MAX_SETTING_LEN, Quota, Setting, UserRecord, Versioning,
 };
+use cairn_storage_api::meta::replication::Configuration;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands, queries};
 use cairn_storage_base::types::{UserId, now_ms};
 use rand::seq::IteratorRandom;
@@ -66,8 +66,15 @@ fn copied() -> impl Iterator<Item = Setting> {
     Setting::ALL.into_iter().filter(|setting| treatment(*setting) == Treatment::Copied)
 }
 
-pub(super) async fn get(client: &Client, users: &[UserRecord], name: &str) -> Result<SiteBucket, S3Error> {
-    let DirectoryEntry { id: bucket, group, owner, .. } = quota::entry(client, name).await?;
+pub(super) async fn get(
+    gateway: &Gateway,
+    pass: Pass,
+    users: &[UserRecord],
+    name: &str,
+) -> Result<SiteBucket, S3Error> {
+    let client = gateway.client(pass);
+    let entry = quota::entry(client, name).await?;
+    let DirectoryEntry { id: bucket, group, owner, .. } = entry;
     let settings = client.read(group, queries::BucketSettings { bucket }).await?;
     settings.epoch.ok_or_else(|| no_such_bucket(name))?;
     let quota = client.read(group, queries::Usage { bucket }).await?.map(|usage| usage.quota).unwrap_or_default();
@@ -87,6 +94,10 @@ pub(super) async fn get(client: &Client, users: &[UserRecord], name: &str) -> Re
     let left_out = left_out.map(|(setting, _)| describe(*setting).name).chain(has_history.then_some("history"));
     let portable =
         |setting| Some((describe(setting).name.to_owned(), export(setting, settings.get(setting)?, users, owner)?));
+    let rules = settings.get(Setting::Replication).and_then(|value| Configuration::decode(value)).unwrap_or_default();
+    let (record, is_roots) = (entry.into(), users.iter().any(|user| user.root && user.id == owner));
+    let mut unapproved = rules.destinations();
+    unapproved.retain(|to| !gateway.settings().replication.approves(&record, is_roots, &rules, to));
     Ok(SiteBucket {
         copy: BucketCopy {
             owner: name_of(users, owner).ok_or(Code::NoSuchUser)?.to_owned(),
@@ -96,6 +107,7 @@ pub(super) async fn get(client: &Client, users: &[UserRecord], name: &str) -> Re
         },
         left_out: left_out.map(str::to_owned).collect(),
         replication: settings.get(Setting::Replication).map(hex::encode),
+        unapproved: unapproved.iter().map(|to| format!("{}/{}", to.target, to.bucket)).collect(),
         versioned: settings.get(Setting::Versioning).and_then(|value| Versioning::named(value))
             == Some(Versioning::Enabled),
         empty: first.entries.is_empty() && !first.more,

@@ -33,7 +33,7 @@ pub(super) async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, 
             return view::secret(&gateway.settings().keyring, &table, access_key).map(json_response);
         }
         ("GET", ["buckets", name]) => {
-            return buckets::get(gateway.client(pass), &table.users, name).await.map(json_response);
+            return buckets::get(gateway, pass, &table.users, name).await.map(json_response);
         }
         ("PUT", ["buckets", name]) => {
             request.trail.place(name, "");

@@ -1,4 +1,4 @@
-//! Checks that whoever puts replication rules may read what they cover, since the rules send it elsewhere.
+//! Checks that whoever puts replication rules may read what they cover, and may choose their destinations.
 //!
 //! Future objects cannot be listed, so the policies are evaluated for all keys and tags that a rule could cover.
 
@@ -6,7 +6,8 @@ use cairn_gateway_policy::key_resource;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::tags::{Of, Tags};
 use cairn_storage_api::meta::lineage::SiteId;
-use cairn_storage_api::meta::replication::Configuration;
+use cairn_storage_api::meta::replication::{Configuration, Destination, Rule};
+use cairn_storage_base::types::Level;
 
 use super::Access;
 use crate::bucket::Bucket;
@@ -20,6 +21,13 @@ const READS: [(&str, bool); 5] = [
     ("s3:GetObjectTagging", false),
     ("s3:GetObjectVersionTagging", false),
 ];
+
+/// How the ids of the rules begin that `cairn replication standby`, `failover` and `failback` write.
+const SITE_RULE_PREFIXES: [&str; 3] = ["cairn-primary:", "cairn-failover-", "cairn-standby:"];
+
+fn is_site_rule(rule: &Rule) -> bool {
+    SITE_RULE_PREFIXES.iter().any(|prefix| rule.id.starts_with(prefix))
+}
 
 impl Access {
     /// Returns the id by which other sites know this incarnation of the bucket.
@@ -50,6 +58,48 @@ impl Access {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the caller may add the destinations that `new` has and `old` lacks. Returns `new` with the approvals
+    /// of `old`, and with those that root gives by adding a destination.
+    ///
+    /// Root approves nothing by writing back a stored rule, as every editor of rules does. Nor does it through the site
+    /// commands of any release, which pair buckets by name and write back rules that nobody has reviewed.
+    ///
+    /// # Errors
+    /// `AccessDenied`.
+    pub fn admit_destinations(
+        &self,
+        found: &Bucket,
+        old: &Configuration,
+        new: &Configuration,
+    ) -> Result<Configuration, S3Error> {
+        let (name, source) = (&found.entry.name, (found.entry.id, found.entry.owner));
+        let is_root = self.caller.is_root() && self.caller.rights().narrowing.is_empty();
+        let approves_added = is_root && !new.rules.iter().any(is_site_rule) && self.gateway.level() >= Level::V5;
+        let (known, mut admitted) = (old.destinations(), new.clone());
+        for to @ Destination { target, bucket } in new.destinations() {
+            let is_added = !known.contains(to);
+            if is_added && !is_root && !self.gateway.settings().replication.names(target, name) {
+                let problem = format!(
+                    "Replication to {target}/{bucket} needs approval. Ask root to add the first rule for this \
+                     destination, or the operator to add {target}={name} to --replication-allow."
+                );
+                return Err(S3Error::with(Code::AccessDenied, problem));
+            }
+            if old.is_approved(source, to) || is_added && approves_added {
+                admitted.approve(source, to);
+            }
+        }
+        // The site commands act as root on the role and the time in such an id.
+        let is_stored =
+            |rule: &Rule| old.rules.iter().any(|own| own.id == rule.id && own.destination == rule.destination);
+        if let Some(Rule { id, .. }) = new.rules.iter().find(|rule| !is_root && is_site_rule(rule) && !is_stored(rule))
+        {
+            let problem = format!("The rule ID {id:?} states a site's role, which only root can set. Use another ID.");
+            return Err(S3Error::with(Code::AccessDenied, problem));
+        }
+        Ok(admitted)
     }
 
     /// Checks that no policy of the caller denies decrypting with any KMS key, because replication decrypts objects.

@@ -99,7 +99,8 @@ fn users_of(bucket: &BucketCopy) -> BTreeSet<String> {
 fn compare(plan: &mut Plan, item: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
     if old.owner != new.owner {
         plan.problems.push(format!(
-            "{item}: it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner",
+            "{item}: it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner \
+             if each owner may overwrite the other's objects",
             old.owner, new.owner
         ));
     }

@@ -127,6 +127,8 @@ fn connect(plan: &mut Plan, back: &Link<'_>, forward: &Link<'_>, names: &BTreeSe
             && primary.rules(name, forward.target).is_empty()
             && primary.buckets.get(name).is_some_and(|bucket| !bucket.empty);
         forward.rule(plan, name, Role::Primary, is_unrelated.then_some("each site created a bucket of this name"));
+        back.approve(plan, primary, name);
+        forward.approve(plan, standby, name);
     }
     let only_there = primary.buckets.keys().filter(|name| !standby.buckets.contains_key(*name));
     plan.left_out.extend(only_there.map(|name| format!("buckets.{name} (only at {})", back.target)));

@@ -41,7 +41,8 @@ pub(super) async fn deliver(
     target: &str,
     buckets: &BTreeSet<String>,
 ) -> Result<Option<String>> {
-    let scope = Scope { buckets: buckets.iter().cloned().collect(), target: Some(target.to_owned()) };
+    // A bucket's other rules may be held, and must not stop a failover.
+    let scope = Scope { buckets: buckets.iter().cloned().collect(), target: Some(target.to_owned()), same_name: true };
     // The text of a resync would advise overwriting what only the target has. Here those are the clients' last writes.
     let mut quiet = sender.endpoint.clone();
     let is_json = std::mem::replace(&mut quiet.json, true);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow};
 use cairn_gateway_admin_types::call::Raw;
+use cairn_gateway_admin_types::replication::DestinationApproval;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::SiteTarget;
 use cairn_gateway_protocol::xml::{read_replication, write_replication};
@@ -206,6 +207,29 @@ impl Link<'_> {
         let usable: Vec<_> = usable.map(|(name, _)| name.as_str()).collect();
         read_replication(document.as_bytes(), &usable).map_err(|error| anyhow!("{}", error.message()))?;
         Ok(document)
+    }
+
+    /// Plans root's approval for a pair of buckets whose owners have different ids, once the rule exists. The owners must
+    /// be one user who was created at each site separately, or `--except` must name the bucket's owner.
+    ///
+    /// A pair with one owner gets no approval, so that it stops if someone else takes the name at `receiver`.
+    pub fn approve(&self, plan: &mut Plan, receiver: &State, bucket: &str) {
+        let (item, destination) = (format!("buckets.{bucket}"), format!("{}/{bucket}", self.target));
+        let (Some(own), Some(other)) = (self.sender.buckets.get(bucket), receiver.buckets.get(bucket)) else { return };
+        let (owner, other_owner) = (&own.copy.owner, &other.copy.owner);
+        let users = self.sender.site.users.get(owner).zip(receiver.site.users.get(other_owner));
+        if !own.unapproved.contains(&destination) || users.is_some_and(|(one, other)| one.id == other.id) {
+            return;
+        }
+        // Unless it is excepted, the plan gives a user the same keys at both sites, or fails.
+        let is_one_user = owner == other_owner && !plan.is_excepted("users", owner);
+        if is_one_user || plan.is_excepted("buckets", &format!("{bucket}.owner")) {
+            let approval = DestinationApproval { target: self.target.to_owned(), destination: bucket.to_owned() };
+            let step = Step::Send(self.side, routes::approve_replication(bucket, &approval).into());
+            plan.push(&item, format!("approve replication to {destination}"), false, step);
+        } else {
+            plan.warnings.push(format!("{item} is held, because {destination} has another owner; see `cairn status`"));
+        }
     }
 
     /// Plans the policy that lets the sender's key write replicas into `buckets` at `receiver`.

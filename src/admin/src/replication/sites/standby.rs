@@ -110,5 +110,6 @@ pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, target: &str, name
         } else {
             link.rule(plan, name, Role::Primary, None);
         }
+        link.approve(plan, &to, name);
     }
 }

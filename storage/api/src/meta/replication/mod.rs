@@ -1,6 +1,7 @@
 //! Bucket replication: its rules, the status of versions, and the durable queue. Needs cluster level 4. All enums here
 //! are encoded by position: add new variants at the end.
 
+mod approval;
 mod audit;
 
 use std::collections::BTreeSet;
@@ -54,7 +55,8 @@ pub struct Rule {
     /// Holds back the queue of this enabled rule's destination. Changes are still queued. Needs cluster level 5.
     #[serde(skip)]
     pub paused: bool,
-    /// Names and values of elements that have no effect, and that `form` cannot describe. Needs cluster level 5.
+    /// Names and values of elements that have no effect, and that `form` cannot describe, and root's approval (see
+    /// [`Configuration::approve`]). A request must never choose a name. Needs cluster level 5.
     #[serde(skip)]
     pub extras: Vec<(String, String)>,
 }

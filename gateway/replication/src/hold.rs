@@ -1,0 +1,71 @@
+//! Holds a queue, without changing its entries, until its bucket may write to the destination.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use cairn_gateway_core::gate::owner::expected_owner;
+use cairn_storage_api::meta::replication::Backlog;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::approval::{has_owner, is_approved};
+use crate::queue;
+use crate::route::Route;
+
+/// The time between checks of a held queue doubles from the first value to the second. A queue that is being sent is
+/// checked at the second.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Waits until the queue of `route` may be sent, and sends it. Returns early if an approval is added or removed
+/// meanwhile, so that the session starts over.
+pub(crate) async fn run(mut route: Route, backlogs: watch::Receiver<Vec<Backlog>>) {
+    let shared = route.shared.clone();
+    if shared.stop.run_until_cancelled(wait_for_release(&mut route, &backlogs)).await != Some(true) {
+        return;
+    }
+    let (group, bucket, to) = (route.group, route.bucket.clone(), route.destination.clone());
+    let was_approved = route.expected_owner.is_none();
+    let approval_changed = async {
+        loop {
+            sleep(MAX_CHECK_INTERVAL).await;
+            if is_approved(&shared, group, &bucket, &to).await.is_ok_and(|now| now != was_approved) {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = queue::run(route, backlogs) => {}
+        () = approval_changed => {}
+    }
+}
+
+/// Returns false if the queue is emptied or removed while it is held.
+async fn wait_for_release(route: &mut Route, backlogs: &watch::Receiver<Vec<Backlog>>) -> bool {
+    let mut interval = MIN_CHECK_INTERVAL;
+    while backlogs.borrow().iter().any(|own| own.destination == route.destination && own.entries > 0) {
+        let cause = match try_release(route).await {
+            Ok(true) => return true,
+            Ok(false) => "the destination is not approved",
+            Err(_) => "the destination could not be checked",
+        };
+        if interval == MIN_CHECK_INTERVAL {
+            let (bucket, target, destination) =
+                (&route.bucket.name, &route.destination.target, &route.destination.bucket);
+            tracing::warn!(bucket, target, destination, cause, "holding a replication queue; see `cairn status`");
+        }
+        sleep(interval).await;
+        interval = MAX_CHECK_INTERVAL.min(2 * interval);
+    }
+    false
+}
+
+/// Returns whether the queue may be sent, and sets [`Route::expected_owner`] accordingly.
+async fn try_release(route: &mut Route) -> Result<bool> {
+    if is_approved(&route.shared, route.group, &route.bucket, &route.destination).await? {
+        route.expected_owner = None;
+        return Ok(true);
+    }
+    route.expected_owner = Some(expected_owner(route.bucket.owner)?);
+    has_owner(&route.link.store, &route.destination, route.bucket.owner).await
+}
