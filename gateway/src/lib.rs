@@ -220,6 +220,7 @@ pub mod request {
 
 /// The HTTP server.
 pub mod server {
+    pub use cairn_gateway_server::auxiliary::serve_auxiliary;
     pub use cairn_gateway_server::options::{Hooks, Limits};
     pub use cairn_gateway_server::server::{LATENCY_BUCKETS, Ports, serve};
     pub use cairn_gateway_server::tls;

@@ -28,11 +28,15 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 pub(crate) struct OverflowTasks(VecDeque<AbortHandle>);
 
 impl OverflowTasks {
-    pub(super) fn push(&mut self, task: AbortHandle, most: usize) {
+    /// Returns once evicted tasks have closed their sockets, so that a burst cannot exceed `most` descriptors.
+    pub(super) async fn push(&mut self, task: AbortHandle, most: usize) {
         self.0.retain(|task| !task.is_finished());
         while self.0.len() >= most.max(1) {
             if let Some(oldest) = self.0.pop_front() {
                 oldest.abort();
+                while !oldest.is_finished() {
+                    tokio::task::yield_now().await;
+                }
             }
         }
         self.0.push_back(task);

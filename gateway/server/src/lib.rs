@@ -4,6 +4,7 @@
 
 mod accept;
 pub mod access_log;
+pub mod auxiliary;
 pub mod middleware;
 pub mod options;
 mod pace;

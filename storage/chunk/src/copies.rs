@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::BLOCK;
 use cairn_storage_base::types::ChunkId;
 use tokio::sync::{mpsc, oneshot};
@@ -48,6 +49,8 @@ enum Failed {
     Missing,
     Corrupt,
     Unreadable(String),
+    /// No descriptor was free to open the segment.
+    Busy,
 }
 
 impl Copies {
@@ -86,7 +89,7 @@ impl Copies {
         match self.attempt(id, entry, 0, |segments| read::check(segments, entry)) {
             Ok(()) => Copy::Good(entry.location),
             Err(Failed::Gone) => Copy::Gone,
-            Err(Failed::Missing | Failed::Corrupt | Failed::Unreadable(_)) => Copy::Bad(entry.location),
+            Err(Failed::Missing | Failed::Corrupt | Failed::Unreadable(_) | Failed::Busy) => Copy::Bad(entry.location),
         }
     }
 
@@ -112,6 +115,7 @@ impl Copies {
                 Err(Failed::Gone) => {}
                 Err(Failed::Missing) => return Err(DiskError::NotFound),
                 Err(Failed::Corrupt) => return Err(DiskError::Corrupt),
+                Err(Failed::Busy) => break,
                 Err(Failed::Unreadable(why)) => return Err(DiskError::Unreadable(why)),
             }
         }
@@ -150,6 +154,7 @@ impl Copies {
                 let inverted = entry.checksums.iter().map(|checksum| !checksum).collect();
                 self.mark_corrupt(id, entry.location, all_blocks(entry.len), Some(inverted))
             }
+            Err(Fault::Unreadable(error)) if descriptors::is_exhaustion(&error) => return Err(Failed::Busy),
             Err(Fault::Unreadable(error)) => {
                 self.shared.metrics.unreadable.increment(1);
                 tracing::warn!(disk = %self.shared.options.label, chunk = %id, %error, "failed to read a chunk");

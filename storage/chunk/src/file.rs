@@ -144,7 +144,8 @@ impl SegmentDir for RealDir {
         let file = options.open(self.path(number))?;
         let writer = match DirectWriter::open(&self.path(number)) {
             Err(error) if is_refused(&error) => None,
-            writer => Some(writer?),
+            // The caller may try again with another number, so leave no empty file behind.
+            writer => Some(writer.inspect_err(|_| drop(self.remove(number)))?),
         };
         Ok(Arc::new(RealFile { writer, ..RealFile::new(file) }))
     }

@@ -6,6 +6,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use cairn_storage_base::descriptors;
+
 use crate::error::ChunkError;
 use crate::file::{SegmentFile, Space, segment_name};
 use crate::format::FIRST_RECORD;
@@ -147,6 +149,7 @@ pub fn sync_holes(shared: &Shared, segment: u64) -> Result<(), ChunkError> {
     match synced {
         // The whole segment is gone already.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) if descriptors::is_exhaustion(&error) => Err(ChunkError::io("failed to open a segment")(error)),
         Err(error) => {
             shared.fail("failed to fsync a segment", &error);
             Err(ChunkError::io("failed to fsync a segment")(error))

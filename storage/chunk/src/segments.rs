@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 
+use cairn_storage_base::descriptors;
 use cairn_storage_base::types::ChunkId;
 use parking_lot::Mutex;
 
@@ -13,8 +14,8 @@ use crate::damage::{CorruptCopies, Damage, LostSegments, all_blocks, blocks_beyo
 use crate::file::{SegmentDir, SegmentFile};
 use crate::index::{Entry, Live};
 
-/// How many segments are kept open.
-const OPEN: usize = 128;
+/// An open segment has one descriptor for buffered I/O and one for direct I/O.
+const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
 pub struct Segments {
     dir: Arc<dyn SegmentDir>,
@@ -91,7 +92,7 @@ impl Segments {
 
     fn remember(&self, number: u64, file: Arc<dyn SegmentFile>) {
         let mut state = self.state.lock();
-        if state.open.len() >= OPEN {
+        if state.open.len() >= descriptors::budget().per_cache / DESCRIPTORS_PER_SEGMENT {
             let oldest = state.open.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
             oldest.and_then(|oldest| state.open.remove(&oldest));
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::queue::Jobs;
 use cairn_storage_base::types::ChunkId;
@@ -242,11 +243,15 @@ fn begin(shared: &Shared, next: &mut u64) -> io::Result<Active> {
     Ok(Active { number, file, salt: header.salt, offset: FIRST_RECORD, allocated: FIRST_RECORD })
 }
 
-/// Handles a write error. A full file system returns `Full`; any other error marks the disk as failed.
+/// Handles a write error. A full file system returns `Full`, and a lack of descriptors `Busy`; any other error marks
+/// the disk as failed.
 fn lost(shared: &Shared, what: &str, error: &io::Error) -> DiskError {
     if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         shared.room.exhausted();
         return DiskError::Full;
+    }
+    if descriptors::is_exhaustion(error) {
+        return DiskError::Busy;
     }
     shared.fail(what, error);
     DiskError::Unavailable(format!("{what}: {error}"))

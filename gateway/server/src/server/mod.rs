@@ -106,7 +106,7 @@ async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut sh
                 metrics::counter!("cairn_s3_connections_refused_total").increment(1);
                 let served = connection(stream, peer, shared, watcher, ServiceLevel::HealthOnly);
                 let served = async move { drop(timeout(limits.lane_time, served).await) };
-                lane.push(connections.spawn(served), limits.lane);
+                lane.push(connections.spawn(served), limits.lane).await;
             }
         }
     }

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::descriptors;
 use http::{Response, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -28,8 +29,7 @@ use crate::accept::{OverflowTasks, accept};
 const PROTOCOL: &[u8] = b"acme-tls/1";
 const PATH: &str = "/.well-known/acme-challenge/";
 
-/// Limits of the http-01 port: connections (a new one evicts the oldest), time per connection, and header bytes.
-const MAX_CONNECTIONS: usize = 256;
+/// Limits of the http-01 port: time per connection, and header bytes.
 const CONNECTION_TIME: Duration = Duration::from_secs(10);
 const HEAD_BYTES: usize = 8 << 10;
 
@@ -83,7 +83,8 @@ impl Challenges {
                 .keep_alive(false)
                 .max_buf_size(HEAD_BYTES)
                 .serve_connection(TokioIo::new(stream), answer);
-            lane.push(tokio::spawn(timeout(CONNECTION_TIME, served)).abort_handle(), MAX_CONNECTIONS);
+            let task = tokio::spawn(timeout(CONNECTION_TIME, served));
+            lane.push(task.abort_handle(), descriptors::budget().auxiliary_connections).await;
         }
     }
 

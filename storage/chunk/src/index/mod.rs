@@ -23,6 +23,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use cairn_storage_base::ballast;
+use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::memory;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
@@ -348,7 +349,9 @@ fn database_options(options: &crate::Options) -> rocksdb::Options {
     out.set_write_buffer_size(memory::write_buffer(16 << 20));
     // Flush the write-ahead log before it can use up the disk's reserve of free space.
     out.set_max_total_wal_size((options.reserve_bytes / 8).clamp(8 << 20, 64 << 20));
-    out.set_max_open_files(256);
+    let (open_files, shard_bits) = descriptors::budget().table_cache();
+    out.set_max_open_files(open_files);
+    out.set_table_cache_num_shard_bits(shard_bits);
     out.set_bytes_per_sync(1 << 20);
     // Replay a truncated log up to the cut; the crate's documentation explains why that is enough.
     out.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);

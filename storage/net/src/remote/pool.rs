@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::descriptors;
 use cairn_storage_base::types::DiskId;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -73,7 +74,8 @@ enum Share {
 impl Pool {
     pub(super) fn new(connector: Connector) -> Self {
         let kept = PoolState { idle: HashMap::new(), lanes: HashMap::new(), swept: Instant::now() };
-        let bulk_slots = Arc::new(Semaphore::new(bulk::MAX_PER_PROCESS));
+        let bulk_slots =
+            Arc::new(Semaphore::new(bulk::MAX_PER_PROCESS.min(descriptors::budget().optional_connections)));
         Self { connector: Arc::new(connector), kept: Arc::new(Mutex::new(kept)), bulk_slots }
     }
 
@@ -169,7 +171,7 @@ impl Drop for Lease {
         if let Share::Whole { kept, address } = &mut self.share {
             let mut kept = kept.lock();
             let idle = kept.idle.entry(std::mem::take(address)).or_default();
-            if idle.len() >= IDLE_CONNECTIONS {
+            if idle.len() >= IDLE_CONNECTIONS.min(descriptors::budget().optional_connections) {
                 idle.remove(0);
             }
             idle.push((self.connection.clone(), Instant::now()));

@@ -4,7 +4,7 @@
 //!
 //! A busy HTTP/2 caller holds four connections to a node, one more per disk, and the node's share of its dedicated
 //! ones. With three nodes of 36 disks that is 56, so about 70 callers reach a node's limit of 4,096. The node then
-//! accepts no more connections, not even for health checks.
+//! accepts no more connections, not even for health checks. A low open file limit lowers that number.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use cairn_storage_api::cluster::StartError;
-use cairn_storage_base::memory;
 use cairn_storage_base::types::now_ms;
+use cairn_storage_base::{descriptors, memory};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
@@ -37,9 +37,8 @@ use crate::cluster::Credentials;
 use crate::wire::protocol::{self, Protocol};
 use crate::wire::tls::{FIRST_BYTE, READ_LEN, WRITE_LEN};
 
-/// Maximum number of connections, and of unauthenticated ones among them. A further unauthenticated connection evicts
-/// the oldest one from the address that has the most, so that unauthenticated clients cannot lock cluster members out.
-const MAX_CONNECTIONS: usize = 4096;
+/// Maximum number of unauthenticated connections, which also never get more than half of all. A further one evicts the
+/// oldest one from the address that has the most, so that unauthenticated clients cannot lock cluster members out.
 const MAX_UNAUTHENTICATED_CONNECTIONS: usize = 1024;
 /// Timeout for the first byte and the TLS handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -98,7 +97,9 @@ impl Server {
     /// # Errors
     /// [`StartError::Listen`].
     pub fn start(sockets: &Sockets, router: Router, credentials: Arc<Credentials>) -> Result<Self, StartError> {
-        Self::start_within(sockets, router, credentials, (MAX_CONNECTIONS, MAX_UNAUTHENTICATED_CONNECTIONS))
+        let connections = descriptors::budget().internal_connections;
+        let unauthenticated = MAX_UNAUTHENTICATED_CONNECTIONS.min(connections / 2);
+        Self::start_within(sockets, router, credentials, (connections, unauthenticated))
     }
 
     /// Starts serving, as [`Server::start`] does, with the given connection limits.

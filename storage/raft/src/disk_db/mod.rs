@@ -32,7 +32,7 @@ use std::{fs, io};
 
 use cairn_storage_base::memory;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
-use cairn_storage_base::{ballast, durable};
+use cairn_storage_base::{ballast, descriptors, durable};
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, WriteBufferManager};
 use tokio::sync::{Semaphore, watch};
@@ -76,6 +76,7 @@ impl OpenError {
     pub fn is_loss(&self) -> bool {
         match self {
             Self::LostWrites { .. } | Self::BadRecord { .. } => true,
+            Self::Database { source, .. } if descriptors::reports_exhaustion(source.as_ref()) => false,
             Self::Database { source, .. } => {
                 source.kind() == rocksdb::ErrorKind::Corruption || damage::is_missing_file(source)
             }
@@ -369,6 +370,8 @@ impl DiskDb {
         let synced = self.synced();
         match promise::write(&self.path, synced) {
             Ok(()) => self.noted.store(synced, Ordering::Relaxed),
+            // The next call tries again.
+            Err(error) if descriptors::is_exhaustion(&error) => {}
             Err(error) => self.writer.fail(&format!("failed to record the last synced write: {error}")),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use cairn_storage_base::memory;
+use cairn_storage_base::{descriptors, memory};
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, WriteBufferManager};
 
 use super::{LOG, STATE};
@@ -58,7 +58,9 @@ pub(super) fn database_options(write_buffers: &WriteBufferManager, reserve: u64)
     // This only starts writeback: each file is still fsynced at its end.
     options.set_bytes_per_sync(1 << 20);
     options.set_max_background_jobs(2);
-    options.set_max_open_files(256);
+    let (open_files, shard_bits) = descriptors::budget().table_cache();
+    options.set_max_open_files(open_files);
+    options.set_table_cache_num_shard_bits(shard_bits);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 << 20);
     options.set_stats_dump_period_sec(0);

@@ -2,6 +2,7 @@
 
 mod absent;
 mod cache;
+mod health;
 mod metadata;
 mod pieces;
 mod space;
@@ -25,7 +26,6 @@ use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
 use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, Damage};
 use cairn_storage_meta as meta;
-use cairn_storage_net::cluster::identity::{self, Found};
 use cairn_storage_net::cluster::{Directory, Identity};
 use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError};
 use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
@@ -37,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCache;
+pub use self::health::DiskFault;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
 use super::metadata_dir::{META, MetadataDir, MetadataVolume};
@@ -328,65 +329,6 @@ impl LocalDisk {
         self.down.store(false, Ordering::Release);
     }
 
-    /// Checks that the disk is present and working. Blocks on the file system.
-    ///
-    /// A missing directory is reported before any store failure, because it may have caused that failure, and the disk
-    /// can be reopened when the directory returns.
-    pub fn check(&self) -> Result<(), DiskFault> {
-        if let Some(why) = self.superseded.get() {
-            return Err(DiskFault::Failed((*why).to_owned()));
-        }
-        self.check_identity()?;
-        self.check_volume(MetadataVolume::check_identity)?;
-        self.store.check_index();
-        let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
-        let metadata = || self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
-        match chunks.or_else(metadata) {
-            Some(why) if ballast::is_out_of_space(&why) => Err(DiskFault::Full(why)),
-            Some(why) => Err(DiskFault::Failed(why)),
-            None => {
-                self.check_volume(MetadataVolume::probe)?;
-                self.probe.run().map_err(|error| DiskFault::Failed(format!("its I/O probe failed: {error}")))
-            }
-        }
-    }
-
-    fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFault> {
-        self.metadata_volume.as_deref().map_or(Ok(()), check).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => DiskFault::Gone(error.to_string()),
-            _ => DiskFault::Failed(error.to_string()),
-        })
-    }
-
-    fn check_identity(&self) -> Result<(), DiskFault> {
-        let bytes = identity::read_bytes(self.path()).map_err(|error| match error.kind() {
-            ErrorKind::NotFound | ErrorKind::NotADirectory => {
-                DiskFault::Gone("the disk's directory is not there any more".to_owned())
-            }
-            _ => DiskFault::Failed(format!("{}: {error}", identity::FILE)),
-        })?;
-        let mut checked = self.checked_identity.lock();
-        if checked.as_ref() == Some(&bytes) {
-            return Ok(());
-        }
-        match identity::parse(self.path(), &bytes) {
-            Ok(Found::Disk(identity)) if identity.disk == self.id() && identity.life() == self.identity().life() => {}
-            Ok(Found::Disk(identity)) if identity.disk == self.id() => {
-                return Err(DiskFault::Failed("the disk was reopened by another process or machine".to_owned()));
-            }
-            Ok(Found::Disk(identity)) => {
-                return Err(DiskFault::Gone(format!("its directory now holds disk {}", identity.disk)));
-            }
-            Ok(Found::Unreadable(why)) => return Err(DiskFault::Failed(why)),
-            Ok(Found::Missing | Found::Empty) => {
-                return Err(DiskFault::Gone("the disk's identity file is not there any more".to_owned()));
-            }
-            Err(error) => return Err(DiskFault::Failed(error.to_string())),
-        }
-        *checked = Some(bytes);
-        Ok(())
-    }
-
     /// Stops the background tasks and closes the chunk store. The owner of the replicas closes the database.
     pub async fn close(&self) {
         self.mark_down();
@@ -435,19 +377,6 @@ impl LocalDisk {
         }
         Ok(&self.store)
     }
-}
-
-/// Why a disk is taken out of use.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiskFault {
-    /// The disk's directory has disappeared, and may return.
-    Gone(String),
-    /// The disk does not respond. Pending operations are abandoned, and the disk is reopened when it responds again.
-    Hangs(String),
-    /// A database write failed for lack of space. The database is unusable until it is reopened.
-    Full(String),
-    /// A write or an fsync failed. Nothing is retried until the process restarts.
-    Failed(String),
 }
 
 impl DiskService for LocalDisk {

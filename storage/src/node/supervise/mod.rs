@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
-use cairn_storage_base::{ballast, timer};
+use cairn_storage_base::{ballast, descriptors, timer};
 use cairn_storage_net::cluster::directory;
 use cairn_storage_raft as raft;
 use cairn_storage_raft::{Origin, StartError};
@@ -150,7 +150,9 @@ enum DiskOutcome {
 async fn take_down(inner: &Inner, disk: Arc<LocalDisk>, trouble: DiskFault) -> DiskOutcome {
     let (id, path) = (disk.id(), disk.path().to_owned());
     let (why, fate) = match trouble {
-        DiskFault::Gone(why) | DiskFault::Hangs(why) | DiskFault::Full(why) => (why, DiskOutcome::Waits),
+        DiskFault::Gone(why) | DiskFault::Hangs(why) | DiskFault::Full(why) | DiskFault::NoDescriptors(why) => {
+            (why, DiskOutcome::Waits)
+        }
         DiskFault::Failed(why) => (why, DiskOutcome::Final),
     };
     tracing::error!(disk = %id, path = %path.display(), %why, "a disk is lost; continuing with the other disks");
@@ -225,7 +227,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
 }
 
 enum Absent {
-    /// The disk is missing. Checking for it is cheap, so retries need no backoff.
+    /// The disk is missing, or lacks space or descriptors. Checking for that is cheap, so retries need no backoff.
     NotThere(String),
     /// The disk is present, but failed to open.
     Unusable(String),
@@ -248,6 +250,8 @@ pub(super) async fn has_quorum_without(view: &View, disk: DiskId) -> bool {
 async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc<LocalDisk>, Absent> {
     let (shared, path) = (inner.clone(), path.to_owned());
     let open = move || {
+        descriptors::check_free_for_disk()
+            .map_err(|error| Absent::NotThere(format!("it cannot be reopened: {error}")))?;
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(error.to_string()))?;
         check_free_space(&path, shared.options.reserve_bytes)?;

@@ -145,7 +145,11 @@ fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Pr
         );
         return Problem::new("disk-replaced", cause, action);
     }
-    let action = if report.is_some_and(|report| report.has_damaged_metadata()) {
+    let action = if cairn_storage_base::descriptors::reports_exhaustion(why) {
+        "Its node has run out of file descriptors, and reopens the disk once some are free. If this recurs, raise \
+         `ulimit -n` or `fs.file-max`."
+            .to_owned()
+    } else if report.is_some_and(|report| report.has_damaged_metadata()) {
         "Its metadata is rebuilt automatically once every group has a majority without it.".to_owned()
     } else if report.is_some_and(|report| report.is_being_repaired()) {
         "It returns when the repair is done. No action needed.".to_owned()

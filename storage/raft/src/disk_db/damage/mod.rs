@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use cairn_storage_api::status::MetadataDamage;
-use cairn_storage_base::durable;
+use cairn_storage_base::{descriptors, durable};
 use parking_lot::Mutex;
 
 pub(crate) use self::rebuild::Record;
@@ -40,7 +40,9 @@ const MAX_NAMED_OBJECTS: usize = 100;
 /// Whether a RocksDB error reports damaged data or a deleted data file, rather than a failing device.
 pub fn is_corruption(error: &str) -> bool {
     let missing = [".sst: No such file or directory", ".blob: No such file or directory"];
-    error.contains("Corruption: ") || missing.iter().any(|text| error.contains(text))
+    // RocksDB reports some files that it failed to open as corrupt.
+    !descriptors::reports_exhaustion(error)
+        && (error.contains("Corruption: ") || missing.iter().any(|text| error.contains(text)))
 }
 
 /// Whether the metadata at `path` is marked as damaged. Blocks the thread.

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use cairn_storage_base::descriptors;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions};
 use tokio_util::sync::CancellationToken;
@@ -73,7 +74,9 @@ impl DiskDb {
         let open = |is_paranoid| {
             let mut options = Options::default();
             options.set_paranoid_checks(is_paranoid);
-            options.set_max_open_files(256);
+            let (open_files, shard_bits) = descriptors::budget().table_cache();
+            options.set_max_open_files(open_files);
+            options.set_table_cache_num_shard_bits(shard_bits);
             // Use the live database's setting. Otherwise a read-only open dereferences a null pointer in RocksDB.
             options.set_track_and_verify_wals_in_manifest(true);
             DB::open_cf_for_read_only(&options, path, &self.names, false)
@@ -82,7 +85,9 @@ impl DiskDb {
         // A checkpoint of a live database need not have every write-ahead log that its manifest names.
         let is_fatal = |error: &rocksdb::Error| {
             let is_about_log = error.as_ref().contains("WAL") || error.as_ref().contains(".log");
-            !is_about_log && (error.kind() == ErrorKind::Corruption || is_missing_file(error))
+            !is_about_log
+                && !descriptors::reports_exhaustion(error.as_ref())
+                && (error.kind() == ErrorKind::Corruption || is_missing_file(error))
         };
         match created.and_then(|()| open(true)) {
             Err(error) if is_fatal(&error) => {

@@ -1,0 +1,151 @@
+//! Divides the process's file descriptors between storage and connections, and recognizes their exhaustion.
+//!
+//! Every listener and every cache of open files takes its limit from the [`Budget`], so that no crowd of clients can
+//! take the descriptors that a disk needs. They can still run out, as when the system's file table is full. That is
+//! temporary, and says nothing about a disk's health.
+
+use std::fs::File;
+use std::io;
+use std::sync::OnceLock;
+
+use rustix::io::Errno;
+
+/// Descriptors for the standard streams, the runtime, listening sockets and logs.
+const PER_PROCESS: usize = 32;
+/// Descriptors that a disk needs besides its caches: locks, logs, directories and files that are being written.
+const PER_DISK: usize = 48;
+/// A disk caches the open files of its metadata, of its chunk index and of its segments.
+const CACHES_PER_DISK: usize = 3;
+/// RocksDB raises a lower `max_open_files` to this value.
+const MIN_PER_CACHE: usize = 20;
+const MAX_PER_CACHE: usize = 256;
+const MAX_INTERNAL_CONNECTIONS: usize = 4096;
+const MAX_AUXILIARY_CONNECTIONS: usize = 256;
+const MAX_OVERFLOW_CONNECTIONS: usize = 64;
+/// The most descriptors that are set aside for outgoing connections.
+const MAX_OUTGOING_RESERVE: usize = 8192;
+
+static INSTALLED: OnceLock<Budget> = OnceLock::new();
+
+/// The most descriptors that each consumer may hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    /// For each cache of open files.
+    pub per_cache: usize,
+    /// For the S3 and console ports together.
+    pub client_connections: usize,
+    /// For clients beyond that limit, which get health checks and `SlowDown`.
+    pub overflow_connections: usize,
+    /// For a node's internal port.
+    pub internal_connections: usize,
+    /// For the metrics port, and as many for the ACME port.
+    pub auxiliary_connections: usize,
+    /// For optional connections to other nodes: idle ones to each, and dedicated ones in all. They also take places at
+    /// those nodes' internal ports, which probably have the same limit.
+    pub optional_connections: usize,
+    /// Whether the disks get the least that they may need.
+    pub covers_disks: bool,
+}
+
+impl Budget {
+    /// Divides `limit` descriptors. Disks get up to half, or up to three quarters if their minimum requires it.
+    pub fn plan(limit: usize, disks: usize, serves_s3: bool) -> Self {
+        let available = limit.saturating_sub(PER_PROCESS);
+        let per_disk = available / 2 / disks.max(1);
+        let per_cache = (per_disk.saturating_sub(PER_DISK) / CACHES_PER_DISK).clamp(MIN_PER_CACHE, MAX_PER_CACHE);
+        let for_disks = disks.saturating_mul(PER_DISK + CACHES_PER_DISK * per_cache);
+        let most_for_disks = available / 4 * 3;
+        let network = available - for_disks.min(most_for_disks);
+
+        let auxiliary_connections = (network / 64).clamp(2, MAX_AUXILIARY_CONNECTIONS);
+        let overflow_connections = (network / 16).clamp(2, MAX_OVERFLOW_CONNECTIONS);
+        let outgoing = (network / 5).min(MAX_OUTGOING_RESERVE);
+        let incoming = network.saturating_sub(outgoing + 2 * auxiliary_connections + overflow_connections);
+        let internal = match (disks, serves_s3) {
+            (0, _) => 0,
+            (_, true) => (incoming / 5 * 2).min(MAX_INTERNAL_CONNECTIONS),
+            (_, false) => incoming.min(MAX_INTERNAL_CONNECTIONS),
+        };
+        Self {
+            per_cache,
+            client_connections: (incoming - internal).max(1),
+            overflow_connections,
+            internal_connections: internal.max(2),
+            auxiliary_connections,
+            optional_connections: (outgoing / 8).max(2),
+            covers_disks: for_disks <= most_for_disks,
+        }
+    }
+
+    /// Makes this the process's budget. Returns false if it already has one.
+    pub fn install(self) -> bool {
+        INSTALLED.set(self).is_ok()
+    }
+
+    /// Returns RocksDB's `max_open_files` and `table_cache_numshardbits`. Each shard's capacity is rounded up, so a
+    /// small cache with many shards would exceed its limit.
+    pub fn table_cache(&self) -> (i32, i32) {
+        (self.per_cache as i32, if self.per_cache < MAX_PER_CACHE { 2 } else { 6 })
+    }
+}
+
+/// Returns the installed budget, or else that of a process without a limit.
+pub fn budget() -> Budget {
+    INSTALLED.get().copied().unwrap_or_else(|| Budget::plan(usize::MAX, 1, true))
+}
+
+/// Whether the process or the system had no descriptor left.
+pub fn is_exhaustion(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
+/// Like [`is_exhaustion`], for a failure that is only known as text, as those of RocksDB and of other nodes are.
+pub fn reports_exhaustion(failure: &str) -> bool {
+    failure.contains(": Too many open files")
+}
+
+/// Checks that enough descriptors are free to open a disk, by holding them for a moment. Blocks the thread.
+///
+/// # Errors
+/// Descriptors are exhausted.
+pub fn check_free_for_disk() -> io::Result<()> {
+    match (0..PER_DISK).map(|_| File::open("/dev/null")).collect::<io::Result<Vec<_>>>() {
+        Err(error) if is_exhaustion(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn full_listeners_and_caches_stay_below_the_limit(limit in 0usize..20_000, disks in 0usize..40, serves_s3: bool) {
+            let budget = Budget::plan(limit, disks, serves_s3);
+            let clients = budget.client_connections + budget.overflow_connections;
+            let connections = clients + budget.internal_connections + 2 * budget.auxiliary_connections;
+            let files = PER_PROCESS + disks * (PER_DISK + CACHES_PER_DISK * budget.per_cache);
+            prop_assert!(budget.covers_disks || limit < 40 + 150 * disks);
+            prop_assert!(connections + files < limit || !budget.covers_disks || limit < 128, "{budget:?}");
+        }
+    }
+
+    #[test]
+    fn a_high_limit_lowers_nothing() {
+        let budget = Budget::plan(65_536, 36, true);
+        assert_eq!((budget.table_cache(), budget.internal_connections), ((256, 6), 4096));
+        assert!(budget.client_connections > 20_000);
+    }
+
+    #[test]
+    fn exhaustion_is_recognized_by_type_and_in_text() {
+        for (errno, expected) in [(Errno::MFILE, true), (Errno::NFILE, true), (Errno::IO, false)] {
+            let error = io::Error::from(errno);
+            assert_eq!(is_exhaustion(&error), expected);
+            assert_eq!(reports_exhaustion(&format!("While open a file: 000012.log: {error}")), expected);
+        }
+    }
+}
