@@ -158,6 +158,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} dropped audit lines for its {{ $labels.sink }}."
 
+      - alert: CairnLogLinesDropped
+        expr: increase(cairn_log_lines_dropped_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} dropped log lines: its log is full or blocked."
+
       # Every gateway exports the backlog of the whole cluster.
       - alert: CairnReplicationLagging
         expr: max by (target) (cairn_replication_lag_seconds) > 900

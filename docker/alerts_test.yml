@@ -182,6 +182,18 @@ tests:
           - exp_labels: {severity: warning, instance: a, sink: file}
             exp_annotations: {summary: "a dropped audit lines for its file."}
 
+  - name: a log volume is full for a while
+    interval: 1m
+    input_series:
+      - {series: 'cairn_log_lines_dropped_total{instance="a"}', values: 0x20 7x30}
+    alert_rule_test:
+      - alertname: CairnLogLinesDropped
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "a dropped log lines: its log is full or blocked."}
+      - {alertname: CairnLogLinesDropped, eval_time: 45m}
+
   - name: one target falls behind, as two gateways report, and another recovers
     interval: 1m
     input_series:

@@ -1,6 +1,5 @@
 //! The startup banner: endpoint, credentials and example commands.
 
-use cairn_cli_common::outln;
 use std::path::{Path, PathBuf};
 
 /// Where and how clients reach a process.
@@ -29,27 +28,27 @@ pub enum SecretKey<'a> {
     Unknown,
 }
 
-/// Prints the endpoint, the access key, and commands for aws, rclone and curl that work in any directory. The secret
+/// Renders the endpoint, the access key, and commands for aws, rclone and curl that work in any directory. The secret
 /// key is printed only if it was just generated; otherwise the commands read it from where it is kept.
-pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &SecretKey<'_>) {
+pub fn render(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &SecretKey<'_>) -> String {
     let Endpoints { s3: endpoint, region, certificate, .. } = endpoints;
     // Use per-tool flags, because rclone fails to start if the aws CLI's CA variable is set.
     let option =
         |option: &str| certificate.as_deref().map_or(String::new(), |file| format!("{option} {} ", path(file)));
     let (aws, rclone, curl, cairn) = (option("--ca-bundle"), option("--ca-cert"), option("--cacert"), option("--ca"));
-    outln!("Cairn is ready.\n");
-    outln!(
+    let mut lines = vec!["Cairn is ready.\n".to_owned()];
+    lines.push(format!(
         "  Endpoint    {endpoint}{}",
         if endpoints.on_all_interfaces { "    (and all other interfaces)" } else { "" }
-    );
+    ));
     if let Some(console) = &endpoints.console {
-        outln!("  Console     {console}");
+        lines.push(format!("  Console     {console}"));
     }
     if let Some(file) = certificate {
-        outln!("  Certificate {}    (self-signed: configure clients to trust it)", file.display());
+        lines.push(format!("  Certificate {}    (self-signed: configure clients to trust it)", file.display()));
     }
     if let Some(access_key) = access_key {
-        outln!("  Access key  {access_key}");
+        lines.push(format!("  Access key  {access_key}"));
     }
     let (note, secret) = match secret_key {
         SecretKey::Generated(secret) => (
@@ -71,7 +70,7 @@ pub fn print(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secre
     };
     let access_key = access_key.unwrap_or("\"${CAIRN_ROOT_ACCESS_KEY:?}\"");
     let program = own_command();
-    outln!(
+    lines.push(format!(
         "  {note}
 
 Paste into a shell:
@@ -86,7 +85,8 @@ Paste into a shell:
 
   curl {curl}--aws-sigv4 aws:amz:{region}:s3 --user \"$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY\" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -X PUT --data-binary 'hello, curl' {endpoint}/my-bucket/curl.txt
 "
-    );
+    ));
+    lines.join("\n")
 }
 
 /// Returns the shell word that runs this program: its name if that is on the `PATH`, and otherwise its path.

@@ -55,7 +55,7 @@ pub async fn run(command: Config) -> Result<()> {
 async fn check(server: &Gateway) -> Result<()> {
     let (settings, fallbacks) = resolve(server)?;
     // Start logging first, because reading the keys may log warnings.
-    crate::logging::start(settings.log_format);
+    crate::logging::start(settings.log_format)?;
     fallback::log(&fallbacks, crate::credentials::ignored_minio_variables(), &[]);
     crate::serve::check(&settings).await?;
     print("The settings are valid.")

@@ -4,21 +4,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 use cairn_gateway::server::Ports;
-use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
 use crate::banner::Endpoints;
 use crate::options::{ConsolePort, Settings, TlsCertificates};
-
-/// File descriptors needed besides S3 connections: for disks, peers and connections above the limit.
-const OTHER_FILES: u64 = 1_024;
 
 /// Binds the S3 port and the console's. The returned URLs have the actual ports, which differ from a configured 0.
 ///
 /// # Errors
 /// An address is in use, or is not one of this machine's.
 pub async fn bind(settings: &Settings) -> Result<(Ports, Endpoints)> {
-    check_file_limit(crate::memory::max_connections(&settings.memory));
     let bind = async |address: SocketAddr, flag: &str| {
         let listener = TcpListener::bind(address).await;
         listener.with_context(|| format!("cannot listen on {address}; choose another address with {flag}"))
@@ -55,17 +50,4 @@ fn url(settings: &Settings, mut address: SocketAddr) -> String {
 
 fn scheme(settings: &Settings) -> &'static str {
     if settings.tls == TlsCertificates::None { "http" } else { "https" }
-}
-
-/// Warns if the open file limit is too low. Each connection uses a descriptor.
-fn check_file_limit(connections: usize) {
-    if let Some(most) = getrlimit(Resource::Nofile).current
-        && most < (connections as u64).saturating_add(OTHER_FILES)
-    {
-        tracing::warn!(
-            most,
-            connections,
-            "the open file limit is too low for --connections; raise `ulimit -n` or lower --connections"
-        );
-    }
 }

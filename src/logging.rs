@@ -1,7 +1,11 @@
-//! Logging setup: human-readable lines or JSON, always on standard error.
+//! Logging setup: human-readable lines or JSON, always on standard error. Logging never blocks or fails.
 
-use std::io::IsTerminal;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{self, IsTerminal};
+use std::panic::PanicHookInfo;
 
+use anyhow::{Context, Result};
+use cairn_cli_common::{errln, log_output};
 use tracing_subscriber::EnvFilter;
 
 use crate::options::LogFormat;
@@ -58,12 +62,16 @@ fn with_moved_targets(directives: &str) -> String {
 
 /// Starts logging. `RUST_LOG` chooses what is logged; by default, `info` and above. One line per request is at `debug`:
 /// `RUST_LOG=info,cairn_gateway_server::middleware=debug`.
-pub fn start(format: LogFormat) {
+pub fn start(format: LogFormat) -> Result<()> {
+    log_output::start().context("failed to start the log")?;
+    std::panic::set_hook(Box::new(report_panic));
     // openraft logs every step of every election. Cairn logs the parts that an operator needs itself.
     start_with(format, "info,openraft=error");
+    Ok(())
 }
 
-/// Starts logging for a command that runs a node only briefly. By default, it logs `warn` and above.
+/// Starts logging for a command that runs a node only briefly. By default, it logs `warn` and above. Its lines are not
+/// queued, so that they stay in order with its prompts.
 pub fn start_for_warnings() {
     start_with(LogFormat::Human, "warn,openraft=error");
 }
@@ -78,10 +86,49 @@ fn start_with(format: LogFormat, default: &str) {
     // credentials.
     let clients = ["async_nats=off", "rskafka=off", "rumqttc=off", "tokio_postgres=off"];
     let filter = clients.into_iter().flat_map(str::parse).fold(filter, EnvFilter::add_directive);
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter);
     match format {
         LogFormat::Human => log.with_ansi(std::io::stderr().is_terminal()).init(),
         LogFormat::Json => log.json().flatten_event(true).init(),
+    }
+}
+
+/// Prints a server's message on standard output, after the lines logged so far. Waits only briefly for a blocked stream.
+pub async fn announce(message: String) {
+    flush().await;
+    log_output::to_stdout((message + "\n").as_bytes());
+    flush().await;
+}
+
+/// Waits briefly until the lines logged so far are written.
+pub async fn flush() {
+    // This fails only if the runtime is shutting down.
+    let _ = tokio::task::spawn_blocking(log_output::flush).await;
+}
+
+/// Replaces the default hook, which would wait for a blocked standard error for ever.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    errln!("thread '{}' {panic}", std::thread::current().name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        errln!("stack backtrace:\n{backtrace}");
+    }
+    // The panic may end the process.
+    log_output::flush();
+}
+
+/// Takes each formatted event in one write. It reports no errors, because the subscriber would pass them to
+/// `eprintln!`, which panics.
+struct LogWriter;
+
+impl io::Write for LogWriter {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        log_output::to_stderr(event);
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

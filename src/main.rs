@@ -7,6 +7,7 @@ mod backup_command;
 mod banner;
 mod config;
 mod credentials;
+mod descriptors;
 mod directories;
 mod disks;
 mod events;
@@ -44,7 +45,6 @@ use futures::future::LocalBoxFuture;
 // read by a fifth to a third, with the same resident memory. A `#[global_allocator]` here would not be optimized.
 use mimalloc as _;
 use rustix::fs::Mode;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
 use crate::arguments::{Arguments, Command, Server};
@@ -65,19 +65,10 @@ fn main() {
     shutdown::exit(status)
 }
 
-/// Raises the open file limit to its maximum. Each connection, segment and index table uses a file descriptor.
-fn raise_file_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "failed to raise the open file limit");
-    }
-}
-
 /// Runs the command and returns its exit status.
 fn run(arguments: Arguments) -> Result<u8> {
     image::privileges::drop_for(&arguments.command)?;
-    raise_file_limit();
+    descriptors::raise_limit();
     // Some dependencies enable a second crypto provider, and rustls then does not pick a default.
     drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
     // Files are private to their owner, because the databases hold users' secrets. Downloads and man pages follow the
@@ -163,7 +154,7 @@ fn erase(work: impl Future<Output = Result<()>> + 'static) -> LocalBoxFuture<'st
 /// Loads the settings of a server process and starts its log. `handled` names `MINIO_*` variables not to warn about.
 fn start(arguments: SettingArgs, file: Option<PathBuf>, role: Role, handled: &[&str]) -> Result<Settings> {
     let (settings, fallbacks) = arguments.load(file.as_deref(), role)?;
-    logging::start(settings.log_format);
+    logging::start(settings.log_format)?;
     fallback::log(&fallbacks, credentials::ignored_minio_variables(), handled);
     Ok(settings)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use axum::Router;
 use axum::routing::get;
+use cairn_cli_common::log_output;
 use http::header;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tower::limit::GlobalConcurrencyLimitLayer;
@@ -31,11 +32,17 @@ pub fn record() -> Result<PrometheusHandle> {
     let upkeep = handle.clone();
     tokio::spawn(async move {
         loop {
+            publish_dropped_lines();
             tokio::time::sleep(UPKEEP).await;
             upkeep.run_upkeep();
         }
     });
     Ok(handle)
+}
+
+/// The log keeps its own count, because it starts before the recorder.
+fn publish_dropped_lines() {
+    metrics::counter!("cairn_log_lines_dropped_total").absolute(log_output::dropped_lines());
 }
 
 /// Registers the help text of each metric in `metrics.txt`.
@@ -61,6 +68,7 @@ pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Res
     let listener = tokio::net::TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot serve metrics at {address}"))?;
     let render = move || {
+        publish_dropped_lines();
         let handle = handle.clone();
         async move {
             let text = tokio::task::spawn_blocking(move || handle.render()).await.unwrap_or_default();
@@ -69,6 +77,6 @@ pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Res
     };
     let router =
         Router::new().route("/metrics", get(render)).layer(GlobalConcurrencyLimitLayer::new(MAX_CONCURRENT_SCRAPES));
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    tokio::spawn(cairn_gateway::server::serve_auxiliary(listener, router));
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use cairn_cli_common::outln;
 use cairn_gateway::gateway::Gateway;
 use cairn_storage::client::Client;
 use cairn_storage::cluster::diagnosis::Problem;
@@ -56,7 +55,7 @@ pub async fn wait_for_cluster(client: &Client) {
 /// gateway.
 pub async fn wait_for_master_key(gateway: &Gateway) {
     let Some(problem) = gateway.master_key_problem() else { return };
-    outln!("Cairn is not ready. {problem}");
+    crate::logging::announce(format!("Cairn is not ready. {problem}")).await;
     while gateway.master_key_problem().is_some() {
         tokio::time::sleep(FIRST_REPORT_DELAY).await;
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::endpoint::ConnectOptions;
-use cairn_cli_common::outln;
 use cairn_cli_common::shutdown::Shutdown;
 use cairn_gateway::audit::{Audit, Destinations};
 use cairn_gateway::data::{DataPath, DataSettings};
@@ -19,6 +18,7 @@ use cairn_gateway::server::{Hooks, Limits};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
+use cairn_storage::descriptors;
 use cairn_storage::memory::{self, Part};
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
@@ -35,7 +35,7 @@ use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::provision::Provisioning;
 use crate::ready_file::ReadyFile;
 use crate::self_signed::SelfSigned;
-use crate::{banner, listeners, metrics, readiness};
+use crate::{banner, listeners, logging, metrics, readiness};
 
 /// Timeout for preparing the self-signed certificate, in case its disk hangs.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,7 +72,7 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         provisioning.check_first_start(&directories, root.as_ref()).await?;
     }
     let recorded = metrics::record()?;
-    crate::memory::start(&settings.memory, Process { serves_s3: true, disks: directories.len() })?;
+    install_budgets(&settings, Process { serves_s3: true, disks: directories.len() })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
@@ -153,8 +153,9 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         first_start.finish()?;
         if settings.startup.quiet {
             log_ready(&endpoints, &node);
+            logging::flush().await;
         } else {
-            print_banner(&endpoints, &node, &directories);
+            logging::announce(render_banner(&endpoints, &node, &directories)).await;
         }
         announced.store(true, Ordering::Release);
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root))
@@ -190,7 +191,7 @@ fn log_ready(endpoints: &Endpoints, node: &Node) {
     tracing::info!(endpoint = endpoints.s3, "the server is ready");
 }
 
-fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
+fn render_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) -> String {
     let (root, is_generated) = node.root_credentials();
     let from_environment = credentials::root().ok().flatten();
     let secret_key = match (root, &from_environment, directories.first()) {
@@ -200,7 +201,7 @@ fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
         (Some(_), None, Some(directory)) => SecretKey::Saved(directory.join("root-credentials")),
         _ => SecretKey::Unknown,
     };
-    banner::print(endpoints, root.map(|root| root.access_key.as_str()), &secret_key);
+    banner::render(endpoints, root.map(|root| root.access_key.as_str()), &secret_key)
 }
 
 /// Runs a storage node, which serves only internal requests, until a shutdown signal arrives.
@@ -209,14 +210,16 @@ fn print_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) {
 /// As [`server`].
 pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()> {
     let shutdown = Shutdown::listen()?;
-    metrics::serve(settings.metrics, metrics::record()?).await?;
-    crate::memory::start(&settings.memory, Process { serves_s3: false, disks: directories.len() })?;
+    let recorded = metrics::record()?;
+    install_budgets(&settings, Process { serves_s3: false, disks: directories.len() })?;
+    metrics::serve(settings.metrics, recorded).await?;
     let Some(options) = shutdown.unless(node_options(directories, &settings)).await else { return Ok(()) };
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
     crate::image::health::record("http", node.rpc_address(), "/v1/health");
     if shutdown.unless(readiness::wait_for_node(&node)).await.is_some() {
-        outln!("Cairn's storage node is ready. Its internal address is {}.", node.rpc_address());
+        let address = node.rpc_address();
+        logging::announce(format!("Cairn's storage node is ready. Its internal address is {address}.")).await;
     }
     shutdown.requested().await;
     end(node).await;
@@ -241,7 +244,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let root = if provisioning.is_some() { credentials::root()? } else { credentials::root().ok().flatten() };
     let root = root.map(|root| root.credentials);
     let recorded = metrics::record()?;
-    crate::memory::start(&settings.memory, Process { serves_s3: true, disks: 0 })?;
+    install_budgets(&settings, Process { serves_s3: true, disks: 0 })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let tls = configured_certificates(&settings).await?;
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
@@ -251,7 +254,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let Some(master_keys) = shutdown.unless(settings.master_keys.load()).await else { return Ok(()) };
     let keyring = master_keys?.with_that_of_cluster(&secret)?;
     let credentials = Credentials::new(&secret, settings.calls.certificates.as_ref())?;
-    let connecting = remote::connect(&settings.join, credentials, settings.calls.protocol, CONNECT_TIMEOUT);
+    let connecting = remote::connect(&settings.join, credentials.clone(), settings.calls.protocol, CONNECT_TIMEOUT);
     let Some(client) = shutdown.unless(connecting).await else { return Ok(()) };
     let client = client?;
     let (gateway, sender) =
@@ -274,10 +277,11 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     }
     shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.refresh_users())).await;
     settings.compatibility.log(gateway.has_minio_defaults());
-    match gateway.master_key_problem() {
-        Some(problem) => outln!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
-        None => outln!("Cairn's gateway serves S3 at {}.", endpoints.s3),
-    }
+    let announcement = match gateway.master_key_problem() {
+        Some(problem) => format!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
+        None => format!("Cairn's gateway serves S3 at {}.", endpoints.s3),
+    };
+    logging::announce(announcement).await;
     let logs = gateway.clone();
     let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
     let started = async {
@@ -288,6 +292,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
         }
         if let Some(provisioning) = &provisioning {
             provisioning.apply(&logs, root.as_ref()).await?;
+            logging::flush().await;
             provisioned.store(true, Ordering::Release);
         }
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root.as_ref()))
@@ -426,12 +431,24 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
     prepared.context("timed out accessing the directory of the TLS certificate")??
 }
 
+/// Installs the budgets for memory and file descriptors.
+fn install_budgets(settings: &Settings, process: Process) -> Result<()> {
+    crate::memory::start(&settings.memory, process)?;
+    crate::descriptors::install(process, crate::memory::max_connections(&settings.memory))
+}
+
 fn limits(settings: &Settings) -> Limits {
+    let budget = descriptors::budget();
+    let connections = crate::memory::max_connections(&settings.memory).min(budget.client_connections);
+    let mut per_address = Limits::default().connections_per_address;
+    if settings.memory.connections != Some(connections) {
+        // Leave an eighth of a small budget's connections to other addresses.
+        per_address = per_address.min(connections / 8 * 7);
+    }
     Limits {
-        connections: crate::memory::max_connections(&settings.memory),
-        connections_per_address: settings
-            .connections_per_address
-            .unwrap_or_else(|| crate::memory::default_connections_per_address(&settings.memory)),
+        connections,
+        connections_per_address: settings.connections_per_address.unwrap_or(per_address),
+        lane: budget.overflow_connections,
         min_rate: settings.min_rate,
         ..settings.limits.server
     }

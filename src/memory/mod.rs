@@ -63,12 +63,6 @@ pub fn max_connections(settings: &MemorySettings) -> usize {
     settings.connections.unwrap_or(affordable.min(Limits::default().connections))
 }
 
-/// Returns the default limit for one address. It leaves an eighth of a small budget's connections to other addresses.
-pub fn default_connections_per_address(settings: &MemorySettings) -> usize {
-    let default = Limits::default().connections_per_address;
-    if settings.connections.is_some() { default } else { default.min(max_connections(settings) / 8 * 7) }
-}
-
 async fn watch(total: usize) {
     let used = Part::ALL.map(|part| gauge!("cairn_memory_used_bytes", "part" => part.name()));
     loop {

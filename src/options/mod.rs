@@ -321,7 +321,8 @@ pub struct SettingArgs {
 
     /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 4096]
     ///
-    /// HTTP/2 streams count as connections. Above the limit, all requests but health checks get `SlowDown`.
+    /// HTTP/2 streams count as connections. Above the limit, all requests but health checks get `SlowDown`. A low
+    /// open file limit (`ulimit -n`) lowers the value, with a warning.
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]
     pub connections: Option<usize>,
 

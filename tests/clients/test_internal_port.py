@@ -20,7 +20,7 @@ ENVIRONMENT = {
     "CAIRN_RESERVE": "64MiB",
 }
 # Warnings about the test's directories and about how full their file system is, which have nothing to do with ports.
-EXPECTED_WARNINGS = re.compile("only one data directory|two disks share one file system|space pressure")
+EXPECTED_WARNINGS = re.compile("only one data directory|two disks share one file system|space pressure|file limit")
 BODY = os.urandom(100_000)
 
 

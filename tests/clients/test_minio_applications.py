@@ -161,7 +161,7 @@ def test_without_the_setting_the_refusals_and_the_log_name_it(service, s3, bucke
     assert ADVICE in str(put.value) and ADVICE in str(create.value)
     log = (service.cluster.server if service.port == service.cluster.server.port else service.cluster.gateway).log
     for topic in ["CORS", "ACL"]:
-        assert any(topic in line and ADVICE in line for line in log.read_text().splitlines())
+        eventually(lambda topic=topic: any(topic in line and ADVICE in line for line in log.read_text().splitlines()))
 
 
 @pytest.mark.full

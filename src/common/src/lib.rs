@@ -7,6 +7,7 @@ pub mod confirm;
 pub mod endpoint;
 pub mod error;
 pub mod json;
+pub mod log_output;
 pub mod minio_root;
 pub mod period;
 pub mod scope;

@@ -10,6 +10,8 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use crate::log_output;
+
 /// Target of this module's log lines. Users' `RUST_LOG` filters refer to it, so it does not follow the module path.
 const LOG_TARGET: &str = "cairn::ending";
 
@@ -57,6 +59,7 @@ impl Shutdown {
 /// Exits without running the destructors of RocksDB's static objects. After a failed or interrupted startup, or with a
 /// hung disk, a thread may still be inside a database, and would abort on finding those objects' locks destroyed.
 pub fn exit(status: u8) -> ! {
+    log_output::flush();
     let _ = io::stdout().flush();
     exit_unflushed(status)
 }
@@ -89,6 +92,7 @@ fn run(requested: &CancellationToken, listens: &mpsc::Sender<io::Result<()>>) ->
         requested.cancel();
         next().await;
         tracing::warn!(target: LOG_TARGET, "received a second shutdown signal; exiting immediately");
+        log_output::flush();
         Ok(kill_process(getpid(), Signal::KILL)?)
     })
 }

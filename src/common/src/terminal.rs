@@ -8,10 +8,10 @@ macro_rules! outln {
     ($($argument:tt)+) => { $crate::terminal::print(&(format!($($argument)+) + "\n")) };
 }
 
-/// Like `eprintln!`, but ignores a failed write.
+/// Like `eprintln!`, but ignores a failed write. In a process that logs, the line joins the log's queue.
 #[macro_export]
 macro_rules! errln {
-    ($($argument:tt)+) => { drop(std::io::Write::write_all(&mut std::io::stderr(), (format!($($argument)+) + "\n").as_bytes())) };
+    ($($argument:tt)+) => { $crate::log_output::to_stderr((format!($($argument)+) + "\n").as_bytes()) };
 }
 
 /// Writes to standard output. A failure ends the process, so that a lost secret or a truncated result is not taken for
@@ -23,6 +23,7 @@ pub fn print(text: &str) {
             crate::shutdown::exit_unflushed(141);
         }
         errln!("cairn: failed to write to standard output: {error}");
+        crate::log_output::flush();
         crate::shutdown::exit_unflushed(1);
     }
 }
