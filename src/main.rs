@@ -26,6 +26,7 @@ mod options;
 mod provision;
 mod readiness;
 mod ready_file;
+mod rejoin;
 mod self_signed;
 mod serve;
 mod survey;

@@ -34,6 +34,7 @@ use crate::memory::Process;
 use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::provision::Provisioning;
 use crate::ready_file::ReadyFile;
+use crate::rejoin::Rejoin;
 use crate::self_signed::SelfSigned;
 use crate::{banner, listeners, logging, metrics, readiness};
 
@@ -283,7 +284,8 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     };
     logging::announce(announcement).await;
     let logs = gateway.clone();
-    let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
+    let rejoin = Rejoin::watch(client.clone(), &settings, credentials);
+    let serving = cairn_gateway::server::serve(listener, gateway, hooks, rejoin.or_shutdown(shutdown.clone())).boxed();
     let started = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
@@ -297,12 +299,12 @@ pub async fn gateway(settings: Settings) -> Result<()> {
         }
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root.as_ref()))
     };
-    let served = serve_after(started, serving, &shutdown).await;
+    let served = serve_after(rejoin.interrupting(started), serving, &shutdown).await;
     drop(ready_file);
     sender.finish(REPLICATION_TIMEOUT).await;
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
-    served
+    rejoin.restart_if_due(&shutdown).and(served)
 }
 
 /// Validates the keys, tokens and certificates that startup would read, without opening a port or a disk.

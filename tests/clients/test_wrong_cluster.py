@@ -209,15 +209,16 @@ def test_the_old_cluster_does_not_stop_a_restored_one(site: Site) -> None:
 
 
 @pytest.mark.full
-def test_one_stale_node_does_not_stop_a_new_server_that_holds_objects(site: Site) -> None:
+def test_a_cluster_without_a_majority_still_exposes_a_mistake_that_holds_objects(site: Site) -> None:
     site.kill(SECOND, THIRD)
     site.lose_first_volume()
     site.server(FIRST)
     site.store(FIRST, "new")
     site.server(SECOND)
-    site.assert_first_ignores_heartbeats()
-    site.gateway("gateway", SECOND, FIRST)
-    assert site.serves("gateway", "new")
+    site.wait_for_log(FIRST, "this node is in the wrong cluster")
+    site.gateway("gateway", FIRST, SECOND)
+    site.server(THIRD)
+    eventually(lambda: site.serves("gateway", "real"))
 
 
 @pytest.mark.full
@@ -229,13 +230,15 @@ def test_a_stray_cluster_does_not_stop_a_server_from_an_earlier_release(site: Si
     site.kill(FIRST)
     record = site.directory / FIRST / "cairn.json.formation"
     record.unlink()
-    site.server(FIRST)
-    site.gateway("gateway", *NODES)
-    eventually(record.exists)
     site.start_others()
     site.wait(SECOND)
+    site.server(FIRST)
+    eventually(record.exists)
     site.assert_first_ignores_heartbeats()
-    assert site.serves("gateway", "later")
+    site.gateway("own", FIRST)
+    assert site.serves("own", "later")
+    site.gateway("gateway", *NODES)
+    assert site.serves("gateway", "real")
 
 
 @pytest.mark.full

@@ -61,6 +61,8 @@ impl FormationState {
     pub fn current(&self) -> Formation {
         match self.record() {
             Record::Established => Formation::Established,
+            Record::Restored => Formation::Restored,
+            Record::MISSING => Formation::Unknown,
             Record::ProvisionalUntil(_) => self.conflict().map_or(Formation::Provisional, Formation::Mistaken),
         }
     }
@@ -72,8 +74,12 @@ impl FormationState {
 
 /// Records how this node is forming its cluster. A restore and an election by `--bootstrap-expect` are deliberate.
 pub async fn begin(inner: &Inner) {
-    let is_deliberate = inner.options.is_restoring || inner.options.bootstrap_expect.is_some_and(|nodes| nodes > 1);
-    save(inner, if is_deliberate { Record::Established } else { provisional_for(PROVISIONAL_MS) }).await;
+    let record = match inner.options.bootstrap_expect {
+        _ if inner.options.is_restoring => Record::Restored,
+        Some(2..) => Record::Established,
+        _ => provisional_for(PROVISIONAL_MS),
+    };
+    save(inner, record).await;
 }
 
 /// Checks heartbeats from other clusters for an address conflict, until this node's cluster is established.
@@ -123,13 +129,13 @@ async fn save(inner: &Inner, record: Record) {
 
 /// Returns a conflict if another cluster that sent a heartbeat lists this node's address in its cluster map. The
 /// heartbeat alone is no proof, because nodes also contact former members, whose addresses may be reused. A cluster
-/// without a majority may have been abandoned, so it cannot start a conflict with a node that holds objects.
+/// without a record may be old or restored, so it is in conflict only if it holds no objects.
 async fn check_foreign_caller(view: &View) -> Option<AddressConflict> {
     let inner = &view.inner;
     let caller = inner.formation.foreign_caller.lock().take()?;
     let claimant = inner.remote.view(&caller).await.ok()?;
     let claim = AddressClaim::find(inner.cluster, &inner.entry.address, &caller, &claimant)?;
-    (claim.has_majority || inner.formation.conflict().is_some() || is_empty(view).await).then_some(claim.conflict)
+    (inner.formation.record() != Record::MISSING || is_empty(view).await).then_some(claim.conflict)
 }
 
 async fn is_empty(view: &View) -> bool {

@@ -237,7 +237,7 @@ pub async fn check_cluster(
         let shares_address = view.map.nodes.iter().any(|node| is_own(&node.address));
         let is_harmless = match members.len() {
             2.. => shares_address || matches!(formation, Formation::Provisional | Formation::Mistaken(_)),
-            _ => shares_address && record == Record::Established,
+            _ => shares_address && record >= Record::Established,
         };
         if !is_harmless {
             return Err(StartError::Join(format!(

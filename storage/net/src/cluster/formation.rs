@@ -22,11 +22,19 @@ const FORMAT: u32 = 1;
 #[serde(rename_all = "snake_case")]
 pub enum Formation {
     Established,
+    /// Established by `cairn restore`, possibly in place of a cluster that still runs.
+    Restored,
     Provisional,
     /// Another cluster claims the address of a provisional one, which therefore refuses writes.
     Mistaken(AddressConflict),
-    /// The node's release makes no such assessment.
+    /// The node's release, or the one that formed its cluster, makes no such assessment.
     Unknown,
+}
+
+impl Formation {
+    pub fn is_established(&self) -> bool {
+        matches!(self, Self::Established | Self::Restored)
+    }
 }
 
 /// The stored part of a [`Formation`]. A greater record supersedes a lesser one.
@@ -35,6 +43,7 @@ pub enum Formation {
 pub enum Record {
     ProvisionalUntil(UnixMillis),
     Established,
+    Restored,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,14 +54,16 @@ struct File {
 }
 
 impl Record {
-    /// Returns the newest record of `cluster`. Directories without a readable one, such as those of an earlier release,
-    /// count as having completed their provisional time. Blocks on the file system.
+    /// Stands for a missing or unreadable record, as in the directories of an earlier release.
+    pub const MISSING: Self = Self::ProvisionalUntil(0);
+
+    /// Returns the newest record of `cluster`. Blocks on the file system.
     pub fn load(directories: &[PathBuf], cluster: ClusterId) -> Self {
         let read = |directory: &PathBuf| {
             let file: File = serde_json::from_str(&text_file::read(&directory.join(FILE)).ok()?).ok()?;
             (file.format == FORMAT && file.cluster == cluster.to_string()).then_some(file.record)
         };
-        directories.iter().filter_map(read).max().unwrap_or(Self::ProvisionalUntil(0))
+        directories.iter().filter_map(read).max().unwrap_or(Self::MISSING)
     }
 
     /// Writes the record durably. Blocks on the file system.
@@ -105,7 +116,7 @@ mod tests {
         Record::ProvisionalUntil(7).store(&paths[0], own).unwrap();
         Record::Established.store(&paths[1], own).unwrap();
         assert_eq!(Record::load(&paths, own), Record::Established);
-        assert_eq!(Record::load(&paths, ClusterId([2; 16])), Record::ProvisionalUntil(0));
+        assert_eq!(Record::load(&paths, ClusterId([2; 16])), Record::MISSING);
 
         let newer = format!(r#"{{"format":2,"cluster":"{own}","record":"established"}}"#);
         durable::write_atomic(&paths[1].join(FILE), newer.as_bytes(), durable::PRIVATE).unwrap();

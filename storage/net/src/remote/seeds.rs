@@ -31,6 +31,13 @@ pub struct Seed {
     pub formation: Formation,
 }
 
+impl Seed {
+    /// Whether its cluster cannot be the result of one lost volume, however long ago.
+    fn is_deliberate(&self) -> bool {
+        self.view.map.nodes.len() > 1 || self.formation == Formation::Restored
+    }
+}
+
 /// The responses of the seeds.
 #[derive(Debug, Default)]
 pub struct Seeds {
@@ -40,20 +47,27 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// Returns the seed to use: the first one whose cluster works and is established, or else the next best. It is a
-    /// [mistake](Self::mistake) only if all are.
+    /// Returns the seed to use: the first one whose cluster is established, works, and has several nodes or was restored,
+    /// or else the next best in that order. It is a [mistake](Self::mistake) only if all are.
     pub fn best(&self) -> Option<&Seed> {
         self.members.iter().min_by_key(|seed| {
             let is_forming = seed.view.map.epoch == Epoch(0);
             let is_provisional = seed.formation == Formation::Provisional;
-            (self.mistake(seed).is_some(), is_forming, !has_majority(&seed.view, None), is_provisional)
+            (
+                self.mistake(seed).is_some(),
+                is_forming,
+                is_provisional,
+                !has_majority(&seed.view, None),
+                !seed.is_deliberate(),
+            )
         })
     }
 
-    /// Returns the problem if `seed` formed its cluster by mistake, as it reports itself or as a working cluster shows.
+    /// Returns the problem if `seed` formed its cluster by mistake, as it reports itself or as another cluster shows.
     pub fn mistake(&self, seed: &Seed) -> Option<Problem> {
         let conflict = match &seed.formation {
             Formation::Mistaken(conflict) => conflict.clone(),
+            Formation::Provisional => self.claims(seed).pop()?.conflict,
             _ => self.claims(seed).into_iter().find(|claim| claim.has_majority)?.conflict,
         };
         Some(address_conflict(&seed.address, &conflict))
@@ -62,7 +76,7 @@ impl Seeds {
     /// Returns the other seeds' claims to the address of `seed`, unless its cluster is established.
     pub fn claims(&self, seed: &Seed) -> Vec<AddressClaim> {
         let map = &seed.view.map;
-        let Some(node) = map.nodes.first().filter(|_| seed.formation != Formation::Established) else {
+        let Some(node) = map.nodes.first().filter(|_| !seed.formation.is_established()) else {
             return Vec::new();
         };
         let claim = |other: &Seed| AddressClaim::find(map.cluster, &node.address, &other.address, &other.view);
@@ -72,7 +86,17 @@ impl Seeds {
     /// Like [`Self::mistake`], for a gateway that joins `names`. A gateway that names only the mistaken node may use it,
     /// so that its data can be copied out.
     pub(super) fn reason_to_avoid(&self, seed: &Seed, names: &[String]) -> Option<Problem> {
-        self.mistake(seed).filter(|_| names.len() > 1 || self.outsiders(seed).next().is_some())
+        let mistake = self.mistake(seed).filter(|_| names.len() > 1 || self.outsiders(seed).next().is_some());
+        // The real cluster makes no claim if the node's address has changed, or its old entry was removed.
+        mistake.or_else(|| {
+            let other =
+                self.outsiders(seed).find(|other| other.is_deliberate() && seed.formation == Formation::Provisional)?;
+            let cause = format!(
+                "The node at {} has formed a new cluster alone, but the node at {} belongs to an established one.",
+                seed.address, other.address
+            );
+            Some(Problem::new("wrong-cluster", cause, "Remove the wrong one of the two from --join."))
+        })
     }
 
     /// Logs the seeds that belong to another cluster than `chosen`.
@@ -108,7 +132,7 @@ impl Remote {
         while let Ok(Some((address, response))) = timeout_at(deadline, pending.next()).await {
             match response {
                 Ok(seed) => {
-                    if seed.formation == Formation::Established && has_majority(&seed.view, None) {
+                    if seed.is_deliberate() && has_majority(&seed.view, None) {
                         deadline = deadline.min(Instant::now() + SLOW_SEED_TIMEOUT);
                     }
                     seeds.members.push(seed);
@@ -152,7 +176,7 @@ pub fn watch(
                 let seeds = remote.seeds(&addresses).await;
                 let cluster = client.map().cluster;
                 own = seeds.members.iter().chain(&own).find(|seed| seed.view.map.cluster == cluster).cloned();
-                if own.as_ref().is_some_and(|own| own.formation == Formation::Established) {
+                if own.as_ref().is_some_and(|own| own.formation.is_established()) {
                     break;
                 }
                 if let Some(problem) = own.as_ref().and_then(|own| seeds.reason_to_avoid(own, &names)) {

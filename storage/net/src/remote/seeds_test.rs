@@ -22,20 +22,25 @@ fn seed(cluster: u8, nodes: &[u8], up: &[u8], formation: Formation) -> Seed {
 
 #[test]
 fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_against_it() {
-    use Formation::{Established, Mistaken, Provisional, Unknown};
+    use Formation::{Established, Mistaken, Provisional, Restored, Unknown};
     let other = |nodes: &[u8], up: &[u8]| seed(2, nodes, up, Established);
     for (case, formation, other, is_mistake, best) in [
         ("a lost volume", Provisional, other(&[1, 2, 3], &[2, 3]), true, "seed2"),
         ("an earlier release", Unknown, other(&[1, 2, 3], &[2, 3]), true, "seed2"),
         ("its own report", Mistaken(AddressConflict::default()), other(&[1, 2], &[2]), true, "seed2"),
         ("the lost node was removed", Provisional, other(&[2, 3], &[2, 3]), false, "seed2"),
-        ("a restore", Established, other(&[1, 2, 3], &[2, 3]), false, "seed1"),
-        ("one stale node", Provisional, other(&[1, 2, 3], &[2]), false, "seed1"),
+        ("an old mistake", Established, other(&[1, 2, 3], &[2, 3]), false, "seed2"),
+        ("a restore", Restored, other(&[1, 2, 3], &[2, 3]), false, "seed1"),
+        ("no majority", Provisional, other(&[1, 2, 3], &[2]), true, "seed2"),
+        ("one stale node", Established, other(&[1, 2, 3], &[2]), false, "seed1"),
         ("another single node", Provisional, seed(2, &[1], &[1], Provisional), false, "seed1"),
     ] {
         let seeds = Seeds { members: vec![seed(1, &[1], &[1], formation), other], failures: Vec::new() };
         assert_eq!(seeds.mistake(&seeds.members[0]).is_some(), is_mistake, "{case}");
         assert!(seeds.mistake(&seeds.members[1]).is_none(), "{case}");
         assert_eq!(seeds.best().unwrap().address, best, "{case}");
+        assert!(seeds.reason_to_avoid(seeds.best().unwrap(), &[]).is_none(), "{case}");
+        let gateway_leaves = best == "seed2" && !seeds.members[0].formation.is_established();
+        assert_eq!(seeds.reason_to_avoid(&seeds.members[0], &[]).is_some(), gateway_leaves, "{case}");
     }
 }
