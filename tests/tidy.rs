@@ -89,6 +89,7 @@ fn module_dependencies_go_one_way() {
 
 /// Paths that may read files without `cairn_storage::text_file`, and why.
 const OTHER_READERS: &[(&str, &str)] = &[
+    ("storage/base/src/descriptors.rs", "holds descriptors, and reads nothing"),
     ("storage/base/src/text_file.rs", "the reader itself"),
     ("storage/chunk", "segments and their format marker"),
     ("storage/raft", "binary state and snapshots"),

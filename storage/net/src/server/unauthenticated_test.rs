@@ -57,6 +57,7 @@ fn routes() -> Vec<(Method, String)> {
             "path::RAISE_LEVEL" => path::RAISE_LEVEL,
             "report::PATH" => report::PATH,
             "report::ALL_PATH" => report::ALL_PATH,
+            "path::FORMATION" => path::FORMATION,
             "path::HELLO" => path::HELLO,
             "path::OVERVIEW" => path::OVERVIEW,
             "path::BEAT" => path::BEAT,
