@@ -10,6 +10,7 @@ pub mod durable;
 pub mod layout;
 pub mod lease;
 pub mod memory;
+pub mod memory_wait;
 pub mod placement;
 pub mod probe;
 pub mod queue;
