@@ -39,6 +39,16 @@ ENVIRONMENT = BARE_ENVIRONMENT | {
     "MINIO_CI_CD": "1",
     "MINIO_UPDATE": "off",
 }
+# For aws and rclone.
+CLIENT_ENVIRONMENT = ENVIRONMENT | {
+    "AWS_DEFAULT_REGION": "us-east-1",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    "RCLONE_CONFIG": os.devnull,
+    "RCLONE_S3_ACCESS_KEY_ID": KEY,
+    "RCLONE_S3_SECRET_ACCESS_KEY": SECRET,
+    "RCLONE_S3_PROVIDER": "Other",
+}
 ASSIGNED_PORTS: set[int] = set()
 
 

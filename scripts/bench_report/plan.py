@@ -18,7 +18,7 @@ SUSTAINED_WINDOWS = 4
 
 class Part(NamedTuple):
     stages: list[Stage]
-    # Its share of the report's thirty minutes.
+    # Its share of the report's time.
     limit_seconds: int
     # Start the servers once for all rounds.
     together: bool = False
