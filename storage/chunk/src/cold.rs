@@ -1,32 +1,76 @@
 //! Direct I/O for the first read of a long range. Filling the page cache and copying out of it is the largest cost of a
-//! GET, and is wasted on data that is read once. A direct read leaves one marker page in the cache, and a later read
-//! that finds it goes through the cache. The page cache thus records which ranges were read recently.
+//! GET, and is wasted on data that is read once. A range that is soon read again goes through the cache, and keeps
+//! doing so until the kernel evicts it. Only such ranges are probed, because a probe that misses costs a device read.
 //!
 //! The active segment is always read through the cache, because direct reads and appends block each other on ext4.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
-use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_storage_base::buffer::{BUFFER, Buffer};
 use cairn_storage_base::direct::{self, ALIGNMENT};
-use rustix::fs::{Advice, fadvise};
+use parking_lot::Mutex;
 use rustix::io::{Errno, ReadWriteFlags, preadv, preadv2};
+
+/// Direct reads are forgotten at this interval, so that scrubs and backups do not fill the page cache.
+const PERIOD: Duration = Duration::from_secs(600);
+/// Limits a file's history. Beyond about 4 GiB, regions share their entries.
+const MAX_REGIONS: u64 = 16_381;
+
+/// How a region of [`BUFFER`] bytes was last read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LastRead {
+    Unknown,
+    Direct,
+    Buffered,
+}
+
+/// The recent long reads of one file. A range stands for the regions that begin in it, so adjacent ranges share none.
+struct History {
+    regions: Vec<LastRead>,
+    period_began: Instant,
+}
+
+impl History {
+    fn indexes(offset: u64, len: usize) -> impl Iterator<Item = usize> {
+        let [first, end] = [offset, offset + len as u64].map(|at| at.div_ceil(BUFFER as u64));
+        (first..end).map(|region| (region % MAX_REGIONS) as usize)
+    }
+
+    /// Returns the state of the range's coldest region.
+    fn get(&mut self, offset: u64, len: usize, now: Instant) -> LastRead {
+        if now.duration_since(self.period_began) >= PERIOD {
+            self.period_began = now;
+            self.regions.iter_mut().filter(|it| **it == LastRead::Direct).for_each(|it| *it = LastRead::Unknown);
+        }
+        Self::indexes(offset, len).map(|at| self.regions.get(at).copied()).min().flatten().unwrap_or(LastRead::Unknown)
+    }
+
+    fn set(&mut self, offset: u64, len: usize, state: LastRead) {
+        for at in Self::indexes(offset, len) {
+            self.regions.resize(self.regions.len().max(at + 1), LastRead::Unknown);
+            self.regions[at] = state;
+        }
+    }
+}
 
 /// A second handle to a file, for direct reads.
 pub struct ColdReader {
     file: File,
     /// Set once a direct read has failed or is unsupported; no more are tried.
     has_failed: AtomicBool,
+    history: Mutex<History>,
 }
 
 impl ColdReader {
     /// Returns `None` if the file system lacks direct I/O, or the file cannot be opened.
     pub fn open(path: &Path) -> Option<Self> {
-        direct::open_for_reading(path).ok().map(|file| Self { file, has_failed: false.into() })
+        let history = Mutex::new(History { regions: Vec::new(), period_began: Instant::now() });
+        direct::open_for_reading(path).ok().map(|file| Self { file, has_failed: false.into(), history })
     }
 
     /// Reads `len` bytes at `offset`, in pieces of [`BUFFER`] bytes. `cached` is a buffered handle to the same file.
@@ -36,7 +80,7 @@ impl ColdReader {
         if self.has_failed.load(Ordering::Relaxed) {
             return None;
         }
-        self.read_unless_marked(cached, offset, len).unwrap_or_else(|error| {
+        self.read_if_cold(cached, offset, len).unwrap_or_else(|error| {
             // If the disk is at fault, the caller's buffered read reports the error.
             if !self.has_failed.swap(true, Ordering::Relaxed) && !direct::is_refused(&error) {
                 tracing::warn!(%error, "direct read failed; reading this segment through the page cache");
@@ -45,17 +89,23 @@ impl ColdReader {
         })
     }
 
-    fn read_unless_marked(&self, cached: &File, offset: u64, len: usize) -> io::Result<Option<Vec<Bytes>>> {
-        // The marker page is in the middle, where reads of adjacent ranges are least likely to load it.
-        let mark = offset + len as u64 / 2;
-        match preadv2(cached, &mut [IoSliceMut::new(&mut [0])], mark, ReadWriteFlags::NOWAIT) {
-            Ok(_) => return Ok(None),
-            Err(Errno::AGAIN) => {}
-            Err(error) => return Err(error.into()),
-        }
-        // Before Linux 5.9, the `NOWAIT` probe does not load the page.
-        fadvise(cached, mark, NonZeroU64::new(1), Advice::WillNeed)?;
-        self.read_pieces(offset, len)
+    fn read_if_cold(&self, cached: &File, offset: u64, len: usize) -> io::Result<Option<Vec<Bytes>>> {
+        let last_read = self.history.lock().get(offset, len, Instant::now());
+        let is_cold = match last_read {
+            LastRead::Unknown => true,
+            LastRead::Direct => false,
+            LastRead::Buffered => {
+                // Reads of adjacent ranges are least likely to have loaded the page in the middle.
+                let middle = offset + len as u64 / 2;
+                match preadv2(cached, &mut [IoSliceMut::new(&mut [0])], middle, ReadWriteFlags::NOWAIT) {
+                    Ok(_) => return Ok(None),
+                    Err(Errno::AGAIN) => true,
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        };
+        self.history.lock().set(offset, len, if is_cold { LastRead::Direct } else { LastRead::Buffered });
+        if is_cold { self.read_pieces(offset, len) } else { Ok(None) }
     }
 
     /// Reads the range as whole pages in one request; `None` on a short read. If `offset` is unaligned, each piece ends

@@ -4,7 +4,8 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::types::{ChunkId, GroupId};
+use cairn_storage_base::types::{ChunkId, GroupId, MAX_CHUNK_LEN};
+use rustix::fs::{Advice, fadvise};
 
 use super::*;
 use crate::{ChunkStore, Options};
@@ -67,6 +68,48 @@ fn any_range_comes_in_whole_pieces_and_none_that_ends_behind_the_file() {
     }
     assert!(reader.read_pieces(5 * BUFFER as u64 + 101, 4 * BUFFER).unwrap().is_none());
     assert!(reader.read_pieces(2 * LEN as u64, BUFFER).unwrap().is_none());
+}
+
+#[test]
+fn a_direct_read_is_remembered_for_its_own_range_and_for_one_period() {
+    let now = Instant::now();
+    let mut history = History { regions: Vec::new(), period_began: now };
+    let [first, second, third] = [0, 1, 2].map(|number| 640 + number * 4 * BUFFER as u64);
+    history.set(first, 4 * BUFFER, LastRead::Buffered);
+    history.set(second, 4 * BUFFER, LastRead::Direct);
+    let mut states = |now| [first, second, third].map(|offset| history.get(offset, 4 * BUFFER, now));
+    assert_eq!(states(now), [LastRead::Buffered, LastRead::Direct, LastRead::Unknown]);
+    assert_eq!(states(now + PERIOD), [LastRead::Buffered, LastRead::Unknown, LastRead::Unknown]);
+}
+
+/// Returns the number of read system calls that this thread has made. Makes one itself.
+fn read_calls() -> Option<u64> {
+    let mut text = [0; 512];
+    File::open("/proc/thread-self/io").ok()?.read_at(&mut text, 0).ok()?;
+    String::from_utf8_lossy(&text).lines().find_map(|line| line.strip_prefix("syscr: ")?.parse().ok())
+}
+
+#[tokio::test]
+async fn a_cold_chunk_takes_one_read() {
+    let (dir, bytes) = (tempfile::tempdir().unwrap(), vec![7; MAX_CHUNK_LEN]);
+    let open = || ChunkStore::open(dir.path(), Options { reserve_bytes: 0, ..Options::default() }).unwrap();
+    let (id, store) = (ChunkId::of(GroupId(1), &bytes), open());
+    store.put(id, vec![bytes.clone().into()]).await.unwrap();
+    store.close().await.unwrap();
+    drop(store);
+    let store = open();
+    let path = std::fs::read_dir(dir.path().join("chunks/segments")).unwrap().next().unwrap().unwrap().path();
+    let entry = store.shared.index.get(&id).unwrap().unwrap();
+    if is_supported(&path) {
+        let before = read_calls();
+        let pieces = crate::read::read_range(&store.shared.segments, &entry, 0..entry.len).unwrap();
+        match before.zip(read_calls()) {
+            Some((before, after)) => assert_eq!(after - before - 1, 1),
+            None => eprintln!("skipped: the kernel does not count read calls"),
+        }
+        assert!(pieces.concat() == bytes);
+    }
+    store.close().await.unwrap();
 }
 
 #[test]

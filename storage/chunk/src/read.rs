@@ -7,14 +7,14 @@ use bytes::Bytes;
 use cairn_storage_base::buffer::{BUFFER, Buffer};
 use cairn_storage_base::layout::{BLOCK, header_len};
 use cairn_storage_base::shard::PieceCheck;
-use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN};
 
 use crate::format::checksum;
 use crate::index::Entry;
 use crate::scan::{read_record_header, read_segment_header};
 use crate::segments::Segments;
 
-/// The maximum size of one disk read, in bytes.
+/// The maximum size of one disk read whose bytes are only verified, in bytes.
 const STRIDE: usize = 4 * BUFFER;
 
 /// Why this disk's copy of a chunk cannot be read.
@@ -41,7 +41,7 @@ impl From<io::Error> for Fault {
 /// The range must lie within the chunk.
 pub fn read_range(segments: &Segments, entry: &Entry, range: Range<u32>) -> Result<Vec<Bytes>, Fault> {
     let mut out = Vec::new();
-    read_pieces(segments, entry, range, |piece| out.push(piece))?;
+    read_pieces(segments, entry, range, MAX_CHUNK_LEN, |piece| out.push(piece))?;
     Ok(out)
 }
 
@@ -65,14 +65,14 @@ pub fn read_cached(segments: &Segments, entry: &Entry, range: &Range<u32>) -> Op
 
 /// Reads and verifies all of the chunk's bytes, and discards them.
 pub fn check(segments: &Segments, entry: &Entry) -> Result<(), Fault> {
-    read_pieces(segments, entry, 0..entry.len, drop)
+    read_pieces(segments, entry, 0..entry.len, STRIDE, drop)
 }
 
 /// The mask of the blocks that do not match their checksums. Excludes unreadable blocks, which may be intact.
 pub fn bad_blocks(segments: &Segments, entry: &Entry) -> u128 {
     let is_bad = |start: u32| {
         let block = start..entry.len.min(start + BLOCK as u32);
-        matches!(read_pieces(segments, entry, block, drop), Err(Fault::Corrupt))
+        matches!(read_pieces(segments, entry, block, STRIDE, drop), Err(Fault::Corrupt))
     };
     let blocks = (0..u128::BITS).zip((0..entry.len).step_by(BLOCK));
     blocks.fold(0, |mask, (block, start)| mask | u128::from(is_bad(start)) << block)
@@ -82,6 +82,7 @@ fn read_pieces(
     segments: &Segments,
     entry: &Entry,
     range: Range<u32>,
+    stride: usize,
     mut take: impl FnMut(Bytes),
 ) -> Result<(), Fault> {
     if range.is_empty() {
@@ -91,8 +92,8 @@ fn read_pieces(
     let payload = entry.location.offset + header_len(entry.len) as u64;
     let (start, end) = (range.start as usize, range.end as usize);
     let blocks_end = end.next_multiple_of(BLOCK).min(entry.len as usize);
-    for from in (start - start % BLOCK..blocks_end).step_by(STRIDE) {
-        let to = blocks_end.min(from + STRIDE);
+    for from in (start - start % BLOCK..blocks_end).step_by(stride) {
+        let to = blocks_end.min(from + stride);
         let cold = if to - from > BUFFER { file.read_cold(payload + from as u64, to - from) } else { None };
         let mut cold = cold.into_iter().flatten();
         for at in (from..to).step_by(BUFFER) {
@@ -137,7 +138,7 @@ pub enum Verified {
 /// Fully verifies a copy: its block checksums, its hash and its record's header.
 pub fn verify(segments: &Segments, id: &ChunkId, entry: &Entry) -> Result<Verified, Fault> {
     let mut check = PieceCheck::new(id, entry.len as usize);
-    read_pieces(segments, entry, 0..entry.len, |piece| check.update(&piece))?;
+    read_pieces(segments, entry, 0..entry.len, STRIDE, |piece| check.update(&piece))?;
     if !check.passes() {
         return Err(Fault::WrongHash);
     }
