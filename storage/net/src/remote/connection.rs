@@ -233,7 +233,7 @@ impl Sender {
     ) -> Result<Self, Cause> {
         let (sender, driver) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .initial_stream_window_size(protocol::STREAM_WINDOW)
+            .initial_stream_window_size(protocol::RESPONSE_WINDOW)
             .initial_connection_window_size(protocol::CONNECTION_WINDOW)
             .max_frame_size(protocol::FRAME_LEN)
             .max_header_list_size(protocol::MAX_HEADERS_LEN)

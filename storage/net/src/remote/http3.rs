@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{AlertDescription, ClientConfig};
 
 use super::connection::{Cause, Failure};
 use crate::wire::Pieces;
-use crate::wire::protocol::MAX_HEADERS_LEN;
+use crate::wire::protocol::{MAX_HEADERS_LEN, RESPONSE_WINDOW};
 use crate::wire::quic::{self, Sending};
 
 /// The client's QUIC endpoints: one for IPv4 and one for IPv6, each created on first use.
@@ -38,7 +38,7 @@ impl Endpoints {
         tls: Arc<ClientConfig>,
     ) -> Result<Sender, Cause> {
         let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
-        config.transport_config(quic::transport());
+        config.transport_config(quic::transport_with_window(RESPONSE_WINDOW));
         let connection = self.endpoint_for(address)?.connect_with(config, address, name)?.await?;
         let mut builder = h3::client::builder();
         builder.max_field_section_size(MAX_HEADERS_LEN.into()).send_grease(false);

@@ -37,6 +37,9 @@ impl Protocol {
 pub const MAX_STREAMS: u32 = 1024;
 /// The flow control window of a stream, in bytes.
 pub const STREAM_WINDOW: u32 = 1 << 20;
+/// The flow control window of a response, in bytes. It fits a chunk, which therefore takes one round trip. Callers read
+/// responses without pausing, into memory that they have reserved.
+pub(crate) const RESPONSE_WINDOW: u32 = 8 << 20;
 /// The flow control window of a connection, in bytes. It is the sum of all stream windows, so that stalled streams
 /// cannot starve the others.
 pub const CONNECTION_WINDOW: u32 = MAX_STREAMS * STREAM_WINDOW;

@@ -42,11 +42,16 @@ pub fn endpoint(socket: UdpSocket, server: Option<ServerConfig>) -> io::Result<E
 
 /// Returns the limits of [`super::protocol`] as a QUIC configuration.
 pub fn transport() -> Arc<TransportConfig> {
+    transport_with_window(STREAM_WINDOW)
+}
+
+/// Returns [`transport`] with another receive window for each stream, in bytes.
+pub(crate) fn transport_with_window(stream_window: u32) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(STREAMS.into())
         .max_concurrent_uni_streams(UNIDIRECTIONAL_STREAMS.into())
-        .stream_receive_window(STREAM_WINDOW.into())
+        .stream_receive_window(stream_window.into())
         .receive_window((STREAMS * STREAM_WINDOW).into())
         .send_window((STREAMS * STREAM_WINDOW).into())
         .datagram_receive_buffer_size(None)
