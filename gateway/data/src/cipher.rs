@@ -198,7 +198,7 @@ impl DataKey {
 
 /// Removes `len` bytes from the front of `pieces` and returns them. Most segments are within one piece and need no
 /// copy.
-fn take(pieces: &mut VecDeque<Bytes>, len: usize) -> Option<Bytes> {
+pub(crate) fn take(pieces: &mut VecDeque<Bytes>, len: usize) -> Option<Bytes> {
     let mut gathered = Vec::new();
     while gathered.len() < len {
         let mut part = pieces.pop_front()?;

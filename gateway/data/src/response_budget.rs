@@ -1,151 +1,218 @@
-//! Memory budget for response data that clients have not consumed yet. Bytes count against it until their last
-//! reference is dropped, including in the socket's queue.
+//! Memory budget for response data that consumers have not taken yet. A consumer is a client's connection, a server-side
+//! copy or replication.
 //!
-//! One part of the budget serves clients that keep up, with long ranges and read-ahead. When that is used up, 64 KiB
-//! ranges come from a second part. A stalled client holds two or three of those, so hundreds of stalled clients do not
-//! block the others. Uploads have a separate pool, and there is no deadlock: a response's memory is released as its
-//! client reads, and a server-side copy, which waits for the upload pool, reserves its read memory up front. Degraded
-//! reads have a part of their own for the shards that they decode, which they hold only while they wait for disks.
+//! An object's bytes are charged first as a *read*, which can be discarded and repeated, and then as a *frame*, which
+//! the consumer holds for as long as it likes. A *long* frame is a disk's buffer, passed on without a copy. Nobody waits
+//! for one: when they run out, each stream gets one *short* frame at a time, whose length falls as streams multiply.
+//! Short frames never take all the memory of reads.
+//!
+//! Degraded reads have a part of their own for the shards that they decode, which they hold only while they wait for
+//! disks. So have responses that are built in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_storage_base::buffer::BUFFER;
 use cairn_storage_base::layout::BLOCK;
 use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory_wait::Wait;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Maximum size and alignment of one disk read. It is small enough that the bytes are still in the CPU cache when they
-/// reach the socket, and a multiple of the blocks that disks verify.
-pub(crate) const UNIT: u64 = 1 << 20;
-
-/// Maximum number of in-memory responses waiting for budget. The largest are a few MiB.
+/// Maximum number of in-memory responses of one size class that wait for budget.
 const MAX_BUFFERED_WAITERS: usize = 16;
+/// In-memory responses of at least this many bytes, such as the chunks of a backup, queue apart from the others.
+const LARGE_RESPONSE: u64 = 2 << 20;
+/// The length of a short frame in the largest crowd, in bytes.
+const MIN_FRAME: usize = 4 << 10;
 
 pub(crate) type Permit = OwnedSemaphorePermit;
 
-/// The length of one disk read when memory is scarce. It equals the block size that disks verify.
-const SHORT_UNIT: u64 = UNIT / 16;
+/// How fast a consumer has been measured to read. Faster consumers may take more of what is left of the budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Slow,
+    /// The consumer has kept up, but a socket's buffers could hold all that it has taken.
+    Unknown,
+    Fast,
+}
+
+/// A number of bytes, granted in FIFO order.
+struct Limit {
+    permits: Arc<Semaphore>,
+    total: usize,
+}
+
+impl Limit {
+    fn metered(total: usize) -> Self {
+        Self { permits: memory::semaphore(Part::Responses, total, 1), total }
+    }
+
+    fn free(&self) -> usize {
+        self.permits.available_permits()
+    }
+
+    /// Takes `bytes` if that leaves `floor` bytes free.
+    fn try_take(&self, bytes: usize, floor: usize) -> Option<Permit> {
+        if self.free() < floor.saturating_add(bytes) {
+            return None;
+        }
+        self.permits.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+
+    /// Takes `bytes`, or the total if that is less. Returns `None` on timeout.
+    async fn take(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
+        let bytes = bytes.min(self.total);
+        if let Some(permit) = self.try_take(bytes, 0) {
+            return Some(permit);
+        }
+        let _wait = Wait::begin(Part::Responses);
+        timeout(max_wait, self.permits.clone().acquire_many_owned(u32::try_from(bytes).ok()?)).await.ok()?.ok()
+    }
+}
 
 pub(crate) struct ResponseBudget {
-    /// Budget for long ranges and read-ahead. One permit per byte, as in `fallback`.
-    primary: Arc<Semaphore>,
-    /// The total capacity of `primary`.
-    primary_bytes: usize,
-    /// Budget for short ranges, granted in FIFO order.
-    fallback: Arc<Semaphore>,
-    fallback_bytes: u32,
-    /// One permit per running server-side copy, each of which may hold one `UNIT`.
-    copies: Arc<Semaphore>,
-    /// Budget for the shards from which degraded reads restore a range.
-    degraded: Arc<Semaphore>,
-    degraded_bytes: usize,
-    buffered_waiters: Semaphore,
+    /// The memory of reads and short frames.
+    shared: Limit,
+    /// The part of `shared` that consumers may hold.
+    held: Limit,
+    long_frames: Limit,
+    degraded: Limit,
+    /// The memory and the waiters of small and large in-memory responses that cannot borrow from `shared`.
+    buffered: [(Limit, Semaphore); 2],
 }
 
 impl ResponseBudget {
-    /// Creates a budget of `capacity` bytes: an eighth each for server-side copies and degraded reads, and three eighths
-    /// each for short and long ranges.
+    /// Creates a budget of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
-        let capacity = capacity.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
-        let copies = (capacity / 8 / UNIT as usize).max(1);
-        let degraded_bytes = capacity / 8;
-        let fallback_bytes = u32::try_from(capacity / 2 - degraded_bytes).unwrap_or(u32::MAX);
-        let primary_bytes = (capacity / 2).saturating_sub(copies * UNIT as usize);
-        Arc::new(Self {
-            primary: memory::semaphore(Part::Responses, primary_bytes, 1),
-            primary_bytes,
-            fallback: memory::semaphore(Part::Responses, fallback_bytes as usize, 1),
-            degraded: memory::semaphore(Part::Responses, degraded_bytes, 1),
-            degraded_bytes,
-            fallback_bytes,
-            copies: memory::semaphore(Part::Responses, copies, UNIT as usize),
-            buffered_waiters: Semaphore::new(MAX_BUFFERED_WAITERS),
-        })
+        let capacity = capacity.min(Semaphore::MAX_PERMITS);
+        let [shared, long_frames, degraded, small, large] =
+            [22, 4, 3, 1, 2].map(|parts| Limit::metered(capacity / 32 * parts));
+        let total = shared.total / 4 * 3;
+        let held = Limit { permits: Arc::new(Semaphore::new(total)), total };
+        let buffered = [small, large].map(|limit| (limit, Semaphore::new(MAX_BUFFERED_WAITERS)));
+        Arc::new(Self { shared, held, long_frames, degraded, buffered })
     }
 
-    /// Reserves memory for the next range of a response with `left` bytes to go. Returns the range's maximum length and
-    /// its permit, or `None` on timeout. Waiters are served in FIFO order.
-    pub(super) async fn next(&self, left: u64, max_wait: Duration) -> Option<(u64, Permit)> {
-        for step in [UNIT, UNIT / 4] {
-            let bytes = u32::try_from(step.min(left)).ok()?;
-            if let Ok(permit) = self.primary.clone().try_acquire_many_owned(bytes) {
-                return Some((step, permit));
-            }
+    /// Returns the bytes that consumers currently leave to all reads together.
+    pub(super) fn read_capacity(&self) -> usize {
+        self.shared.total - (self.held.total - self.held.free())
+    }
+
+    /// Whether reads hold so much that unused ones should be discarded early.
+    pub(super) fn is_tight(&self) -> bool {
+        self.shared.free() < self.read_capacity() / 2
+    }
+
+    /// Reserves memory for a read, if enough stays free for more urgent ones. `is_ahead` is false if the consumer is
+    /// waiting for this read.
+    pub(super) fn try_read(&self, bytes: usize, pace: Pace, is_ahead: bool) -> Option<Permit> {
+        let free_sixteenths = match (pace, is_ahead) {
+            (Pace::Slow, _) => 12,
+            (Pace::Unknown, true) => 8,
+            (Pace::Fast, true) => 4,
+            (Pace::Unknown, false) => 2,
+            (Pace::Fast, false) => 1,
+        };
+        self.shared.try_take(bytes, self.read_capacity() / 16 * free_sixteenths)
+    }
+
+    /// Reserves memory for the shortest read with which a stream can progress. Returns `None` on timeout.
+    pub(super) async fn shortest_read(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
+        self.shared.take(bytes, max_wait).await
+    }
+
+    fn long_frame_floor(&self, pace: Pace) -> usize {
+        match pace {
+            Pace::Slow => self.long_frames.total / 4 * 3,
+            Pace::Unknown => self.long_frames.total / 4,
+            Pace::Fast => 0,
         }
-        let bytes = u32::try_from(SHORT_UNIT.min(left)).ok()?;
-        Some((SHORT_UNIT, self.wait(bytes, max_wait).await?))
     }
 
-    async fn wait(&self, bytes: u32, max_wait: Duration) -> Option<Permit> {
-        timeout(max_wait, self.fallback.clone().acquire_many_owned(bytes)).await.ok()?.ok()
+    pub(super) fn has_long_frame(&self, pace: Pace) -> bool {
+        self.long_frames.free() >= self.long_frame_floor(pace) + BUFFER
     }
 
-    /// Reserves memory for read-ahead, but only while enough of the budget is left for other readers.
-    pub(super) fn try_ahead(&self, bytes: u32) -> Option<Permit> {
-        if self.primary.available_permits() <= self.primary_bytes / 2 {
-            return None;
-        }
-        self.primary.clone().try_acquire_many_owned(bytes).ok()
+    /// Reserves memory for a long frame of `len` bytes, which may keep a whole buffer alive.
+    pub(super) fn try_long_frame(&self, len: usize, pace: Pace) -> Option<Permit> {
+        self.long_frames.try_take(len.max(BUFFER), self.long_frame_floor(pace))
     }
 
-    /// Reserves one `UNIT` for a server-side copy to reuse for as long as it holds the permit.
-    pub(super) async fn standing(&self, max_wait: Duration) -> Option<Permit> {
-        timeout(max_wait, self.copies.clone().acquire_owned()).await.ok()?.ok()
+    /// Allows one of `streams` streams a short frame of as many bytes as the result has permits. The frame's memory comes
+    /// from its read or from [`Self::try_copy`]. Returns `None` on timeout.
+    pub(super) async fn allow_short_frame(&self, pace: Pace, streams: usize, max_wait: Duration) -> Option<Permit> {
+        // A new consumer may never read, so its frame leaves space for many more like it.
+        let of_free = self.held.free() / if pace == Pace::Unknown { 512 } else { 32 };
+        let len = of_free.min(self.held.total / 8 * 7 / streams.max(1)).clamp(MIN_FRAME, BLOCK);
+        self.held.take(1 << len.ilog2(), max_wait).await
+    }
+
+    /// Reserves memory for a short frame that is copied out of a longer read.
+    pub(super) fn try_copy(&self, len: usize) -> Option<Permit> {
+        self.shared.try_take(len, 0)
     }
 
     /// Returns how many bytes of each of `shards` shards a degraded read may hold at once: whole blocks, and few enough
     /// that several such reads run concurrently.
     pub(super) fn degraded_window(&self, shards: usize) -> usize {
-        (self.degraded_bytes / 4 / shards / BLOCK).max(1) * BLOCK
+        (self.degraded.total / 4 / shards / BLOCK).max(1) * BLOCK
     }
 
     /// Reserves `bytes` for the shards of a degraded read. Returns `None` on timeout.
     pub(super) async fn degraded(&self, bytes: usize, max_wait: Duration) -> Option<Permit> {
-        let bytes = u32::try_from(bytes.min(self.degraded_bytes)).ok()?;
-        timeout(max_wait, self.degraded.clone().acquire_many_owned(bytes)).await.ok()?.ok()
+        self.degraded.take(bytes, max_wait).await
     }
 
-    /// Reserves `len` bytes for a response that is already in memory. At most `MAX_BUFFERED_WAITERS` callers may wait.
-    pub(super) async fn whole(&self, len: u64, max_wait: Duration) -> Option<Permit> {
-        let bytes = u32::try_from(len).unwrap_or(u32::MAX).min(self.fallback_bytes);
-        for bound in [&self.primary, &self.fallback] {
-            if let Ok(permit) = bound.clone().try_acquire_many_owned(bytes) {
-                return Some(permit);
-            }
+    /// Reserves `len` bytes for a response that is already in memory. Returns `None` on timeout, or if too many wait.
+    pub(super) async fn whole(&self, len: u64, max_wait: Duration) -> Option<ResponseReservation> {
+        let (bytes, is_large) = (usize::try_from(len).unwrap_or(usize::MAX), len >= LARGE_RESPONSE);
+        if let Some(allowance) = self.held.try_take(bytes, self.held.total / if is_large { 2 } else { 4 })
+            && let Some(memory) = self.shared.try_take(bytes, 0)
+        {
+            return Some(ResponseReservation::new(memory, Some(allowance)));
         }
-        let _waiting = self.buffered_waiters.try_acquire().ok()?;
-        self.wait(bytes, max_wait).await
+        let (limit, waiters) = &self.buffered[usize::from(is_large)];
+        let _waiting = waiters.try_acquire().ok()?;
+        Some(ResponseReservation::new(limit.take(bytes, max_wait).await?, None))
     }
-}
 
-/// Attaches `permit` to `pieces`, so that it is released when the last of them is dropped.
-pub(crate) fn counted(pieces: Vec<Bytes>, permit: Permit) -> Vec<Bytes> {
-    let permit = Arc::new(permit);
-    pieces.into_iter().map(|bytes| Bytes::from_owner(Counted { bytes, _permit: permit.clone() })).collect()
+    /// Returns the bytes that reads and frames hold.
+    #[cfg(test)]
+    pub(super) fn used(&self) -> usize {
+        [&self.shared, &self.long_frames].iter().map(|limit| limit.total - limit.free()).sum()
+    }
 }
 
 /// A memory reservation for a response that is already in memory.
-pub struct ResponseReservation(Permit);
+pub struct ResponseReservation {
+    _memory: Permit,
+    _allowance: Option<Permit>,
+}
 
 impl ResponseReservation {
-    pub(super) fn new(permit: Permit) -> Self {
-        Self(permit)
+    pub(super) fn new(memory: Permit, allowance: Option<Permit>) -> Self {
+        Self { _memory: memory, _allowance: allowance }
     }
 
     /// Attaches the reservation to `bytes`, so that it is released when the last reference is dropped.
     pub fn hold(self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(Counted { bytes, _permit: Arc::new(self.0) })
+        attach(bytes, self)
     }
 }
 
-struct Counted {
-    bytes: Bytes,
-    _permit: Arc<Permit>,
+/// Keeps `guard` until the last reference to `bytes` is dropped.
+pub(crate) fn attach(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Guarded { bytes, _guard: guard })
 }
 
-impl AsRef<[u8]> for Counted {
+struct Guarded<G> {
+    bytes: Bytes,
+    _guard: G,
+}
+
+impl<G> AsRef<[u8]> for Guarded<G> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -153,78 +220,44 @@ impl AsRef<[u8]> for Counted {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
 
     use super::*;
 
     const LONG: Duration = Duration::from_secs(60);
 
+    fn exhaust(budget: &ResponseBudget, len: u64) -> Vec<ResponseReservation> {
+        std::iter::from_fn(|| budget.whole(len, LONG).now_or_never().flatten()).collect()
+    }
+
     #[tokio::test]
-    async fn a_permit_is_released_with_the_last_reference() {
-        let room = ResponseBudget::new(16 << 20);
-        let free = room.primary.available_permits();
-        let (_, permit) = room.next(1_000, LONG).await.unwrap();
-        let mut pieces = counted(vec![Bytes::from_static(b"abc"), Bytes::from_static(b"def")], permit);
-        let rest = pieces.pop().unwrap().slice(2..);
-        drop(pieces);
-        assert_eq!(room.primary.available_permits(), free - 1_000);
-        assert_eq!(&rest[..], b"f");
+    async fn a_reservation_is_released_with_the_last_reference() {
+        let budget = ResponseBudget::new(16 << 20);
+        let rest = budget.whole(1_000, LONG).await.unwrap().hold(Bytes::from_static(b"def")).slice(2..);
+        assert_eq!((budget.used(), &rest[..]), (1_000, &b"f"[..]));
         drop(rest);
-        assert_eq!(room.primary.available_permits(), free);
+        assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn ranges_shrink_as_the_budget_runs_low() {
-        // 6 MiB for long ranges, 6 MiB for short ranges, 2 MiB each for copies and degraded reads.
-        let room = ResponseBudget::new(16 << 20);
-        let mut held = Vec::new();
-        let mut steps = Vec::new();
-        assert!(room.try_ahead(1).is_some());
-        while let Some((step, permit)) = room.next(u64::MAX, LONG).await {
-            held.push(permit);
-            steps.push(step);
-        }
-        assert_eq!(steps[..6], [UNIT; 6]);
-        assert_eq!(steps[6..], [SHORT_UNIT; 96]);
-        assert!(room.try_ahead(1).is_none());
-        drop(held.drain(..4));
-        assert_eq!(room.next(u64::MAX, LONG).await.unwrap().0, UNIT);
-        held.clear();
-        assert!(room.try_ahead(1).is_some());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn copies_have_a_separate_limited_budget() {
-        let room = ResponseBudget::new(16 << 20);
-        let mut held = Vec::new();
-        while let Some(permit) = room.next(u64::MAX, LONG).await {
-            held.push(permit);
-        }
-        let _copies = [room.standing(LONG).await.unwrap(), room.standing(LONG).await.unwrap()];
-        assert!(room.standing(LONG).await.is_none());
+    async fn unread_backup_chunks_leave_memory_for_listings_and_objects() {
+        let budget = ResponseBudget::new(64 << 20);
+        let chunks = exhaust(&budget, 8 << 20);
+        let listings = exhaust(&budget, 300_000);
+        assert!(chunks.len() > 1 && listings.len() > 20);
+        assert!(budget.try_read(1 << 20, Pace::Unknown, false).is_some());
+        assert!(budget.allow_short_frame(Pace::Slow, 1, LONG).await.is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn few_buffered_responses_wait_and_the_rest_are_rejected_immediately() {
-        let room = ResponseBudget::new(32 << 20);
-        let mut held = Vec::new();
-        while let Some(permit) = room.next(u64::MAX, LONG).await {
-            held.push(permit);
-        }
-        let waiting: Vec<_> = (0..MAX_BUFFERED_WAITERS)
-            .map(|_| {
-                let room = room.clone();
-                tokio::spawn(async move { room.whole(100_000, LONG).await.is_some() })
-            })
-            .collect();
-        while room.buffered_waiters.available_permits() > 0 {
-            tokio::task::yield_now().await;
-        }
-        let began = tokio::time::Instant::now();
-        assert!(room.whole(1, LONG).await.is_none());
-        assert!(began.elapsed().is_zero());
-        held.clear();
-        for waited in waiting {
-            assert!(waited.await.unwrap());
-        }
+        let budget = ResponseBudget::new(32 << 20);
+        let held = exhaust(&budget, 100_000);
+        let waiting = (0..MAX_BUFFERED_WAITERS).map(async |_| budget.whole(100_000, LONG).await.is_some());
+        let mut waiting = futures::future::join_all(waiting);
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(budget.whole(100_000, LONG).now_or_never().unwrap().is_none());
+        drop(held);
+        assert_eq!(waiting.await, [true; MAX_BUFFERED_WAITERS]);
     }
 }

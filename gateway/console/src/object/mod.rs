@@ -11,6 +11,7 @@ use cairn_gateway_protocol::auth::sign::{Unsigned, uri_encode};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::iso_8601;
+use futures::TryStreamExt;
 use http::{HeaderMap, Method, header};
 use maud::{Markup, html};
 use qrcodegen::{QrCode, QrCodeEcc};
@@ -59,7 +60,8 @@ impl<'a> Shown<'a> {
             let call =
                 Call::get(bucket, key).of_version(version).text("range", &format!("bytes=0-{}", TEXT_LEN - 1))?;
             if let Ok(reply) = visit.call(call).await {
-                let bytes = axum::body::to_bytes(reply.into_body(), TEXT_LEN).await.ok();
+                // Copy each frame, because the body may wait for it to be dropped.
+                let bytes = reply.into_body().into_data_stream().map_ok(|frame| frame.to_vec()).try_concat().await.ok();
                 text =
                     bytes.filter(|bytes| !bytes.contains(&0)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
             }

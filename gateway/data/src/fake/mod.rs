@@ -16,6 +16,7 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::Overview;
+use cairn_storage_base::buffer::BUFFER;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupId, ManifestId, NodeId,
@@ -25,6 +26,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{DataPath, DataSettings};
+use crate::response_budget::attach;
 
 pub(crate) const GROUP: GroupId = GroupId(1);
 
@@ -42,12 +44,14 @@ pub(crate) struct Fake {
     pub traffic: Arc<Traffic>,
 }
 
-/// Tracks the in-flight writes to all disks.
+/// Tracks the in-flight writes to all disks, and the memory of their responses.
 #[derive(Default)]
 pub(super) struct Traffic {
     under_way: Mutex<HashMap<ChunkId, (usize, usize)>>,
     /// Peak total size of distinct chunks being written concurrently.
     pub peak_bytes: AtomicUsize,
+    /// Total size of the pieces that were read and are still referenced.
+    pub pinned_bytes: AtomicUsize,
 }
 
 /// One disk in memory.
@@ -285,8 +289,8 @@ impl DiskService for FakeDisk {
             let bytes = chunks.get(&id).ok_or(DiskError::NotFound)?;
             let bytes = bytes.get(range.start as usize..range.end as usize);
             let bytes = bytes.ok_or_else(|| DiskError::Refused("a bad range".into()))?;
-            let (head, tail) = bytes.split_at(bytes.len() / 2);
-            Ok(vec![Bytes::copy_from_slice(head), Bytes::copy_from_slice(tail)])
+            let pieces = bytes.chunks(bytes.len().div_ceil(2).clamp(1, BUFFER));
+            Ok(pieces.map(|piece| self.traffic.pin(piece)).collect())
         }
         .boxed()
     }
@@ -299,7 +303,20 @@ impl DiskService for FakeDisk {
     }
 }
 
+struct Pinned(Arc<Traffic>, usize);
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        self.0.pinned_bytes.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
 impl Traffic {
+    fn pin(self: &Arc<Self>, piece: &[u8]) -> Bytes {
+        self.pinned_bytes.fetch_add(piece.len(), Ordering::Relaxed);
+        attach(Bytes::copy_from_slice(piece), Pinned(self.clone(), piece.len()))
+    }
+
     fn enter(self: &Arc<Self>, id: ChunkId, len: usize) -> impl Drop + use<> {
         let mut under_way = self.under_way.lock();
         under_way.entry(id).or_insert((0, len)).0 += 1;

@@ -31,9 +31,9 @@ struct Candidates<'a> {
 impl<'a> Candidates<'a> {
     fn new(reader: &'a Reader, map: &'a ClusterMap, unit: &'a Unit, reach: Reach<'a>) -> Self {
         let row = holders::in_row(map, &unit.id, unit.len);
-        let is_prompt = |holder: &Holder| reader.client.is_up(holder.disk) && !reader.slow.contains(holder.disk);
-        let mut ranked: Vec<Holder> = row.iter().copied().filter(is_prompt).collect();
+        let mut ranked: Vec<Holder> = row.iter().copied().filter(|holder| reader.is_prompt(holder)).collect();
         ranked.sort_by_key(|holder| !(holder.is_expected && reader.client.is_local(holder.disk)));
+        reader.promote_least_loaded(&mut ranked);
         let (asked, retries) = (Vec::new(), VecDeque::new());
         Self { reader, map, unit, reach, row, ranked: ranked.into(), has_ranked_all: false, asked, retries }
     }
@@ -77,11 +77,22 @@ impl<'a> Candidates<'a> {
         ranked.sort_by_cached_key(|Holder { disk, is_expected }| {
             (!client.is_up(*disk), self.reader.slow.contains(*disk), !(*is_expected && client.is_local(*disk)))
         });
+        self.reader.promote_least_loaded(&mut ranked);
         ranked
     }
 }
 
 impl Reader {
+    fn is_prompt(&self, holder: &Holder) -> bool {
+        self.client.is_up(holder.disk) && !self.slow.contains(holder.disk)
+    }
+
+    /// Chooses by load among the leading disks of `ranked` that are prompt and should have the copy.
+    fn promote_least_loaded(&self, ranked: &mut [Holder]) {
+        let choices = ranked.iter().take_while(|holder| holder.is_expected && self.is_prompt(holder)).count();
+        self.loads.promote_best(&mut ranked[..choices]);
+    }
+
     /// Reads a range of a chunk from the first disk that returns it. Fails over on errors, and also asks one more disk
     /// (a hedged read) whenever those already asked are slow. If no copy is intact, reads each block from a copy in
     /// which that block is intact.

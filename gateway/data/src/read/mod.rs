@@ -3,18 +3,24 @@
 //! Each disk verifies the ranges that it returns; this module also checks their lengths.
 //!
 //! A read tries the current form, copies and retiring schemes, then a newer cluster map, and then all disks. It prefers
-//! a local copy, which saves the network. The cost is that a hot chunk occupies the page cache of each node that serves
-//! it, and that a slow disk that still responds within a second slows all reads on its node.
+//! a local copy, which saves the network, unless `load` finds another much quicker. The cost is that a hot chunk
+//! occupies the page cache of each node that serves it.
 
+mod ahead;
 mod compressed;
 mod copies;
 mod findings;
+#[cfg(test)]
+mod flow_test;
 mod holders;
+mod load;
 mod shards;
 mod stream;
+mod window;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,8 +31,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use self::ahead::Sweeper;
 use self::findings::Findings;
 use self::holders::{Reach, forms_to_try};
+use self::load::DiskLoads;
 use self::shards::HedgeAllowance;
 pub(crate) use self::stream::ChunkStream;
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT, SEGMENT, sealed_len};
@@ -66,6 +74,14 @@ pub(crate) struct Reader {
     settings: DataSettings,
     notes: RepairReporter,
     room: Arc<ResponseBudget>,
+    sweeper: Arc<Sweeper>,
+    /// Each stream holds a clone, which counts them.
+    streams: Arc<()>,
+    /// Counts the streams that hold reads and are not slow, in the same way.
+    sharers: Arc<()>,
+    /// The latest [`window::Window::waits`] of such a stream.
+    recent_waits: AtomicU8,
+    loads: DiskLoads,
     slow: SlowDisks,
     hedges: Semaphore,
     shard_hedges: HedgeAllowance,
@@ -74,10 +90,22 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(super) fn new(client: Client, place: PlacementFn, settings: DataSettings, room: Arc<ResponseBudget>) -> Self {
-        let (notes, hedges) = (RepairReporter::new(client.clone()), Semaphore::new(MAX_HEDGED));
-        let (slow, shard_hedges) = (SlowDisks::default(), HedgeAllowance::new());
-        let recent = RecentChunks::new(settings.recent_bytes);
-        Self { client, place, settings, notes, room, slow, hedges, shard_hedges, recent }
+        Self {
+            notes: RepairReporter::new(client.clone()),
+            sweeper: Sweeper::new(room.clone()),
+            streams: Arc::default(),
+            sharers: Arc::default(),
+            recent_waits: AtomicU8::new(0),
+            loads: DiskLoads::default(),
+            slow: SlowDisks::default(),
+            hedges: Semaphore::new(MAX_HEDGED),
+            shard_hedges: HedgeAllowance::new(),
+            recent: RecentChunks::new(settings.recent_bytes),
+            client,
+            place,
+            settings,
+            room,
+        }
     }
 
     /// Reads a range of a chunk's stored bytes, from whichever form has them.
@@ -222,11 +250,12 @@ impl Reader {
         let Some(service) = self.client.disk(disk) else {
             return Err(DiskError::Unavailable("the disk is not in the cluster map".into()));
         };
+        let queued = self.loads.enqueue(disk);
         match timeout(self.settings.disk_timeout, service.get(id, range.clone())).await {
             Ok(Ok(pieces)) if pieces.iter().map(Bytes::len).sum::<usize>() != range.len() => {
                 Err(DiskError::Refused("the response has the wrong length".into()))
             }
-            Ok(response) => response,
+            Ok(response) => response.inspect(|_| queued.succeed(range.len())),
             Err(_) => Err(DiskError::Unavailable("request timed out".into())),
         }
     }

@@ -1,0 +1,228 @@
+//! Flow control of downloads: crowds of slow consumers, windows and the choice of copies. Time is simulated.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use axum::body::Body;
+use cairn_gateway_protocol::checksum::RequestedChecksum;
+use cairn_storage_api::meta::record::ChunkSpan;
+use cairn_storage_base::types::{Compression, ManifestId, StorageRule};
+use futures::{FutureExt, StreamExt};
+use tokio::task::JoinSet;
+
+use super::load::LATENCY_LIFETIME;
+use super::*;
+use crate::coded_test::set_redundancy;
+use crate::fake::{Fake, GROUP};
+use crate::{DataPath, ReadPlan};
+
+const MIB: usize = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Encoding {
+    Plain,
+    Encrypted,
+    Compressed,
+}
+
+/// A cluster with one chunk, which its objects repeat.
+#[derive(Clone)]
+struct Rig {
+    fake: Arc<Fake>,
+    path: DataPath,
+    data: Bytes,
+    span: ChunkSpan,
+    key: Option<DataKey>,
+}
+
+impl Rig {
+    async fn new(form: &str, encoding: Encoding, chunk_mib: usize, budget_mib: usize) -> Self {
+        let fake = Fake::new(6);
+        fake.change_map(|map| set_redundancy(map, form));
+        let path = fake.path(DataSettings { read_pool_bytes: budget_mib * MIB, ..DataSettings::default() });
+        let pattern: Vec<u8> = (0..1031u32).map(|at| (at * at % 61) as u8).collect();
+        let data = Bytes::from(pattern.repeat(chunk_mib << 10)).slice(..chunk_mib * MIB);
+        let key = DataKey::random(false).filter(|_| encoding == Encoding::Encrypted);
+        let zstd = StorageRule { compression: Compression::Zstd, ..StorageRule::default() };
+        let path = if encoding == Encoding::Compressed { path.with_rule(zstd) } else { path };
+        let (body, len) = (futures::stream::iter([Ok(data.clone())]), data.len() as u64);
+        let stored = path.store_stream(GROUP, body, len, RequestedChecksum::default(), false, key.clone()).await;
+        let span = Fake::spans(&stored.unwrap().body).remove(0);
+        assert_eq!((span.len as usize, span.compressed_len.is_some()), (data.len(), encoding == Encoding::Compressed));
+        Self { fake, path, data, span, key }
+    }
+
+    fn plan(&self, len: usize) -> ReadPlan {
+        let spans = (0..len as u64).step_by(self.data.len()).map(|offset| ChunkSpan { offset, ..self.span }).collect();
+        ReadPlan { manifest: ManifestId::random(), spans, first: 0, last: len as u64 - 1, key: self.key.clone() }
+    }
+
+    async fn open(&self, len: usize) -> Body {
+        self.path.open(GROUP, self.plan(len)).await.unwrap()
+    }
+
+    /// Checks a frame at `position` of an object, and advances the position.
+    fn check(&self, position: &mut usize, frame: &[u8]) {
+        assert!(self.data[*position % self.data.len()..].starts_with(frame));
+        *position += frame.len();
+    }
+
+    /// Downloads an object at full speed. Returns the lengths of all disk reads meanwhile, and the peak charge.
+    async fn download(&self, len: usize) -> (Vec<usize>, usize) {
+        self.take_reads();
+        let (mut frames, mut position, mut peak) = (self.open(len).await.into_data_stream(), 0, 0);
+        while let Some(frame) = frames.next().await {
+            self.check(&mut position, &frame.unwrap());
+            peak = peak.max(self.charged());
+        }
+        assert_eq!(position, len);
+        (self.take_reads().concat(), peak)
+    }
+
+    /// Reads as a connection to a client at 50 KiB/s: the socket takes the first bytes at once, and 128 KiB are queued.
+    async fn trickle(self, progress: Arc<AtomicUsize>) {
+        let (mut frames, mut position) = (self.open(64 * MIB).await.into_data_stream(), 0);
+        let mut queue = VecDeque::new();
+        loop {
+            while queue.iter().map(Bytes::len).sum::<usize>() < 128 << 10 {
+                let frame = if queue.is_empty() { frames.next().await } else { frames.next().now_or_never().flatten() };
+                let Some(frame) = frame else { break };
+                queue.push_back(frame.unwrap());
+            }
+            let frame = queue.pop_front().unwrap();
+            if position >= 128 << 10 {
+                sleep(Duration::from_secs(frame.len() as u64) / (50 << 10)).await;
+            }
+            self.check(&mut position, &frame);
+            progress.store(position, Relaxed);
+        }
+    }
+
+    fn take_reads(&self) -> Vec<Vec<usize>> {
+        self.fake.disks.iter().map(|disk| disk.gets.lock().drain(..).map(|(_, range)| range.len()).collect()).collect()
+    }
+
+    fn charged(&self) -> usize {
+        self.path.0.room.used()
+    }
+
+    fn set_latency(&self, disks: Range<usize>, ms: u64) {
+        disks.for_each(|disk| self.fake.faults(disk, |faults| faults.get_delay = Duration::from_millis(ms)));
+    }
+}
+
+/// Runs 500 slow readers that start at once, and then a fast one beside them.
+async fn crowd(form: &str, encoding: Encoding, budget_mib: usize) -> Vec<usize> {
+    let rig = Rig::new(form, encoding, 4, budget_mib).await;
+    rig.set_latency(0..6, 1);
+    let progress: Vec<Arc<AtomicUsize>> = (0..500).map(|_| Arc::default()).collect();
+    let mut readers: JoinSet<()> = progress.iter().map(|progress| rig.clone().trickle(progress.clone())).collect();
+    for _ in 0..70 {
+        sleep(Duration::from_millis(100)).await;
+        assert!(rig.fake.traffic.pinned_bytes.load(Relaxed) <= budget_mib * MIB);
+    }
+    let least = progress.iter().map(|bytes| bytes.load(Relaxed)).min().unwrap();
+    assert!(least >= 256 << 10, "a reader got only {least} bytes");
+    let (reads, _) = rig.download(16 * MIB).await;
+    assert!(readers.try_join_next().is_none());
+    readers.shutdown().await;
+    assert_eq!(rig.charged(), 0);
+    reads
+}
+
+/// Checks that nearly all of 16 MiB came in long reads. A few are short when the whole crowd reads at the same instant.
+fn assert_long(reads: &[usize]) {
+    let long = reads.iter().filter(|len| **len > MIB * 3 / 4).count();
+    assert!(long >= 14, "{long} long reads");
+}
+
+// A server's responses get about 80 MiB of a budget of 1 GiB, and 24 MiB of 384 MiB.
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_progresses_and_leaves_long_reads_to_a_fast_reader() {
+    for budget_mib in [24, 80] {
+        assert_long(&crowd("copies", Encoding::Plain, budget_mib).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_progresses_on_encrypted_shards() {
+    assert_long(&crowd("4+2", Encoding::Encrypted, 24).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_progresses_on_compressed_chunks() {
+    crowd("copies", Encoding::Compressed, 24).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_reader_of_distant_disks_has_tens_of_mebibytes_in_flight_in_whole_chunks_or_shards() {
+    for (form, piece_mib) in [("copies", 8), ("4+2", 2)] {
+        let rig = Rig::new(form, Encoding::Plain, 8, 80).await;
+        rig.set_latency(0..6, 30);
+        let (reads, peak) = rig.download(128 * MIB).await;
+        let whole_mib = reads.iter().filter(|len| **len == piece_mib * MIB).count() * piece_mib;
+        assert!(peak >= 24 * MIB && whole_mib >= 104, "{peak} {reads:?}");
+        assert_eq!(reads.iter().sum::<usize>(), 128 * MIB);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn prompt_disks_are_read_in_units_that_fit_the_cpu_cache() {
+    let rig = Rig::new("copies", Encoding::Plain, 4, 256).await;
+    assert_eq!(rig.download(MIB).await.0, [MIB]);
+    assert_eq!(rig.download(64 * MIB).await, (vec![MIB; 64], 4 * MIB - (256 << 10)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_reader_gives_back_its_read_ahead_and_resumes_at_the_right_byte() {
+    for encoding in [Encoding::Plain, Encoding::Encrypted, Encoding::Compressed] {
+        let rig = Rig::new("copies", encoding, 1, 256).await;
+        rig.set_latency(0..6, 30);
+        let (mut frames, mut position) = (rig.open(48 * MIB).await.into_data_stream(), 0);
+        for pause_at in [1, 30 * MIB + 1, 48 * MIB] {
+            while position < pause_at {
+                rig.check(&mut position, &frames.next().await.unwrap().unwrap());
+            }
+            assert!(rig.charged() > MIB || position == 48 * MIB);
+            sleep(Duration::from_secs(3)).await;
+            assert_eq!((rig.charged(), rig.fake.traffic.pinned_bytes.load(Relaxed)), (0, 0));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_copies_block_neither_copies_nor_downloads_and_pin_no_more_than_is_charged() {
+    let rig = Rig::new("copies", Encoding::Plain, 1, 24).await;
+    let mut stalled = Vec::new();
+    for _ in 0..500 {
+        let mut frames = rig.path.read(GROUP, rig.plan(8 * MIB)).boxed();
+        stalled.push((frames.next().await.unwrap().unwrap(), frames));
+    }
+    sleep(Duration::from_secs(3)).await;
+    assert!(rig.fake.traffic.pinned_bytes.load(Relaxed) <= rig.charged() && rig.charged() < 12 * MIB);
+    assert_eq!(rig.download(8 * MIB).await.0, [MIB; 8]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_can_be_collected_beyond_the_long_frames() {
+    let rig = Rig::new("copies", Encoding::Plain, 1, 32).await;
+    let collected = timeout(Duration::from_secs(1), axum::body::to_bytes(rig.open(8 * MIB).await, usize::MAX)).await;
+    assert!(collected.unwrap().unwrap() == rig.data.repeat(8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_avoid_a_distant_or_queued_copy_and_return_when_it_recovers() {
+    let rig = Rig::new("copies", Encoding::Plain, 1, 256).await;
+    let reads_by_disk = async |concurrency: usize| {
+        futures::stream::iter(0..60).for_each_concurrent(concurrency, |_| rig.open(1000).map(drop)).await;
+        rig.take_reads().iter().map(Vec::len).collect::<Vec<_>>()
+    };
+    rig.set_latency(0..2, 100);
+    assert_eq!(reads_by_disk(1).await[..3], [1, 1, 58]);
+    rig.set_latency(0..3, 8);
+    sleep(LATENCY_LIFETIME).await;
+    assert_eq!(reads_by_disk(1).await[..3], [60, 0, 0]);
+    let spread = reads_by_disk(60).await;
+    assert!(spread[..3].iter().all(|reads| *reads >= 10), "{spread:?}");
+}

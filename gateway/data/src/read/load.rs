@@ -1,0 +1,117 @@
+//! Measures each disk's read latency and queue length, and chooses among copies by them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cairn_storage_base::types::DiskId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::holders::Holder;
+
+/// Lower latencies count as equal, because they depend more on the CPU's load than on the disk.
+const MIN_LATENCY: Duration = Duration::from_millis(5);
+/// A latency is forgotten after this time, so that a disk that reads avoid is measured again.
+pub(super) const LATENCY_LIFETIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Default)]
+struct Load {
+    /// Zero if unknown.
+    latency: Duration,
+    /// This process's unfinished reads.
+    queue: u32,
+}
+
+/// Returns the index of the copy to read. The first is preferred, because it saves the network or keeps a hot chunk in
+/// only one page cache. Another is chosen if it should respond in less than half the time.
+fn choose(mut loads: impl Iterator<Item = Load>) -> usize {
+    let wait = |load: Load| load.latency.max(MIN_LATENCY).saturating_mul(load.queue + 1);
+    let Some(preferred) = loads.next().filter(|load| load.latency > MIN_LATENCY) else { return 0 };
+    let best = loads.map(wait).zip(1..).min();
+    best.filter(|(best, _)| *best < wait(preferred) / 2).map_or(0, |(_, index)| index)
+}
+
+/// Adds a sample to a latency. It falls at once and rises gradually, so that one late read moves no others.
+fn smooth(latency: Duration, sample: Duration) -> Duration {
+    sample.min((latency * 7 + sample) / 8)
+}
+
+#[derive(Default)]
+struct Entry {
+    load: Load,
+    measured: Option<Instant>,
+}
+
+impl Entry {
+    fn current(&self) -> Load {
+        let is_fresh = self.measured.is_some_and(|at| at.elapsed() < LATENCY_LIFETIME);
+        if is_fresh { self.load } else { Load { latency: Duration::ZERO, ..self.load } }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct DiskLoads(Mutex<HashMap<DiskId, Entry>>);
+
+impl DiskLoads {
+    /// Moves the best of `holders` to the front, and keeps the order of the others.
+    pub(super) fn promote_best(&self, holders: &mut [Holder]) {
+        let disks = self.0.lock();
+        let best = choose(holders.iter().map(|holder| disks.get(&holder.disk).map(Entry::current).unwrap_or_default()));
+        if best > 0 {
+            holders[..=best].rotate_right(1);
+        }
+    }
+
+    /// Counts a read in the disk's queue until the result is dropped.
+    pub(super) fn enqueue(&self, disk: DiskId) -> QueuedRead<'_> {
+        self.0.lock().entry(disk).or_default().load.queue += 1;
+        QueuedRead { loads: self, disk, began: Instant::now(), latency: None }
+    }
+}
+
+pub(super) struct QueuedRead<'a> {
+    loads: &'a DiskLoads,
+    disk: DiskId,
+    began: Instant,
+    latency: Option<Duration>,
+}
+
+impl QueuedRead<'_> {
+    /// Records the latency of a successful read, less a nanosecond per byte, so that long reads do not look slow.
+    pub(super) fn succeed(mut self, bytes: usize) {
+        self.latency = Some(self.began.elapsed().saturating_sub(Duration::from_nanos(bytes as u64)));
+    }
+}
+
+impl Drop for QueuedRead<'_> {
+    fn drop(&mut self) {
+        let mut disks = self.loads.0.lock();
+        let Some(entry) = disks.get_mut(&self.disk) else { return };
+        entry.load.queue -= 1;
+        if let Some(sample) = self.latency {
+            (entry.load.latency, entry.measured) = (smooth(entry.load.latency, sample), Some(Instant::now()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_preferred_copy_is_read_unless_another_is_clearly_quicker() {
+        for (loads, expected) in [
+            (&[][..], 0),
+            (&[(100, 9)], 0),
+            (&[(1, 50), (1, 0)], 0),
+            (&[(12, 0), (8, 0)], 0),
+            (&[(30, 0), (12, 0), (1, 0)], 2),
+            (&[(30, 0), (0, 0)], 1),
+            (&[(10, 4), (10, 3), (10, 0)], 2),
+            (&[(30, 0), (10, 5)], 0),
+        ] {
+            let chosen = choose(loads.iter().map(|&(ms, queue)| Load { latency: Duration::from_millis(ms), queue }));
+            assert_eq!(chosen, expected, "{loads:?}");
+        }
+    }
+}
