@@ -4,6 +4,7 @@
 
 pub mod ballast;
 pub mod buffer;
+pub mod claims;
 pub mod descriptors;
 pub mod direct;
 pub mod durable;

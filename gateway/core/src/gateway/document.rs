@@ -1,25 +1,25 @@
 //! Reads small XML and JSON request bodies (documents) into memory, with limits per request, per user and in total.
 //!
-//! An XML or JSON body is read only from an authorized caller, and one caller's bodies cannot block another's.
+//! An XML or JSON body is read only from an authorized caller, and one caller's bodies cannot block another's. A
+//! body is charged as it arrives, so a slow one does not block its own user's either.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cairn_gateway_protocol::auth::{Decoder, Payload};
 use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::limits;
+use cairn_storage_base::claims::{Claim, ClaimPool};
 use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory_wait::Wait;
 use cairn_storage_base::types::UserId;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::gateway::Gateway;
@@ -36,50 +36,48 @@ const UNITS: usize = 64 << 10;
 const UNITS_PER_USER: usize = UNITS / 4;
 
 /// The memory budget for documents (XML and JSON request bodies).
-pub struct Documents {
-    all: Arc<Semaphore>,
-    /// Each user's memory budget for XML and JSON request bodies, at one permit per KiB. A budget exists only while its
-    /// user has such bodies in memory.
-    of_users: Mutex<HashMap<UserId, Weak<Semaphore>>>,
-}
+pub struct Documents(Arc<ClaimPool<UserId>>);
 
 impl Default for Documents {
     fn default() -> Self {
-        let units = memory::scaled(UNITS, 2 * UNITS_PER_USER);
-        Self { all: memory::semaphore(Part::Queues, units, 1 << 10), of_users: Mutex::default() }
+        let pool = ClaimPool::with_share(memory::scaled(UNITS, 2 * UNITS_PER_USER), UNITS_PER_USER);
+        memory::meter(Part::Queues, &pool, |pool| pool.used() << 10);
+        Self(pool)
     }
 }
 
 /// A memory reservation for one XML or JSON request body, released on drop.
 pub struct Reservation {
-    _of_user: OwnedSemaphorePermit,
-    _of_all: OwnedSemaphorePermit,
+    claim: Claim<UserId>,
+    max_len: usize,
 }
 
 impl Documents {
     /// Reserves memory for a document of at most `len` bytes. Returns `SlowDown` if none becomes free in time.
     pub async fn reserve(&self, user: UserId, len: usize) -> Result<Reservation, S3Error> {
-        let units = u32::try_from(len >> 10).unwrap_or(u32::MAX).saturating_add(1);
-        let of_user = self.of(user);
-        // Take the user's share first, so that a request does not hold shared memory while it waits.
-        let wait = async {
-            let of_user = of_user.acquire_many_owned(units).await.ok()?;
-            let of_all = self.all.clone().acquire_many_owned(units).await.ok()?;
-            Some(Reservation { _of_user: of_user, _of_all: of_all })
-        };
-        timeout(RESERVE_TIMEOUT, wait).await.ok().flatten().ok_or_else(|| Code::SlowDown.into())
+        let mut reservation = self.open(user, len);
+        reservation.grow_to(len).await?;
+        Ok(reservation)
     }
 
-    fn of(&self, user: UserId) -> Arc<Semaphore> {
-        let mut of_users = self.of_users.lock();
-        if let Some(known) = of_users.get(&user).and_then(Weak::upgrade) {
-            return known;
-        }
-        of_users.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(UNITS_PER_USER));
-        of_users.insert(user, Arc::downgrade(&share));
-        share
+    /// Returns an empty reservation that may grow to `max_len` bytes.
+    fn open(&self, user: UserId, max_len: usize) -> Reservation {
+        Reservation { claim: self.0.claim(user, units(max_len)), max_len }
     }
+}
+
+impl Reservation {
+    async fn grow_to(&mut self, len: usize) -> Result<(), S3Error> {
+        if self.claim.try_grow_to(units(len)) {
+            return Ok(());
+        }
+        let _wait = Wait::begin(Part::Queues);
+        timeout(RESERVE_TIMEOUT, self.claim.grow_to(units(len))).await.map_err(|_| Code::SlowDown.into())
+    }
+}
+
+fn units(len: usize) -> usize {
+    (len >> 10) + 1
 }
 
 /// A request body in memory. Dropping it releases its reservation.
@@ -117,10 +115,10 @@ impl Request {
         if announced.is_some_and(|len| len > 2 * limit as u64) {
             return Err(limits::body_too_large(limit));
         }
-        let reserve = announced.and_then(|len| usize::try_from(len).ok()).unwrap_or(limit).min(limit);
-        let reservation = gateway.documents().reserve(self.caller.id, reserve).await?;
+        let max_len = announced.and_then(|len| usize::try_from(len).ok()).unwrap_or(limit).min(limit);
+        let mut reservation = gateway.documents().open(self.caller.id, max_len);
         let body = self.body.take();
-        let read = read(body, &self.payload, reserve, limit);
+        let read = read(body, &self.payload, &mut reservation, limit);
         let (bytes, trailers) = timeout(bounds.body_timeout, read).await.map_err(|_| Code::RequestTimeout)??;
         if let Payload::Sha256(signed) = &self.payload
             && Sha256::digest(&bytes).as_slice() != signed
@@ -142,13 +140,18 @@ fn announced_len(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
 }
 
-/// Returns the decoded body and its trailers. The buffer is allocated at the reserved size, so it never doubles.
-async fn read(mut body: Body, payload: &Payload, reserve: usize, limit: usize) -> Result<(Bytes, HeaderMap), S3Error> {
+/// Returns the decoded body and its trailers. The buffer doubles as needed, and `reservation` grows with it.
+async fn read(
+    mut body: Body,
+    payload: &Payload,
+    reservation: &mut Reservation,
+    limit: usize,
+) -> Result<(Bytes, HeaderMap), S3Error> {
     let mut decoder = match payload {
         Payload::Chunked(chunked) => Some(Decoder::new(chunked.clone())),
         Payload::Unsigned | Payload::UpTo | Payload::Sha256(_) => None,
     };
-    let mut whole = BytesMut::with_capacity(reserve);
+    let mut whole = Vec::new();
     let mut pieces = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| body_read_error(&error))?;
@@ -158,14 +161,20 @@ async fn read(mut body: Body, payload: &Payload, reserve: usize, limit: usize) -
             None => pieces.push(bytes),
         }
         for piece in pieces.drain(..) {
-            if whole.len() + piece.len() > limit {
+            let len = whole.len() + piece.len();
+            if len > limit {
                 return Err(limits::body_too_large(limit));
+            }
+            if len > whole.capacity() {
+                let capacity = (2 * whole.capacity()).min(reservation.max_len).max(len);
+                reservation.grow_to(capacity).await?;
+                whole.reserve_exact(capacity - whole.len());
             }
             whole.extend_from_slice(&piece);
         }
     }
     let trailers = decoder.map(Decoder::finish).transpose()?.unwrap_or_default();
-    Ok((whole.freeze(), trailers))
+    Ok((whole.into(), trailers))
 }
 
 #[cfg(test)]
@@ -173,8 +182,35 @@ mod tests {
 
     use super::*;
 
+    fn reservation(max_len: usize) -> Reservation {
+        Documents::default().open(UserId::random(), max_len)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_documents_hold_only_the_bytes_that_have_arrived_and_all_finish() {
+        const LEN: usize = 4 << 20;
+        let (documents, user) = (Documents::default(), UserId::random());
+        let receive = async |body| {
+            let read = read(body, &Payload::Unsigned, &mut documents.open(user, LEN), LEN).await;
+            read.unwrap().0.len()
+        };
+        let channels = (0..16).map(|_| futures::channel::mpsc::unbounded::<std::io::Result<Bytes>>());
+        let (senders, bodies): (Vec<_>, Vec<_>) = channels.unzip();
+        let mut slow = futures::future::join_all(bodies.into_iter().map(|body| receive(Body::from_stream(body))));
+        let send = |len| senders.iter().all(|sender| sender.unbounded_send(Ok(vec![0; len].into())).is_ok());
+        assert!(send(100) && futures::poll!(&mut slow).is_pending());
+        assert_eq!(documents.0.used(), 16);
+        assert_eq!(receive(Body::from(vec![0; LEN])).await, LEN);
+        for len in [LEN / 2 - 100, LEN / 2] {
+            assert!(send(len) && futures::poll!(&mut slow).is_pending());
+        }
+        drop(senders);
+        assert_eq!(slow.await, [LEN; 16]);
+        assert_eq!(documents.0.used(), 0);
+    }
+
     async fn read_plain(content: &'static str, limit: usize) -> Result<Bytes, Code> {
-        let read = read(Body::from(content), &Payload::Unsigned, limit, limit).await;
+        let read = read(Body::from(content), &Payload::Unsigned, &mut reservation(limit), limit).await;
         read.map(|(bytes, _)| bytes).map_err(|error| error.code)
     }
 
@@ -199,7 +235,6 @@ mod tests {
         assert_eq!(code(documents.reserve(UserId::random(), 1 << 10).await), Some(Code::SlowDown), "past the total");
         reservations.pop();
         assert_eq!(code(documents.reserve(UserId::random(), share).await), None);
-        assert_eq!(documents.of_users.lock().len(), reservations.len() + 1, "users without documents are removed");
     }
 
     #[tokio::test(start_paused = true)]
@@ -233,6 +268,9 @@ mod tests {
     async fn a_body_that_breaks_off_is_incomplete() {
         let pieces = [Ok(Bytes::from_static(b"1")), Err(std::io::Error::other("gone"))];
         let body = Body::from_stream(futures::stream::iter(pieces));
-        assert_eq!(read(body, &Payload::Unsigned, 5, 5).await.unwrap_err().code, Code::IncompleteBody);
+        assert_eq!(
+            read(body, &Payload::Unsigned, &mut reservation(5), 5).await.unwrap_err().code,
+            Code::IncompleteBody
+        );
     }
 }
