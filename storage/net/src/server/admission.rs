@@ -3,6 +3,7 @@
 //! Without the secret, a caller reaches only the health check and the authentication challenge, and cannot crowd out
 //! real nodes.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use cairn_storage_base::claims::{Claim, ClaimPool};
 use cairn_storage_base::types::now_ms;
 use http::{StatusCode, header};
 
@@ -57,8 +59,18 @@ pub(super) async fn chunk(State(state): State<Arc<super::State>>, request: Reque
     let claims = prove(&state, &request).map_err(auth_refusal)?;
     claims.check(SignedBody::Chunk).map_err(auth_refusal)?;
     admit(&state, &claims, &request)?;
-    let _lane = state.chunks.try_acquire().map_err(|_| Refusal::busy())?;
+    let address = request.extensions().get::<ConnectionPeer>().and_then(ConnectionPeer::address);
+    let _slot = upload_slot(&state.chunks, address).ok_or_else(Refusal::busy)?;
     Ok(next.run(request).await)
+}
+
+/// Takes a slot for a chunk upload from `address`, if one is free.
+pub(super) fn upload_slot(
+    slots: &Arc<ClaimPool<Option<IpAddr>>>,
+    address: Option<IpAddr>,
+) -> Option<Claim<Option<IpAddr>>> {
+    let mut slot = slots.claim(address, 1);
+    slot.try_grow_to(1).then_some(slot)
 }
 
 /// Restricts connections without TLS to the health check. Used when the operator provides certificates.
@@ -83,14 +95,9 @@ async fn whole_body(
     let declared_len = request.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
     let has_body = !axum::body::HttpBody::is_end_stream(request.body());
     let len = declared_len.unwrap_or(if has_body { max_len } else { 0 }).min(max_len);
-    let _place = lane.enter(len).await?;
     let (parts, body) = request.into_parts();
-    let body = tokio::time::timeout(time, axum::body::to_bytes(body, len))
-        .await
-        .map_err(|_| Refusal::late("timed out reading the request body"))?
-        .map_err(|_| {
-            Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "refused", "the request body is too long or truncated")
-        })?;
+    let received = tokio::time::timeout(time, lane.receive(body, len)).await;
+    let (body, _permit) = received.map_err(|_| Refusal::late("timed out reading the request body"))??;
     claims.check(SignedBody::Small(&body)).map_err(auth_refusal)?;
     Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
 }

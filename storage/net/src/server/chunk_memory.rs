@@ -1,15 +1,21 @@
 //! The memory for chunks in flight to and from this node's disks.
 //!
-//! The disks share one pool. No disk may take all of it, so that the others keep serving while one hangs.
+//! The disks share one pool. No disk may take all of it, so that the others keep serving while one hangs. A slow
+//! peer keeps its reservation only until another request waits for memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use cairn_storage_base::claims::{Claim, ClaimPool};
+use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory_wait::Wait;
 use cairn_storage_base::queue::{Permits, Size};
 use cairn_storage_base::types::{DiskId, MAX_CHUNK_LEN};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
 
 /// The bytes that one permit stands for.
 const UNIT: usize = 4096;
@@ -17,19 +23,64 @@ const UNIT: usize = 4096;
 const MAX_RESERVATION: usize = MAX_CHUNK_LEN + (1 << 20);
 /// How long a request may wait for memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A transfer is slow if it moves fewer bytes than this in one [`PROGRESS_INTERVAL`], which is 2.5 MiB/s.
+const MIN_PROGRESS: usize = 256 << 10;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The memory for chunks from slow senders, in bytes, before scaling. It counts towards [`Part::Queues`].
+const SLOW_SENDER_BYTES: usize = 128 << 20;
 
 pub(super) struct ChunkMemory {
     units: usize,
     units_per_disk: usize,
     pool: Arc<Permits>,
     disks: Mutex<HashMap<DiskId, Arc<Permits>>>,
+    /// The number of requests that wait for a reservation.
+    waiters: AtomicUsize,
+    slow_senders: Arc<ClaimPool>,
+}
+
+/// Memory from the pool and from a disk's share of it, held until dropped.
+pub(super) struct Reservation([OwnedSemaphorePermit; 2]);
+
+impl Reservation {
+    /// Releases all but `len` bytes.
+    pub fn shrink_to(&mut self, len: usize) {
+        for permit in &mut self.0 {
+            drop(permit.split(permit.num_permits().saturating_sub(len.div_ceil(UNIT))));
+        }
+    }
+}
+
+/// Counts as one waiter until dropped.
+struct Waiter<'a>(&'a AtomicUsize);
+
+impl<'a> Waiter<'a> {
+    fn new(waiters: &'a AtomicUsize) -> Self {
+        waiters.fetch_add(1, Relaxed);
+        Self(waiters)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 impl ChunkMemory {
     pub fn new(bytes: usize) -> Self {
         let for_other_disks = (bytes / 4).max(MAX_RESERVATION);
         let units_per_disk = bytes.saturating_sub(for_other_disks).max(MAX_RESERVATION) / UNIT;
-        Self { units: bytes / UNIT, units_per_disk, pool: Permits::new(bytes / UNIT), disks: Mutex::default() }
+        let slow_senders = ClaimPool::new(memory::scaled(SLOW_SENDER_BYTES, MAX_RESERVATION));
+        memory::meter(Part::Queues, &slow_senders, ClaimPool::used);
+        Self {
+            units: bytes / UNIT,
+            units_per_disk,
+            pool: Permits::new(bytes / UNIT),
+            disks: Mutex::default(),
+            waiters: AtomicUsize::new(0),
+            slow_senders,
+        }
     }
 
     pub fn used_bytes(&self) -> usize {
@@ -38,11 +89,33 @@ impl ChunkMemory {
 
     /// Reserves `len` bytes until the result is dropped, or returns `None` after a timeout. `disk` must be one of this
     /// node's, because its entry is never removed.
-    pub async fn reserve(&self, disk: DiskId, len: usize) -> Option<[OwnedSemaphorePermit; 2]> {
+    pub async fn reserve(&self, disk: DiskId, len: usize) -> Option<Reservation> {
         let (units, size) = (u32::try_from(len.div_ceil(UNIT)).ok()?, Size::of(len as u64));
         let share = self.disks.lock().entry(disk).or_insert_with(|| Permits::new(self.units_per_disk)).clone();
+        if let Some(both) = share.try_acquire(units).and_then(|share| Some([share, self.pool.try_acquire(units)?])) {
+            return Some(Reservation(both));
+        }
+        let _wait = (Waiter::new(&self.waiters), Wait::begin(Part::PeerChunks));
         let both = async { Some([share.acquire(units, size, len).await?, self.pool.acquire(units, size, len).await?]) };
-        tokio::time::timeout(TIMEOUT, both).await.ok()?
+        timeout(TIMEOUT, both).await.ok()?.map(Reservation)
+    }
+
+    /// Returns once a transfer is slow while another request waits for memory. `position` returns its progress in bytes.
+    pub async fn until_delaying_others(&self, position: impl Fn() -> usize) {
+        loop {
+            let expected = position() + MIN_PROGRESS;
+            sleep(PROGRESS_INTERVAL).await;
+            if position() < expected && self.waiters.load(Relaxed) > 0 {
+                return;
+            }
+        }
+    }
+
+    /// Claims `used` of eventually `max` bytes in the pool for slow senders, or returns `None` after a timeout.
+    pub async fn claim_for_slow_sender(&self, used: usize, max: usize) -> Option<Claim> {
+        let mut claim = self.slow_senders.claim((), max);
+        timeout(TIMEOUT, claim.grow_to(used)).await.ok()?;
+        Some(claim)
     }
 }
 

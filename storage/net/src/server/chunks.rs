@@ -7,22 +7,17 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
-use cairn_storage_api::client::{DiskError, RepairService, place_in_page};
-use cairn_storage_base::buffer::Gathered;
-use cairn_storage_base::shard::PieceCheck;
+use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_base::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
 use http::StatusCode;
-use http_body_util::BodyExt;
 use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
 
+use super::chunk_download::StoredChunk;
+use super::chunk_memory::Reservation;
+use super::chunk_upload;
 use super::reply::{Refusal, decode, encode_response};
-use crate::wire::{Pieces, message};
+use crate::wire::message;
 
-/// Timeout for receiving the whole body of a chunk.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for each piece of the body, so that a stalled upload releases its memory.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a disk operation.
 const DISK_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -42,32 +37,9 @@ pub(super) async fn store(
     let len = len
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| Refusal::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
-    let _memory = reserve_memory(&state, id, Gathered::memory(len)).await?;
-    let data = tokio::time::timeout(BODY_TIMEOUT, collect(body, len, chunk))
-        .await
-        .map_err(|_| Refusal::late("timed out receiving the chunk"))?
-        .map_err(Refusal::malformed)?;
+    let (data, _memory) = chunk_upload::receive(&state.chunk_memory, (id, chunk), body, len).await?;
     with_disk_timeout(disk.put(chunk, data)).await?;
     Ok(StatusCode::OK)
-}
-
-/// Reads the body, and returns it if it is `len` bytes long and has the hash of `chunk`.
-async fn collect(mut body: Body, len: usize, chunk: ChunkId) -> Result<Vec<Bytes>, &'static str> {
-    let mut gathered = Gathered::new(len, place_in_page(len));
-    let (mut check, mut received) = (PieceCheck::new(&chunk, len), 0);
-    let late = |_| "the chunk transfer stalled";
-    while let Some(frame) = tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await.map_err(late)? {
-        let Ok(piece) = frame.map_err(drop).and_then(|frame| frame.into_data().map_err(drop)) else {
-            return Err("the chunk was truncated");
-        };
-        check.update(&piece);
-        received += piece.len();
-        if received > len {
-            return Err("the chunk is longer than its Content-Length");
-        }
-        gathered.push(piece);
-    }
-    if check.passes() { Ok(gathered.finish()) } else { Err("the body does not match the chunk's hash") }
 }
 
 #[derive(Deserialize)]
@@ -87,10 +59,8 @@ pub(super) async fn read(
     if range.len() > MAX_CHUNK_LEN {
         return Err(Refusal::malformed("the range exceeds the maximum chunk length of 8 MiB"));
     }
-    // Held until the bytes are handed to the connection. The connection and stream limits bound what is buffered there.
-    let _memory = reserve_memory(&state, id, range.len()).await?;
-    let pieces = with_disk_timeout(disk.get(chunk, range)).await?;
-    Ok(Response::new(Body::new(Pieces::new(pieces))))
+    let stored = StoredChunk { memory: state.chunk_memory.clone(), disk, disk_id: id, id: chunk };
+    Ok(Response::new(stored.download(range).await?))
 }
 
 pub(super) async fn touch(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Reply {
@@ -181,10 +151,6 @@ fn ids(body: &[u8]) -> Result<Vec<ChunkId>, Refusal> {
     Ok(ids)
 }
 
-pub(super) async fn reserve_memory(
-    state: &super::State,
-    disk: DiskId,
-    len: usize,
-) -> Result<[OwnedSemaphorePermit; 2], Refusal> {
+pub(super) async fn reserve_memory(state: &super::State, disk: DiskId, len: usize) -> Result<Reservation, Refusal> {
     state.chunk_memory.reserve(disk, len).await.ok_or_else(Refusal::busy)
 }

@@ -6,7 +6,9 @@
 
 mod admission;
 mod changes;
+mod chunk_download;
 mod chunk_memory;
+mod chunk_upload;
 mod chunks;
 mod groups;
 mod http3;
@@ -26,6 +28,7 @@ use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError}
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::cluster::{Secret, report};
 use cairn_storage_api::status::{LevelReport, Overview};
+use cairn_storage_base::claims::ClaimPool;
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::types::{DiskId, Level, Levels};
 use chunk_memory::ChunkMemory;
@@ -33,7 +36,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use lane::Lane;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::cluster::Ballot;
 use crate::cluster::formation::Formation;
@@ -49,8 +51,9 @@ const RAFT_MESSAGES: (usize, usize) = (1024, 256 << 20);
 const SMALL_REQUESTS: (usize, usize) = (1024, 128 << 20);
 /// Limits of the lane for disk requests. It is separate, so that a hung disk does not block metadata commands.
 const DISK_REQUESTS: (usize, usize) = (1024, 64 << 20);
-/// Maximum number of concurrent chunk uploads.
-const CHUNKS: usize = 1024;
+/// Maximum number of concurrent chunk uploads, and of those from one address, so that a slow link cannot hold them all.
+const CHUNKS: usize = 1280;
+const CHUNKS_PER_ADDRESS: usize = 1024;
 
 /// The node operations that the handlers call.
 pub trait Backend: Send + Sync + 'static {
@@ -144,7 +147,7 @@ struct State {
     raft_messages: Lane,
     small_requests: Lane,
     disk_requests: Lane,
-    chunks: Semaphore,
+    chunks: Arc<ClaimPool<Option<IpAddr>>>,
     chunk_memory: Arc<ChunkMemory>,
 }
 
@@ -160,7 +163,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         raft_messages: lane(RAFT_MESSAGES, message::MAX_RAFT_LEN),
         small_requests: lane(SMALL_REQUESTS, message::MAX_REQUEST_LEN),
         disk_requests: lane(DISK_REQUESTS, message::MAX_REQUEST_LEN),
-        chunks: Semaphore::new(CHUNKS),
+        chunks: ClaimPool::with_share(CHUNKS, CHUNKS_PER_ADDRESS),
         chunk_memory,
     });
     let challenge = state.verifier.challenge();
@@ -173,6 +176,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         .route(path::OVERVIEW, get(groups::overview))
         .route(report::PATH, get(groups::report))
         .route(report::ALL_PATH, get(groups::reports))
+        .route(path::SCARCE_MEMORY, get(groups::scarce_memory))
         .route(path::LEVEL, get(groups::level))
         .route(path::RAISE_LEVEL, post(groups::raise_level))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::admit_heartbeat));
@@ -244,6 +248,8 @@ pub fn waiting_router(ballot: Arc<Mutex<Ballot>>, secret: &Secret) -> Router {
     Router::new().route(path::CHALLENGE, challenge).route(path::WAITING, get(answer)).fallback(refuse)
 }
 
+#[cfg(test)]
+mod slow_peers_test;
 #[cfg(test)]
 #[path = "unauthenticated_test.rs"]
 mod tests;

@@ -1,0 +1,148 @@
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use axum::body::Body;
+use cairn_storage_api::client::{DiskError, DiskService};
+use cairn_storage_base::buffer::BUFFER;
+use cairn_storage_base::types::{ChunkId, GroupId, MAX_CHUNK_LEN};
+use futures::StreamExt;
+use http_body_util::BodyExt;
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::sleep;
+
+use super::chunk_download::StoredChunk;
+use super::*;
+
+/// The smallest pool of a node, in which a disk's share is one chunk.
+const POOL: usize = 18 << 20;
+const WHOLE: Range<u32> = 0..MAX_CHUNK_LEN as u32;
+const SLOW: Duration = Duration::from_millis(250);
+const FAST: Duration = Duration::from_millis(20);
+
+fn pieces(data: &Bytes) -> Vec<Bytes> {
+    data.chunks(BUFFER).map(|piece| data.slice_ref(piece)).collect()
+}
+
+/// Returns a body that pauses before each piece.
+fn paced(data: &Bytes, pause: Duration) -> Body {
+    let delay = move |piece| sleep(pause).map(|()| Ok::<_, Infallible>(piece));
+    Body::from_stream(futures::stream::iter(pieces(data)).then(delay))
+}
+
+/// A disk with one chunk, which fails after `max_reads`.
+struct Disk {
+    data: Bytes,
+    reads: AtomicUsize,
+    max_reads: usize,
+}
+
+impl DiskService for Disk {
+    fn put(&self, _: ChunkId, _: Vec<Bytes>) -> BoxFuture<'_, Result<(), DiskError>> {
+        panic!("unexpected write");
+    }
+    fn get(&self, _: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
+        let works = self.reads.fetch_add(1, Relaxed) < self.max_reads;
+        let read = works.then(|| pieces(&self.data.slice(range.start as usize..range.end as usize)));
+        yield_now().map(|()| read.ok_or(DiskError::Corrupt)).boxed()
+    }
+    fn touch(&self, _: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
+        panic!("unexpected touch");
+    }
+}
+
+fn stored(max_reads: usize) -> (StoredChunk, Arc<Disk>) {
+    let data = Bytes::from(b"0123456".repeat(MAX_CHUNK_LEN / 7 + 1)).slice(..MAX_CHUNK_LEN);
+    let (id, memory) = (ChunkId::of(GroupId(1), &data), Arc::new(ChunkMemory::new(POOL)));
+    let disk = Arc::new(Disk { data, reads: AtomicUsize::new(0), max_reads });
+    (StoredChunk { memory, disk: disk.clone(), disk_id: DiskId::random(), id }, disk)
+}
+
+/// Returns whether the chunk arrived intact.
+async fn upload(chunk: StoredChunk, data: Bytes, pause: Duration) -> bool {
+    let received = chunk_upload::receive(&chunk.memory, (chunk.disk_id, chunk.id), paced(&data, pause), data.len());
+    received.await.is_ok_and(|(pieces, _)| pieces.concat() == data)
+}
+
+async fn drain(mut body: Body, pause: Duration) -> Vec<u8> {
+    let mut all = Vec::new();
+    while let Some(frame) = body.frame().await {
+        all.extend_from_slice(frame.unwrap().data_ref().unwrap());
+        sleep(pause).await;
+    }
+    all
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_senders_of_more_chunks_than_fit_in_memory_are_overtaken_and_all_finish() {
+    let (chunk, disk) = stored(0);
+    let mut slow: JoinSet<_> = (0..24).map(|_| upload(chunk.clone(), disk.data.clone(), SLOW)).collect();
+    yield_now().await;
+    for _ in 0..3 {
+        assert!(upload(chunk.clone(), disk.data.clone(), FAST).await);
+    }
+    assert!(slow.try_join_next().is_none());
+    assert_eq!(slow.join_all().await, [true; 24]);
+    assert_eq!(chunk.memory.used_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_receivers_stay_within_the_pool_block_nobody_and_can_resume() {
+    let ((chunk, disk), mut stalled) = (stored(usize::MAX), Vec::new());
+    for _ in 0..5 {
+        let mut body = chunk.clone().download(WHOLE).await.ok().unwrap();
+        body.frame().await.unwrap().unwrap();
+        assert_eq!(chunk.memory.used_bytes(), MAX_CHUNK_LEN - BUFFER);
+        stalled.push(body);
+    }
+    assert!(upload(chunk.clone(), disk.data.clone(), FAST).await);
+    assert_eq!(chunk.memory.used_bytes(), 0);
+    for body in stalled {
+        assert!(drain(body, SLOW).await == disk.data[BUFFER..]);
+    }
+    assert_eq!(disk.reads.load(Relaxed), 5 * (1 + 8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_that_is_fast_or_alone_costs_one_read() {
+    let (chunk, disk) = stored(usize::MAX);
+    let download = async |pause| drain(chunk.clone().download(WHOLE).await.ok().unwrap(), pause).await == disk.data;
+    assert_eq!(tokio::join!(download(FAST), download(FAST), download(FAST)), (true, true, true));
+    assert!(download(SLOW).await);
+    assert_eq!(disk.reads.load(Relaxed), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_second_read_aborts_the_response_and_a_dropped_response_frees_its_memory() {
+    let (chunk, _) = stored(2);
+    let discarded = chunk.clone().download(WHOLE).await.ok().unwrap();
+    drop(chunk.clone().download(WHOLE).await.ok().unwrap());
+    assert!(discarded.collect().await.is_err());
+    assert_eq!(chunk.memory.used_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_bodies_in_a_lane_are_overtaken_and_all_finish() {
+    let lane = Arc::new(Lane::new(16, 16 * BUFFER));
+    let send = |len: usize, pause| {
+        let (lane, data) = (lane.clone(), Bytes::from(vec![1; len]));
+        async move { lane.receive(paced(&data, pause), len).await.is_ok_and(|(body, _)| body == data) }
+    };
+    let mut slow: JoinSet<_> = (0..4).map(|_| send(8 * BUFFER, SLOW)).collect();
+    yield_now().await;
+    for _ in 0..20 {
+        assert!(send(100, FAST).await);
+    }
+    assert!(slow.try_join_next().is_none());
+    assert_eq!(slow.join_all().await, [true; 4]);
+}
+
+#[test]
+fn the_uploads_of_one_address_leave_slots_for_others() {
+    let slots = ClaimPool::with_share(CHUNKS, CHUNKS_PER_ADDRESS);
+    let fill = |host: u8| -> Vec<_> {
+        std::iter::from_fn(|| admission::upload_slot(&slots, Some([127, 0, 0, host].into()))).collect()
+    };
+    assert_eq!([1, 2, 3].map(fill).map(|held| held.len()), [1024, 256, 0]);
+}
