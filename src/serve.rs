@@ -14,7 +14,7 @@ use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::replication::{self, Link, Sender};
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{Hooks, Limits};
+use cairn_gateway::server::{Hooks, Limits, serve_with_idle_timeout};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
@@ -30,7 +30,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::banner::{Endpoints, SecretKey};
 use crate::credentials::{self, Root};
 use crate::first_start::FirstStart;
-use crate::memory::Process;
+use crate::memory::{DefaultBudget, Process};
 use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::provision::Provisioning;
 use crate::ready_file::ReadyFile;
@@ -133,7 +133,8 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     if was_ready {
         shutdown.unless(logs.refresh_users()).await;
     }
-    let serving = cairn_gateway::server::serve(listener, gateway, hooks, shutdown.clone().requested()).boxed();
+    let stop = shutdown.clone().requested().boxed();
+    let serving = serve_with_idle_timeout(listener, gateway, hooks, settings.limits.idle_timeout, stop);
     // MinIO's users wait for the liveness check and then expect their buckets, so a first start serves only once they
     // exist. Dropping `hold` releases the server.
     let (hold, released) = tokio::sync::oneshot::channel::<()>();
@@ -285,7 +286,8 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     logging::announce(announcement).await;
     let logs = gateway.clone();
     let rejoin = Rejoin::watch(client.clone(), &settings, credentials);
-    let serving = cairn_gateway::server::serve(listener, gateway, hooks, rejoin.or_shutdown(shutdown.clone())).boxed();
+    let stop = rejoin.or_shutdown(shutdown.clone()).boxed();
+    let serving = serve_with_idle_timeout(listener, gateway, hooks, settings.limits.idle_timeout, stop);
     let started = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
@@ -316,7 +318,7 @@ pub async fn check(settings: &Settings) -> Result<()> {
         configured_certificates(settings).await?;
     }
     Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
-    settings.memory.plan(Process { serves_s3: true, disks: 1 }, 0)?;
+    settings.memory.plan(Process { serves_s3: true, disks: 1 }, DefaultBudget::uniform(0))?;
     settings.events.load()?;
     settings.replication.load()?;
     settings.kms.load()?;
@@ -436,16 +438,18 @@ async fn self_signed(directories: Vec<PathBuf>, settings: &Settings) -> Result<(
 /// Installs the budgets for memory and file descriptors.
 fn install_budgets(settings: &Settings, process: Process) -> Result<()> {
     crate::memory::start(&settings.memory, process)?;
-    crate::descriptors::install(process, crate::memory::max_connections(&settings.memory))
+    // A default that is lowered, but still allows thousands of connections, needs no warning.
+    let enough = crate::memory::max_connections(&settings.memory).min(Limits::default().connections);
+    crate::descriptors::install(process, settings.memory.connections.unwrap_or(enough))
 }
 
 fn limits(settings: &Settings) -> Limits {
     let budget = descriptors::budget();
     let connections = crate::memory::max_connections(&settings.memory).min(budget.client_connections);
-    let mut per_address = Limits::default().connections_per_address;
-    if settings.memory.connections != Some(connections) {
-        // Leave an eighth of a small budget's connections to other addresses.
-        per_address = per_address.min(connections / 8 * 7);
+    // Leave an eighth of the connections to other addresses, except of a small number that the operator chose.
+    let mut per_address = connections / 8 * 7;
+    if settings.memory.connections == Some(connections) {
+        per_address = per_address.max(Limits::default().connections_per_address);
     }
     Limits {
         connections,

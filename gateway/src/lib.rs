@@ -222,7 +222,7 @@ pub mod request {
 pub mod server {
     pub use cairn_gateway_server::auxiliary::serve_auxiliary;
     pub use cairn_gateway_server::options::{Hooks, Limits};
-    pub use cairn_gateway_server::server::{LATENCY_BUCKETS, Ports, serve};
+    pub use cairn_gateway_server::server::{LATENCY_BUCKETS, Ports, serve, serve_with_idle_timeout};
     pub use cairn_gateway_server::tls;
 }
 

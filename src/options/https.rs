@@ -21,7 +21,7 @@ pub struct Https {
     /// Offer HTTP/2 to S3 clients over TLS [default: off]
     ///
     /// HTTP/2 needs fewer connections, but large transfers are slower: one upload moves at most 1 MiB per round trip.
-    /// Each stream counts as one to four connections toward the connection limits.
+    /// Each stream counts as one or more connections toward the connection limits.
     #[arg(long, env = "CAIRN_HTTP2", value_name = "on|off", help_heading = section::TLS)]
     pub http2: Option<Switch>,
 

@@ -12,6 +12,9 @@ use serde::Deserialize;
 use super::read::{bytes, text};
 use super::section;
 
+/// Longer than the two minutes for which Caddy keeps a connection, so that a proxy never reuses one that is closing.
+const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// Unresolved request limits.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(default)]
@@ -61,12 +64,15 @@ pub struct LimitArgs {
     #[arg(long, env = "CAIRN_MAX_XML_DEPTH", value_name = "N", help_heading = section::LIMITS)]
     max_xml_depth: Option<usize>,
 
-    /// How long a connection may stay idle or take to send request headers, 1s to 1h [default: 1m]
-    ///
-    /// The connection is then closed.
+    /// How long a connection may take to send request headers, 1s to 1h [default: 1m]
     #[arg(long, env = "CAIRN_HEADER_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
     #[serde(deserialize_with = "text")]
     header_timeout: Option<humantime::Duration>,
+
+    /// How long a connection may idle between requests, 1s to 1h [default: --header-timeout if set, or 3m]
+    #[arg(long, env = "CAIRN_IDLE_TIMEOUT", value_name = "TIME", help_heading = section::LIMITS)]
+    #[serde(deserialize_with = "text")]
+    idle_timeout: Option<humantime::Duration>,
 
     /// How long a request body may stall, 1s to 1h [default: 1m]
     ///
@@ -81,6 +87,7 @@ pub struct LimitArgs {
 pub struct RequestLimits {
     /// The HTTP server's default limits, overridden by the configured header and body limits.
     pub server: Limits,
+    pub idle_timeout: Duration,
     pub bounds: Bounds,
 }
 
@@ -96,6 +103,7 @@ impl LimitArgs {
             max_xml_size: self.max_xml_size.or(other.max_xml_size),
             max_xml_depth: self.max_xml_depth.or(other.max_xml_depth),
             header_timeout: self.header_timeout.or(other.header_timeout),
+            idle_timeout: self.idle_timeout.or(other.idle_timeout),
             body_timeout: self.body_timeout.or(other.body_timeout),
         }
     }
@@ -126,7 +134,8 @@ impl LimitArgs {
             read_window: bounds.body_timeout,
             ..server
         };
-        Ok(RequestLimits { server, bounds })
+        let idle_timeout = timeout("idle_timeout", self.idle_timeout.or(self.header_timeout), DEFAULT_IDLE_TIMEOUT)?;
+        Ok(RequestLimits { server, idle_timeout, bounds })
     }
 }
 

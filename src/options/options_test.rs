@@ -127,9 +127,20 @@ fn limits_come_from_the_file_too_and_have_ranges() {
         ("max_xml_size", "'9MiB'"),
         ("max_xml_depth", "17"),
         ("header_timeout", "'0s'"),
+        ("idle_timeout", "'2h'"),
         ("body_timeout", "'100years'"),
     ] {
         assert!(resolved(&format!("{name} = {wrong}")).unwrap_err().to_string().contains(name), "{name}");
+    }
+}
+
+#[test]
+fn the_idle_timeout_outlasts_a_proxy_and_follows_an_explicit_header_timeout() {
+    for (text, expected) in
+        [("", (60, 180)), ("header_timeout = '1m'", (60, 60)), ("header_timeout = '5s'\nidle_timeout = '9s'", (5, 9))]
+    {
+        let limits = SettingArgs::default().or(toml::from_str(text).unwrap()).resolve().unwrap().limits;
+        assert_eq!((limits.server.head_timeout.as_secs(), limits.idle_timeout.as_secs()), expected, "{text}");
     }
 }
 

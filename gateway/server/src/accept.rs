@@ -5,15 +5,27 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cairn_storage_base::descriptors;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 
 /// Accepts the next connection. Cancel-safe.
 pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    accept_freeing(listener, || std::future::ready(false)).await
+}
+
+/// Like [`accept`], but calls `free_descriptor` when none is left. That function returns whether to retry at once.
+pub(crate) async fn accept_freeing<F: Future<Output = bool>>(
+    listener: &TcpListener,
+    free_descriptor: impl Fn() -> F,
+) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) => {
+                if descriptors::is_exhaustion(&error) && free_descriptor().await {
+                    continue;
+                }
                 // The error concerns one connection, or the process is out of file descriptors. Both are transient.
                 tracing::warn!(%error, "failed to accept connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;

@@ -5,6 +5,7 @@
 mod accept;
 pub mod access_log;
 pub mod auxiliary;
+mod buffers;
 pub mod middleware;
 pub mod options;
 mod pace;

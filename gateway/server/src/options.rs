@@ -43,7 +43,8 @@ pub struct Limits {
     pub head_bytes: usize,
     /// Maximum number of headers per request.
     pub headers: usize,
-    /// How long a connection may be idle, take to send a request head, or take for the TLS handshake.
+    /// How long a connection may take to send a request head, or for the TLS handshake. Also how long it may be idle,
+    /// unless the server has an idle timeout.
     pub head_timeout: Duration,
     /// The minimum rate at which a client must send or receive, in bytes per second. 0 means no minimum.
     pub min_rate: u64,
@@ -51,7 +52,7 @@ pub struct Limits {
     pub write_window: Duration,
     /// The window over which `min_rate` is averaged for request bodies. Also how long a client may send nothing at all.
     pub read_window: Duration,
-    /// How long in-flight requests may continue after the shutdown signal.
+    /// How long in-flight requests may continue after the shutdown signal, unless their clients stall.
     pub shutdown: Duration,
 }
 

@@ -10,7 +10,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::pace::Pace;
+use crate::buffers::OpenConnection;
+use crate::pace::{Closing, Pace, SHUTDOWN_STALL_TIMEOUT};
+
+/// The most unsent bytes that the kernel queues. Bytes in flight do not count, so this does not limit a long link.
+/// Without it, a slow reader seems to take 4 MiB at once, and then nothing for half a minute.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// A bidirectional connection, with or without TLS.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -20,13 +26,26 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub(crate) struct Socket {
     inner: TcpStream,
     writing: Pace,
+    _open: OpenConnection,
 }
 
 impl Socket {
     /// Wraps a socket. `min_rate` is in bytes per second. `write_window` is how long the client may stall or stay below
     /// that rate.
     pub(super) fn new(inner: TcpStream, min_rate: u64, write_window: Duration) -> Self {
-        Self { inner, writing: Pace::new(min_rate, write_window) }
+        if let Err(error) = inner.set_nodelay(true) {
+            tracing::debug!(%error, "failed to set TCP_NODELAY");
+        }
+        #[cfg(target_os = "linux")]
+        if let Err(error) = socket2::SockRef::from(&inner).set_tcp_notsent_lowat(MAX_UNSENT_BYTES) {
+            tracing::debug!(%error, "failed to set TCP_NOTSENT_LOWAT");
+        }
+        Self { inner, writing: Pace::new(min_rate, write_window), _open: OpenConnection::new() }
+    }
+
+    /// Also fails a stalled write once `closing` is cancelled.
+    pub(super) fn with_shutdown(self, closing: Closing) -> Self {
+        Self { writing: self.writing.with_shutdown(closing, SHUTDOWN_STALL_TIMEOUT), ..self }
     }
 
     /// Returns the next byte without consuming it, or `None` at the end of the stream.

@@ -40,6 +40,7 @@ pub(crate) struct BodyHandle<B>(Arc<Shared<B>>);
 struct Shared<B> {
     returned: Mutex<Option<B>>,
     polled: AtomicBool,
+    timed_out: AtomicBool,
     received: AtomicU64,
 }
 
@@ -57,7 +58,12 @@ pub enum BodyState {
 
 impl<B: Body<Data = Bytes> + Unpin> Inbound<B> {
     pub(crate) fn new(body: B, pace: Pace) -> (Self, BodyHandle<B>) {
-        let shared = Shared { returned: Mutex::new(None), polled: AtomicBool::new(false), received: AtomicU64::new(0) };
+        let shared = Shared {
+            returned: Mutex::new(None),
+            polled: AtomicBool::new(false),
+            timed_out: AtomicBool::new(false),
+            received: AtomicU64::new(0),
+        };
         let body_handle = BodyHandle(Arc::new(shared));
         (Self { inner: Some(body), body_handle: BodyHandle(body_handle.0.clone()), pace }, body_handle)
     }
@@ -82,6 +88,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Inbound<B> {
         this.body_handle.0.polled.store(true, Ordering::Relaxed);
         let Poll::Ready(frame) = polled else {
             ready!(this.pace.poll_wait(cx));
+            this.body_handle.0.timed_out.store(true, Ordering::Relaxed);
             return Poll::Ready(Some(Err(TooSlow.into())));
         };
         let len = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
@@ -123,7 +130,7 @@ impl<B: Body<Data = Bytes> + Unpin> BodyHandle<B> {
         if expects_continue && !self.0.polled.load(Ordering::Relaxed) {
             return BodyState::NotBegun;
         }
-        if body.size_hint().lower() > DRAIN_LIMIT {
+        if body.size_hint().lower() > DRAIN_LIMIT || self.0.timed_out.load(Ordering::Relaxed) {
             return rest(&body);
         }
         match tokio::time::timeout(time, drain(&mut body)).await {

@@ -62,7 +62,7 @@ use self::ready::Ready;
 use self::render::Form;
 use crate::access_log::{Ended, Entry, Log, Seen, Source};
 use crate::options::Hooks;
-use crate::pace::Pace;
+use crate::pace::{Closing, Pace, SHUTDOWN_STALL_TIMEOUT};
 
 /// In-memory response bodies up to this many bytes count as connection overhead, not against the memory budget for
 /// responses.
@@ -90,6 +90,7 @@ struct Inner {
     /// Identifies this process in responses (`x-amz-id-2`).
     host_id: String,
     port: Port,
+    closing: Closing,
 }
 
 /// Which services a port offers.
@@ -176,7 +177,8 @@ impl Service {
         let rules = Rules { any_region, version2, ..Rules::s3(&settings.region) };
         let discovery_rules = Rules { region: compatibility::DISCOVERY_REGION.to_owned(), ..rules.clone() };
         let ready = Ready::new(hooks.ready.clone());
-        Self(Arc::new(Inner { gateway, hooks, ready, rules, discovery_rules, host_id, port }))
+        let closing = Arc::new(gateway.listeners().closing.clone());
+        Self(Arc::new(Inner { gateway, hooks, ready, rules, discovery_rules, host_id, port, closing }))
     }
 
     /// Handles one request.
@@ -277,7 +279,9 @@ impl Service {
         let skips_continue = expects_continue && body.is_end_stream() && head.version == http::Version::HTTP_11;
         let is_head = head.method == http::Method::HEAD;
         let limits = &self.0.hooks.limits;
-        let (inbound, body_handle) = Inbound::new(body, Pace::new(limits.min_rate, limits.read_window));
+        let pace = Pace::new(limits.min_rate, limits.read_window)
+            .with_shutdown(self.0.closing.clone(), SHUTDOWN_STALL_TIMEOUT);
+        let (inbound, body_handle) = Inbound::new(body, pace);
         let id = new_id();
         let mut progress = Progress {
             trail: self.trail(&id, (head.extensions.get().copied(), &head.headers)),
@@ -310,8 +314,12 @@ impl Service {
         if progress.is_discovery {
             compatibility::name_region(&self.0.rules, response.headers_mut());
         }
-        // Do not spend a bucket lookup on a client that is being throttled.
         let is_slowed = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+        if is_slowed {
+            // Only a rate limit knows when a retry will succeed. Otherwise clients back off from one second.
+            response.headers_mut().entry(header::RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
+        }
+        // Do not spend a bucket lookup on a client that is being throttled.
         if let Some(cross_origin) = progress.cross_origin.as_ref().filter(|_| !is_slowed) {
             Box::pin(cross_origin.add_headers(&self.0.gateway, response.headers_mut())).await;
         }

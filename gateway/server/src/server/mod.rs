@@ -1,7 +1,7 @@
 //! The HTTP server: accepts connections, enforces their limits, and shuts down. It knows nothing about operations.
 
-mod buffers;
 mod http2;
+mod lifetime;
 mod slots;
 pub(crate) mod stream;
 
@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
@@ -19,26 +20,30 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::slots::Slots;
-use self::stream::{Active, ConnectionState, ErrorRenderer, Stream};
-use crate::accept::{OverflowTasks, accept};
+use self::lifetime::Lifetime;
+use self::slots::{Slot, Slots};
+use self::stream::{Active, ConnectionState, ErrorRenderer, Phase, Stream};
+use crate::accept::{OverflowTasks, accept_freeing};
 use crate::middleware::inbound::{BodyState, MAX_BODY};
 use crate::middleware::{Dropped, Handled, Outbound, Port, Service};
 use crate::options::{Hooks, Limits};
+use crate::pace::Closing;
 use crate::socket::Socket;
 use crate::tls::{ClientCertificate, Opened, Tls};
 
 /// Bucket upper bounds, in seconds, for the `cairn_s3_request_seconds` histogram. Used to build the metrics recorder.
 pub const LATENCY_BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
+
+/// How many connections the kernel queues for a port. Beyond Tokio's 128, clients in a burst would retry after a second.
+const BACKLOG: i32 = 4096;
 
 /// The listening sockets. They share the connection limits and certificates.
 pub struct Ports {
@@ -55,56 +60,76 @@ impl From<TcpListener> for Ports {
 
 /// Serves until `shutdown`, then finishes in-flight requests for at most [`Limits::shutdown`].
 pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shutdown: impl Future<Output = ()> + Send) {
-    serve_boxed(ports.into(), gateway, hooks, Box::pin(shutdown)).await;
+    let idle_timeout = hooks.limits.head_timeout;
+    serve_with_idle_timeout(ports.into(), gateway, hooks, idle_timeout, Box::pin(shutdown)).await;
 }
 
+/// Like [`serve`], but a connection may be idle between requests for `idle_timeout`.
+///
 /// Not generic, so that the request path is compiled and optimized in this crate instead of the caller's.
 #[inline(never)]
-fn serve_boxed(ports: Ports, gateway: Gateway, hooks: Hooks, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
-    Box::pin(accept_connections(ports, gateway, hooks, shutdown))
+pub fn serve_with_idle_timeout(
+    ports: Ports,
+    gateway: Gateway,
+    hooks: Hooks,
+    idle_timeout: Duration,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, ()> {
+    Box::pin(accept_connections(ports, gateway, hooks, idle_timeout, shutdown))
 }
 
-async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut shutdown: BoxFuture<'_, ()>) {
+async fn accept_connections(
+    ports: Ports,
+    gateway: Gateway,
+    hooks: Hooks,
+    idle_timeout: Duration,
+    mut shutdown: BoxFuture<'_, ()>,
+) {
     // Set this before the first request, because the cluster level decides which master key encrypts secrets.
     let data = gateway.data().clone();
     gateway.settings().keyring.follow_level(move || data.level());
     let (limits, tls) = (hooks.limits, hooks.tls.clone());
     let _watching = tls.clone().map(|tls| AbortOnDropHandle::new(tokio::spawn(tls.watch())));
     let slots = Slots::new(limits.connections, limits.connections_per_address);
-    let listeners = gateway.listeners().closing.clone();
+    let closing = Arc::new(gateway.listeners().closing.clone());
     let _sampling =
         gateway.settings().console.then(|| AbortOnDropHandle::new(tokio::spawn(cairn_gateway_core::traffic::sample())));
     let Ports { s3: listener, console } = ports;
+    for listener in console.iter().chain([&listener]) {
+        if let Err(error) = SockRef::from(listener).listen(BACKLOG) {
+            tracing::debug!(%error, "failed to raise the listen backlog");
+        }
+    }
     let of_console = Port::Console(listener.local_addr().map_or(0, |address| address.port()));
     let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
     let port = console.as_ref().map_or(Port::Both, |(listener, _)| Port::S3(listener.local_addr().ok()));
     let service = Service::at(port, gateway, hooks);
-    let shared = Shared { service, limits, tls, slots, closing: CancellationToken::new() };
+    let shared = Shared { service, limits, idle_timeout, tls, slots, closing };
+    let close_idle = || shared.slots.evict(None);
     let mut lane = OverflowTasks::default();
-    let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     loop {
         let at_console = async {
             let (listener, service) = console.as_ref()?;
-            Some((accept(listener).await, Shared { service: service.clone(), ..shared.clone() }))
+            Some((accept_freeing(listener, close_idle).await, Shared { service: service.clone(), ..shared.clone() }))
         };
         let ((stream, peer), shared) = tokio::select! {
-            accepted = accept(&listener) => (accepted, shared.clone()),
+            accepted = accept_freeing(&listener, close_idle) => (accepted, shared.clone()),
             Some(accepted) = at_console => accepted,
             Some(_) = connections.join_next() => continue,
             () = &mut shutdown => break,
         };
-        let watcher = graceful.watcher();
-        match shared.slots.take(peer.ip()) {
+        let slot = shared.slots.take_or_evict(peer.ip()).await;
+        match slot {
             Some(slot) => {
                 connections.spawn(async move {
-                    connection(stream, peer, shared, watcher, ServiceLevel::Full).await;
+                    connection(stream, peer, shared, Some(&slot)).await;
                     drop(slot);
                 });
             }
             None => {
                 metrics::counter!("cairn_s3_connections_refused_total").increment(1);
-                let served = connection(stream, peer, shared, watcher, ServiceLevel::HealthOnly);
+                let served = connection(stream, peer, shared, None);
                 let served = async move { drop(timeout(limits.lane_time, served).await) };
                 lane.push(connections.spawn(served), limits.lane).await;
             }
@@ -112,9 +137,9 @@ async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut sh
     }
     drop((listener, console));
     shared.closing.cancel();
-    listeners.cancel();
     tracing::info!(connections = connections.len(), "stopped accepting connections; finishing in-flight requests");
-    if timeout(limits.shutdown, graceful.shutdown()).await.is_err() {
+    let finished = async { while connections.join_next().await.is_some() {} };
+    if timeout(limits.shutdown, finished).await.is_err() {
         tracing::warn!(connections = connections.len(), "shutdown timed out; aborting in-flight requests");
     }
     connections.shutdown().await;
@@ -125,10 +150,10 @@ async fn accept_connections(ports: Ports, gateway: Gateway, hooks: Hooks, mut sh
 struct Shared {
     service: Service,
     limits: Limits,
+    idle_timeout: Duration,
     tls: Option<Arc<Tls>>,
     slots: Arc<Slots>,
-    /// Cancelled at shutdown, so that connections without a request in flight close immediately.
-    closing: CancellationToken,
+    closing: Closing,
 }
 
 /// The level of service that a connection gets.
@@ -142,15 +167,15 @@ enum ServiceLevel {
 }
 
 /// Serves one connection to its end.
-async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, watcher: Watcher, manner: ServiceLevel) {
+async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: Option<&Slot>) {
     metrics::counter!("cairn_s3_connections_total").increment(1);
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "failed to set TCP_NODELAY");
-    }
-    let Some(opened) = Box::pin(open(stream, peer, &shared, manner)).await else { return };
+    let manner = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
+    let Shared { limits, idle_timeout, .. } = shared;
+    let lifetime = Lifetime { head_timeout: limits.head_timeout, idle_timeout, slot, closing: shared.closing.clone() };
+    let Some(opened) = Box::pin(open(stream, peer, &shared, &lifetime)).await else { return };
     let is_refused = shared.tls.is_some() && !opened.secure;
     let manner = if is_refused { ServiceLevel::NotSecure } else { manner };
-    let Shared { service, limits, slots, closing, .. } = shared;
+    let Shared { service, slots, closing, .. } = shared;
     let (peer_info, certificate) = (Peer { address: peer.ip(), secure: opened.secure }, opened.certificate.clone());
     if opened.http2 {
         let tls_version = opened.version;
@@ -159,16 +184,15 @@ async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, watcher
             describe_connection(&mut request, peer_info, tls_version);
             respond(service.clone(), request, certificate.clone(), manner).map(|answer| answer.response)
         };
-        Box::pin(http2::Connection { address: peer.ip(), slots, limits, closing }.serve(opened.stream, answer)).await;
-        // Graceful shutdown waits for this connection until the watcher is dropped.
-        return drop(watcher);
+        let connection = http2::Connection { address: peer.ip(), slot, slots, limits, idle_timeout, closing };
+        return Box::pin(connection.serve(opened.stream, answer)).await;
     }
     let refusal = {
         let service = service.clone();
         Box::new(move |status| service.refusal(status, peer_info))
     };
     let answer = move |request| respond(service.clone(), request, certificate.clone(), manner);
-    serve_http1(opened, peer, refusal, answer, limits, watcher, manner).await;
+    serve_http1(opened, peer, refusal, answer, limits, lifetime, manner).await;
 }
 
 async fn respond<B>(
@@ -192,13 +216,20 @@ where
 }
 
 /// Performs the TLS handshake, if TLS is configured. Returns `None` if the handshake fails or exceeds `head_timeout`,
-/// at shutdown, and after an ACME validation.
-async fn open(stream: TcpStream, peer: SocketAddr, shared: &Shared, manner: ServiceLevel) -> Option<Opened> {
+/// at shutdown, if a silent connection is evicted, and after an ACME validation.
+async fn open(stream: TcpStream, peer: SocketAddr, shared: &Shared, lifetime: &Lifetime<'_>) -> Option<Opened> {
     let limits = &shared.limits;
-    let socket = Socket::new(stream, limits.min_rate, limits.write_window);
+    let socket = Socket::new(stream, limits.min_rate, limits.write_window).with_shutdown(shared.closing.clone());
     let Some(tls) = &shared.tls else { return Some(Opened::plain(socket)) };
-    // A connection without a slot serves only one request, so it is not offered HTTP/2.
-    let opening = timeout(limits.head_timeout, tls.open(socket, manner == ServiceLevel::Full));
+    let opening = timeout(limits.head_timeout, async {
+        tokio::select! {
+            biased;
+            _ = socket.peek() => {}
+            () = lifetime.expired(Phase::New) => return Err(std::io::ErrorKind::TimedOut.into()),
+        }
+        // A connection without a slot serves only one request, so it is not offered HTTP/2.
+        tls.open(socket, lifetime.slot.is_some()).await
+    });
     let error = match shared.closing.run_until_cancelled(opening).await? {
         Ok(Ok(opened)) => return opened,
         Ok(Err(error)) => error,
@@ -216,12 +247,13 @@ async fn serve_http1<F: Future<Output = Handled>>(
     refusal: ErrorRenderer,
     answer: impl Fn(http::Request<Incoming>) -> F,
     limits: Limits,
-    watcher: Watcher,
+    lifetime: Lifetime<'_>,
     manner: ServiceLevel,
 ) {
     let peer_info = Peer { address: peer.ip(), secure: opened.secure };
     let tls_version = opened.version;
-    let notes = Arc::new(ConnectionState::default());
+    let notes = Arc::new(ConnectionState::new(lifetime.closing.clone()));
+    let state = notes.clone();
     let io = TokioIo::new(Stream::new(opened.stream, limits.min_rate, notes.clone(), refusal));
     let answer = service_fn(move |mut request: http::Request<Incoming>| {
         let notes = notes.clone();
@@ -243,13 +275,14 @@ async fn serve_http1<F: Future<Output = Handled>>(
     });
     // Set hyper's limits above ours, because its own rejections are not in S3's error format.
     let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(limits.head_timeout)
+        // hyper's timeout does not distinguish an idle connection from an incomplete head.
+        .header_read_timeout(None)
         .max_buf_size(limits.head_bytes.saturating_mul(2).max(BUFFER_BYTES))
         .max_headers(limits.headers.saturating_add(EXTRA_HEADERS))
         .keep_alive(manner == ServiceLevel::Full)
         .serve_connection(io, answer);
-    if let Err(error) = Box::pin(watcher.watch(served)).await {
+    let mut served = Box::pin(served);
+    if let Err(error) = lifetime.run(served.as_mut(), &state, |served| served.graceful_shutdown()).await {
         tracing::debug!(%error, %peer, "connection ended with an error");
     }
 }

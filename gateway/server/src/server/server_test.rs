@@ -148,6 +148,7 @@ pub(crate) async fn is_refused(stream: &mut (impl AsyncRead + Unpin), status: &s
     assert!(body.contains(&format!("<Code>{code}</Code>")), "{answer}");
     assert!(body.contains(&format!("<RequestId>{id}</RequestId>")), "{answer}");
     assert!(head.contains("content-type: application/xml"), "{answer}");
+    assert!(code != "SlowDown" || head.contains("retry-after: "), "{answer}");
 }
 
 fn with_headers(count: usize) -> Vec<u8> {
@@ -245,6 +246,8 @@ async fn past_the_bound_of_connections_only_health_is_served() {
             let mut stream = TcpStream::connect(server.address).await.unwrap();
             stream.write_all(LIVE).await.unwrap();
             read_response(&mut stream).await.unwrap();
+            // An idle connection would be evicted.
+            stream.write_all(&LIVE[..1]).await.unwrap();
             held.push(stream);
         }
         let mut health = TcpStream::connect(server.address).await.unwrap();
@@ -266,7 +269,7 @@ async fn past_the_bound_of_connections_only_health_is_served() {
         }
         // Both held connections still work, and closing one frees a slot.
         for stream in &mut held {
-            stream.write_all(LIVE).await.unwrap();
+            stream.write_all(&LIVE[1..]).await.unwrap();
             assert!(read_response(stream).await.unwrap().starts_with("HTTP/1.1 200"));
         }
         held.pop();
@@ -437,7 +440,7 @@ async fn each_request_carries_its_peer() {
     let client = TcpSocket::new_v4().unwrap();
     client.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut client = client.connect(listener.local_addr().unwrap()).await.unwrap();
-    let (stream, peer) = accept(&listener).await;
+    let (stream, peer) = listener.accept().await.unwrap();
     let limits = Limits::default();
     let service = Service::new(Fake::default().gateway(), hooks(limits));
     let (peer_tx, mut peer_rx) = mpsc::unbounded_channel();
@@ -447,14 +450,55 @@ async fn each_request_carries_its_peer() {
         async move { service.handle(request).await }
     };
     let refusal = Box::new(|_| Bytes::new());
-    let graceful = GracefulShutdown::new();
-    let watcher = graceful.watcher();
     let opened = Opened { secure: true, ..Opened::plain(stream) };
-    tokio::spawn(serve_http1(opened, peer, refusal, answer, limits, watcher, ServiceLevel::Full));
+    tokio::spawn(serve_http1(opened, peer, refusal, answer, limits, lifetime(), ServiceLevel::Full));
     for _ in 0..3 {
         client.write_all(LIVE).await.unwrap();
         let answer = read_response(&mut client).await.unwrap();
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         assert_eq!(peer_rx.recv().await.unwrap(), Some(Peer { address: "127.0.0.2".parse().unwrap(), secure: true }));
     }
+}
+
+fn lifetime() -> Lifetime<'static> {
+    let (head_timeout, idle_timeout) = (Duration::from_secs(60), Duration::from_secs(180));
+    Lifetime { head_timeout, idle_timeout, slot: None, closing: Closing::default() }
+}
+
+/// Serves a connection in memory, whose buffer is smaller than any response.
+fn in_memory() -> tokio::io::DuplexStream {
+    let ((client, server), limits) = (tokio::io::duplex(64), Limits::default());
+    let service = Service::new(Fake::default().gateway(), hooks(limits));
+    let handler = move |request| respond(service.clone(), request, None, ServiceLevel::Full);
+    let (peer, refusal) = (([127, 0, 0, 1], 1).into(), Box::new(|_| Bytes::new()));
+    tokio::spawn(serve_http1(Opened::plain(server), peer, refusal, handler, limits, lifetime(), ServiceLevel::Full));
+    client
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_idle_timeout_applies_between_requests_and_the_header_timeout_otherwise() {
+    for (requests, then, seconds) in [(0, "", 60), (0, "GET", 60), (2, "", 180), (2, "GET", 60)] {
+        let mut client = in_memory();
+        for _ in 0..requests {
+            client.write_all(LIVE).await.unwrap();
+            // The connection is not idle until its response has been written.
+            tokio::time::sleep(Duration::from_secs(200)).await;
+            assert!(read_response(&mut client).await.unwrap().ends_with("live\n"));
+        }
+        client.write_all(then.as_bytes()).await.unwrap();
+        let start = tokio::time::Instant::now();
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+        assert_eq!(start.elapsed().as_secs(), seconds, "{requests} requests, then {then:?}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_kernel_queues_little_for_a_client_that_does_not_read() {
+    let (mut stream, client) = streams(0, Duration::from_millis(200)).await;
+    let mut written = 0;
+    while let Ok(len) = stream.write(&[0; 64 << 10]).await {
+        written += len;
+    }
+    assert!(written < SockRef::from(&client).recv_buffer_size().unwrap() + (256 << 10), "{written}");
 }

@@ -1,14 +1,28 @@
 //! Connection limits, in total and per client address.
 //!
+//! At a limit, the connection that has been idle the longest is closed to admit a new one.
+//!
 //! Health checks are served even when all connections are taken. A refusal is an S3 error, which a client can read even
 //! while it is still sending.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use cairn_gateway_protocol::origin::holder;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// How long a connection must be idle before it can be evicted. Before that, its next request is probably on the way.
+pub(super) const MIN_IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// A request to close a connection. Dropping it wakes the task that waits for the slot.
+type Eviction = oneshot::Sender<()>;
+
+/// When a connection became idle, and a serial number that breaks ties.
+type IdleKey = (Instant, u64);
 
 /// Counts open connections against the limits.
 pub(super) struct Slots {
@@ -22,12 +36,16 @@ pub(super) struct Slots {
 struct SlotCounts {
     total: usize,
     by_address: HashMap<IpAddr, usize>,
+    idle: BTreeMap<IdleKey, (IpAddr, oneshot::Sender<Eviction>)>,
+    idle_serial: u64,
 }
 
 /// A permit for one connection, released on drop.
 pub(super) struct Slot {
     slots: Arc<Slots>,
     address: IpAddr,
+    /// Dropped after the slot has been released.
+    eviction: OnceLock<Eviction>,
 }
 
 impl Slots {
@@ -40,20 +58,81 @@ impl Slots {
         if self.per_address == 0 { self.total } else { self.total.min(self.per_address) }
     }
 
+    /// Returns whether more than an eighth of the slots are taken.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.taken.lock().total > self.total.div_ceil(8)
+    }
+
     /// Takes a permit for one connection. Returns `None` if the total limit or this address's limit has been reached.
     pub(crate) fn take(self: &Arc<Self>, address: IpAddr) -> Option<Slot> {
         let address = holder(address);
         let mut taken = self.taken.lock();
-        if taken.total >= self.total {
-            return None;
-        }
-        let of_address = taken.by_address.get(&address).copied().unwrap_or(0);
-        if self.per_address > 0 && of_address >= self.per_address {
+        if taken.total >= self.total || self.is_at_address_limit(&taken, address) {
             return None;
         }
         taken.total += 1;
-        taken.by_address.insert(address, of_address + 1);
-        Some(Slot { slots: self.clone(), address })
+        *taken.by_address.entry(address).or_default() += 1;
+        Some(Slot { slots: self.clone(), address, eviction: OnceLock::new() })
+    }
+
+    /// Like [`Self::take`], but closes idle connections to free a slot. Never waits for a client.
+    pub(super) async fn take_or_evict(self: &Arc<Self>, address: IpAddr) -> Option<Slot> {
+        loop {
+            let slot = self.take(address);
+            if slot.is_some() || !self.evict(Some(address)).await {
+                return slot;
+            }
+        }
+    }
+
+    /// Evicts the oldest idle connection whose slot `newcomer` could use, and waits until it has closed or has become
+    /// active. Returns false if there is none.
+    pub(super) async fn evict(&self, newcomer: Option<IpAddr>) -> bool {
+        let oldest = {
+            let mut taken = self.taken.lock();
+            let only = newcomer.map(holder).filter(|address| self.is_at_address_limit(&taken, *address));
+            let oldest = taken.idle.iter().find(|(_, (address, _))| only.is_none_or(|only| only == *address));
+            let key = oldest.map(|(key, _)| *key);
+            key.and_then(|key| taken.idle.remove(&key))
+        };
+        let Some((_, connection)) = oldest else { return false };
+        let (eviction, done) = oneshot::channel();
+        drop(connection.send(eviction));
+        let _ = done.await;
+        true
+    }
+
+    fn is_at_address_limit(&self, taken: &SlotCounts, address: IpAddr) -> bool {
+        self.per_address > 0 && taken.by_address.get(&address).is_some_and(|count| *count >= self.per_address)
+    }
+}
+
+/// Offers the slot of an idle connection until this future is dropped, and returns when another connection needs it.
+/// The caller must then drop its socket and its slot without waiting. Never returns without a slot.
+pub(super) async fn evicted(slot: Option<&Slot>, idle_since: Instant) {
+    let Some(slot) = slot else { return std::future::pending().await };
+    let (sender, receiver) = oneshot::channel();
+    let _offer = {
+        let mut taken = slot.slots.taken.lock();
+        taken.idle_serial += 1;
+        let key = (idle_since, taken.idle_serial);
+        taken.idle.insert(key, (slot.address, sender));
+        Offer { slots: &slot.slots, key }
+    };
+    if let Ok(eviction) = receiver.await {
+        drop(slot.eviction.set(eviction));
+    }
+}
+
+/// An entry among the idle connections, removed on drop.
+struct Offer<'a> {
+    slots: &'a Slots,
+    key: IdleKey,
+}
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.slots.taken.lock().idle.remove(&self.key);
     }
 }
 
@@ -93,6 +172,25 @@ mod tests {
         let _one = slots.take("2001:db8::1".parse().unwrap()).unwrap();
         assert!(slots.take("2001:db8::ffff:2".parse().unwrap()).is_none());
         assert!(slots.take("2001:db8:0:1::1".parse().unwrap()).is_some());
+    }
+
+    #[tokio::test]
+    async fn the_oldest_idle_connection_that_frees_a_usable_slot_is_evicted() {
+        let (slots, start) = (Slots::new(4, 2), Instant::now());
+        let address = |host: u8| IpAddr::from([10, 0, 0, host]);
+        let idle = [(1, 2), (1, 1), (2, 3), (2, 4)].map(|(host, second)| {
+            let slot = slots.take(address(host));
+            tokio::spawn(async move { evicted(slot.as_ref(), start + Duration::from_secs(second)).await })
+        });
+        tokio::task::yield_now().await;
+        let closed = || idle.each_ref().map(|task| task.is_finished());
+        let _first = slots.take_or_evict(address(2)).await.unwrap();
+        assert_eq!(closed(), [false, false, true, false]);
+        let _second = slots.take_or_evict(address(3)).await.unwrap();
+        assert_eq!(closed(), [false, true, true, false]);
+        let _third = slots.take_or_evict(address(2)).await.unwrap();
+        assert!(slots.take_or_evict(address(2)).await.is_none());
+        assert_eq!(closed(), [false, true, true, true]);
     }
 
     #[test]

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use http::StatusCode;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use super::buffers::ReadShare;
-use crate::pace::Pace;
+use crate::buffers::ReadShare;
+use crate::pace::{Closing, Pace};
 use crate::socket::Duplex;
 
 /// Maximum time to keep reading from a socket after shutting down its write side.
@@ -26,6 +27,24 @@ pub(super) const LINGER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a client that has sent its whole body to read the response and close.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a client that already has its response may stall once the server is shutting down.
+pub(super) const SHUTDOWN_LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The position of a connection in the cycle of requests and responses.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The client has sent nothing yet.
+    #[default]
+    New,
+    /// Part of a request head has arrived.
+    Head,
+    /// A request is being handled, or its response is being written.
+    Request,
+    /// The kernel has the whole response, and nothing has arrived since.
+    Idle,
+    Closing,
+}
+
 /// The state of a connection, shared by its request handler and its [`Stream`].
 #[derive(Default)]
 pub(crate) struct ConnectionState {
@@ -35,9 +54,29 @@ pub(crate) struct ConnectionState {
     active: AtomicUsize,
     /// How many bytes of a rejected body may still arrive.
     unwanted: AtomicU64,
+    /// The phase according to the latest reads and writes. An active request overrides it.
+    phase: Mutex<Phase>,
+    closing: Closing,
 }
 
 impl ConnectionState {
+    pub(super) fn new(closing: Closing) -> Self {
+        Self { closing, ..Self::default() }
+    }
+
+    /// Returns the phase, and the number of requests started, which distinguishes repetitions of a phase.
+    pub(super) fn phase(&self) -> (Phase, u64) {
+        let is_active = self.active.load(Ordering::Relaxed) > 0;
+        (if is_active { Phase::Request } else { *self.phase.lock() }, self.begun.load(Ordering::Relaxed))
+    }
+
+    fn advance(&self, from: &[Phase], to: Phase) {
+        let mut phase = self.phase.lock();
+        if from.contains(&phase) {
+            *phase = to;
+        }
+    }
+
     /// Marks a request as active until the returned guard is dropped.
     pub(super) fn active(self: &Arc<Self>) -> Active {
         self.begun.fetch_add(1, Ordering::Relaxed);
@@ -136,7 +175,8 @@ impl Stream {
         let (left, min_rate) = (self.notes.unwanted.load(Ordering::Relaxed), self.min_rate);
         let lingering = self.lingering.get_or_insert_with(|| Lingering {
             until: Box::pin(sleep(LINGER_TIME)),
-            pace: Pace::new(min_rate, LINGER_STALL_TIMEOUT),
+            pace: Pace::new(min_rate, LINGER_STALL_TIMEOUT)
+                .with_shutdown(self.notes.closing.clone(), SHUTDOWN_LINGER_TIMEOUT),
             left,
         });
         let mut scratch = [0; 16 << 10];
@@ -167,13 +207,16 @@ impl Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { inner, share, .. } = &mut *self;
-        share.poll_read(Pin::new(inner), cx, buf)
+        let Self { inner, share, notes, .. } = &mut *self;
+        ready!(share.poll_read(Pin::new(inner), cx, buf))?;
+        notes.advance(&[Phase::New, Phase::Idle], Phase::Head);
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        *self.notes.phase.lock() = Phase::Request;
         ready!(self.poll_replacement(cx))?;
         if self.replaces(buf) {
             return Poll::Ready(Ok(buf.len()));
@@ -186,6 +229,7 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        *self.notes.phase.lock() = Phase::Request;
         ready!(self.poll_replacement(cx))?;
         // hyper's own error responses have no body, so they fit in one slice.
         let first = bufs.iter().find(|buf| !buf.is_empty());
@@ -209,12 +253,15 @@ impl AsyncWrite for Stream {
         ready!(self.poll_replacement(cx))?;
         // hyper flushes only after writing out its whole buffer.
         self.clean_after = self.idle_after();
-        Pin::new(&mut self.inner).poll_flush(cx)
+        ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
+        self.notes.advance(&[Phase::Request], Phase::Idle);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.lingering.is_none() {
+            *this.notes.phase.lock() = Phase::Closing;
             ready!(this.poll_replacement(cx))?;
             ready!(Pin::new(&mut this.inner).poll_shutdown(cx))?;
             if this.notes.unwanted.load(Ordering::Relaxed) == 0 {

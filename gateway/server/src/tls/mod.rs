@@ -6,6 +6,7 @@ mod acme;
 mod certificate;
 mod challenge;
 mod client;
+mod stream;
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,6 +29,8 @@ use self::acme::Acme;
 pub use self::acme::AcmeSettings;
 pub use self::certificate::{Certificate, Files, is_host};
 pub(crate) use self::client::ClientCertificate;
+use self::stream::BoundedStream;
+use crate::buffers::max_buffer_len;
 use crate::socket::{Duplex, Socket};
 
 /// The handshake record type, which is the first byte of every TLS connection (RFC 8446, section 5.1).
@@ -36,8 +39,7 @@ const HANDSHAKE: u8 = 0x16;
 /// The ALPN identifier of HTTP/2.
 const H2: &[u8] = b"h2";
 
-/// Socket write and read sizes in bytes. By default rustls writes 64 KiB and reads 4 KiB at a time.
-const WRITE_BYTES: usize = 256 << 10;
+/// The largest read from the socket, in bytes. By default rustls reads 4 KiB at a time.
 const READ_BYTES: usize = 32 << 10;
 
 /// The fastest cipher suites on processors with AES instructions.
@@ -172,22 +174,22 @@ impl Tls {
         if socket.peek().await?.ok_or(io::ErrorKind::UnexpectedEof)? != HANDSHAKE {
             return Ok(Some(Opened::plain(socket)));
         }
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), BufReader::with_capacity(READ_BYTES, socket)).await?;
+        let socket = BufReader::with_capacity(max_buffer_len().min(READ_BYTES), socket);
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         if let Some(config) = self.acme.as_ref().and_then(|acme| acme.challenges.config_for(&begun.client_hello())) {
             let _ = begun.into_stream(config).await?.shutdown().await;
             return Ok(None);
         }
         let config = self.config_for(&begun.client_hello(), may_multiplex);
-        let mut stream = begun.into_stream(config).await?;
-        let (_, session) = stream.get_mut();
-        session.set_buffer_limit(Some(WRITE_BYTES));
+        let stream = begun.into_stream(config).await?;
+        let (_, session) = stream.get_ref();
         let http2 = session.alpn_protocol() == Some(H2);
         let certificate = session.peer_certificates().and_then(ClientCertificate::of);
         let version = match session.protocol_version() {
             Some(ProtocolVersion::TLSv1_2) => Some("1.2"),
             _ => Some("1.3"),
         };
-        Ok(Some(Opened { stream: Box::new(stream), secure: true, version, http2, certificate }))
+        Ok(Some(Opened { stream: Box::new(BoundedStream(stream)), secure: true, version, http2, certificate }))
     }
 
     fn config_for(&self, hello: &ClientHello<'_>, may_multiplex: bool) -> Arc<ServerConfig> {

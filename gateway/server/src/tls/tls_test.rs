@@ -253,7 +253,9 @@ async fn stalled_handshakes_take_slots_but_block_neither_health_checks_nor_shutd
     let mut server = start_with(limits, Some(load(vec![files.clone()]).unwrap())).await;
     let mut silent = Vec::new();
     for _ in 0..10 {
-        silent.push(TcpStream::connect(server.address).await.unwrap());
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(&[HANDSHAKE]).await.unwrap();
+        silent.push(stream);
     }
     assert!(is_alive(&mut connect(&server, &[&files], "localhost").await.unwrap()).await);
     let mut other = connect(&server, &[&files], "localhost").await.unwrap();

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
+use crate::buffers::max_buffer_len;
 use crate::server::BUFFER_BYTES;
 use crate::socket::Duplex;
 
@@ -21,7 +22,8 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(stream: Box<dyn Duplex>) -> Self {
-        Self { stream: Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, stream)), may_read: AtomicBool::new(true) }
+        let stream = BufWriter::with_capacity(max_buffer_len().min(BUFFER_BYTES), stream);
+        Self { stream: Mutex::new(stream), may_read: AtomicBool::new(true) }
     }
 
     /// Calls `poll` with socket reads disabled, and again with reads enabled only if the buffered data was not enough.

@@ -18,7 +18,7 @@ use tokio::task::unconstrained;
 use super::upload::{self, Upload};
 use crate::middleware::Dropped;
 use crate::options::Limits;
-use crate::pace::Pace;
+use crate::pace::{Closing, Pace, SHUTDOWN_STALL_TIMEOUT};
 
 /// Maximum length in bytes of a response's last piece that carries `END_STREAM` itself. A longer piece is followed by
 /// an empty one with that flag.
@@ -26,7 +26,9 @@ const SHORT_PIECE: usize = 16 << 10;
 
 /// How a stream ended.
 pub(super) enum Outcome {
-    /// The response was at least started.
+    /// A long response was sent, whose end may still be in the connection's buffers.
+    Downloaded,
+    /// Any other response was at least started.
     Answered,
     /// The client reset the stream before the response started.
     Reset,
@@ -38,6 +40,7 @@ pub(super) async fn exchange<F, B>(
     mut respond: SendResponse<Piece>,
     handler: impl FnOnce(Request<Upload>) -> F,
     limits: Limits,
+    closing: Closing,
     turn: &Mutex<()>,
 ) -> Outcome
 where
@@ -71,18 +74,21 @@ where
         }
     });
     let Some(response) = handled.await else { return Outcome::Reset };
-    let pace = Pace::new(limits.min_rate, limits.write_window);
+    let pace = Pace::new(limits.min_rate, limits.write_window).with_shutdown(closing.clone(), SHUTDOWN_STALL_TIMEOUT);
     // When curl sees the headers of an error response it ends its upload early, and h2 then resets the stream. Queue
     // the headers and body together before the connection is polled again, so that the error body is not lost.
     let turn = receiver.is_open().then_some(turn);
     match receiver.during(start_under_lock(turn, send(response, is_head, &mut respond, pace))).await {
-        Ok(()) => receiver.linger(limits.min_rate).await,
+        Ok(sent) => {
+            receiver.linger(limits.min_rate, closing).await;
+            if sent > SHORT_PIECE as u64 { Outcome::Downloaded } else { Outcome::Answered }
+        }
         Err(error) => {
             tracing::debug!(%error, "HTTP/2 response was aborted");
             respond.send_reset(error.reason().unwrap_or(Reason::INTERNAL_ERROR));
+            Outcome::Answered
         }
     }
-    Outcome::Answered
 }
 
 /// Runs `work`, holding `lock`, if given, until `work` first yields.
@@ -127,13 +133,14 @@ fn trim(headers: &mut HeaderMap) {
     }
 }
 
-/// Sends a response, one piece of its body at a time. On error the stream is left open, for the caller to reset.
+/// Sends a response, one piece of its body at a time, and returns the body's length. On error the stream is left open,
+/// for the caller to reset.
 async fn send<B: Body<Data = Bytes> + Unpin>(
     response: Response<B>,
     is_head: bool,
     respond: &mut SendResponse<Piece>,
     mut pace: Pace,
-) -> Result<(), h2::Error> {
+) -> Result<u64, h2::Error> {
     let (mut head, mut body) = response.into_parts();
     if head.extensions.get::<Dropped>().is_some() {
         return Err(Reason::INTERNAL_ERROR.into());
@@ -147,6 +154,7 @@ async fn send<B: Body<Data = Bytes> + Unpin>(
     }
     let mut is_ended = !has_content || body.is_end_stream();
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_ended)?;
+    let mut sent = 0;
     while !is_ended {
         let frame = tokio::select! {
             biased;
@@ -158,9 +166,10 @@ async fn send<B: Body<Data = Bytes> + Unpin>(
         // After a reset h2 may keep a piece that ends its stream, so that piece must not hold a pooled buffer.
         is_ended = is_last && bytes.len() <= SHORT_PIECE;
         let bytes = if is_ended { Bytes::copy_from_slice(&bytes) } else { bytes };
+        sent += bytes.len() as u64;
         send_piece(&mut stream, bytes, is_ended, &mut pace).await?;
     }
-    Ok(())
+    Ok(sent)
 }
 
 /// Sends one piece of a response body, and waits until h2 has dropped the piece. Fails with `CANCEL` if the client

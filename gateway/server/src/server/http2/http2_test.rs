@@ -29,6 +29,7 @@ const END_HEADERS: u8 = 4;
 const FRAME_BYTES: usize = 16 << 10;
 
 const SECOND: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 const LIVE: &str = "/_cairn/health/live";
 const HERE: (&str, &str) = (":authority", "localhost");
 
@@ -48,7 +49,7 @@ impl Frame {
 struct Client {
     io: DuplexStream,
     next_stream: u32,
-    closing: CancellationToken,
+    closing: Closing,
     served: JoinHandle<()>,
     /// The body of `/large`. `is_unique` is true once the server holds no reference to it.
     large: Arc<Bytes>,
@@ -83,23 +84,31 @@ async fn respond(
 }
 
 impl Client {
-    fn silent(connections: usize) -> Self {
+    fn silent(slots: Arc<Slots>) -> Self {
         let (limits, fake) = (Limits::default(), Fake::default());
         fake.add_bucket("b", fake.add_user("anna", false).id);
         let service = Service::new(fake.gateway(), hooks(limits));
         let (io, server) = tokio::io::duplex(4 << 20);
-        let (slots, closing, address) = (Slots::new(connections, 0), CancellationToken::new(), [127, 0, 0, 1].into());
+        let (closing, address) = (Closing::default(), [127, 0, 0, 1].into());
         let slot = slots.take(address);
-        let connection = Connection { address, slots, limits, closing: closing.clone() };
+        let signal = closing.clone();
         let large = Arc::new(Bytes::from(vec![b'x'; 2 << 20]));
         let shared = large.clone();
         let answer = move |request, manner| respond(service.clone(), shared.clone(), request, manner);
-        let served = tokio::spawn(connection.serve(Box::new(server), answer).map(|()| drop(slot)));
+        let served = tokio::spawn(async move {
+            let connection =
+                Connection { address, slot: slot.as_ref(), slots, limits, idle_timeout: IDLE_TIMEOUT, closing: signal };
+            connection.serve(Box::new(server), answer).await;
+        });
         Self { io, next_stream: 1, closing, served, large }
     }
 
     async fn new(connections: usize) -> Self {
-        let mut client = Self::silent(connections);
+        Self::sharing(&Slots::new(connections, 0)).await
+    }
+
+    async fn sharing(slots: &Arc<Slots>) -> Self {
+        let mut client = Self::silent(slots.clone());
         client.io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         client.send(SETTINGS, 0, 0, &[]).await;
         client.send(SETTINGS, ACK, 0, &[]).await;
@@ -367,7 +376,8 @@ async fn a_failure_after_the_first_byte_resets_its_stream_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn idling_pings_and_partial_headers_do_not_keep_a_connection_open() {
-    let (silent, mut pinging, mut halfway) = (Client::silent(1), Client::new(1).await, Client::new(1).await);
+    let (silent, mut pinging, mut halfway) =
+        (Client::silent(Slots::new(1, 0)), Client::new(1).await, Client::new(1).await);
     halfway.send(HEADERS, 0, 1, &[0x82]).await;
     for second in 1..=63 {
         sleep(SECOND).await;
@@ -405,4 +415,68 @@ async fn shutdown_sends_goaway_and_finishes_requests_in_flight() {
     client.send(DATA, END_STREAM, stream, b"late").await;
     assert_eq!(client.outcome(stream).await.unwrap(), "4");
     timeout(LINGER_STALL_TIMEOUT + SECOND, client.served).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_resets_a_paused_download_and_finishes_a_slow_one() {
+    let mut client = Client::new(10).await;
+    client.request("GET", "/large", &[HERE]).await;
+    let slow = client.request("GET", "/large", &[HERE]).await;
+    sleep(SECOND).await;
+    client.closing.cancel();
+    for _ in 0..8 {
+        sleep(3 * SECOND).await;
+        client.open_window(slow, 256 << 10).await;
+    }
+    assert_eq!(client.outcome(slow).await.unwrap().len(), 2 << 20);
+    timeout(SHUTDOWN_STALL_TIMEOUT + SECOND, client.served).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_does_not_wait_for_a_silent_client_that_has_its_response() {
+    for method in ["GET", "PUT"] {
+        let mut client = Client::new(10).await;
+        let stream = client.request(method, "/headers", &[HERE]).await;
+        client.outcome(stream).await.unwrap();
+        client.closing.cancel();
+        timeout(4 * SECOND, client.served).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_has_served_a_request_gets_the_idle_timeout() {
+    let mut client = Client::new(10).await;
+    for _ in 0..2 {
+        assert!(client.get(LIVE, &[HERE]).await.is_ok());
+        sleep(IDLE_TIMEOUT - SECOND).await;
+    }
+    timeout(4 * SECOND, client.served).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_takes_the_slot_of_an_idle_connection_but_not_of_a_busy_one() {
+    let slots = Slots::new(3, 0);
+    let (mut busy, mut idle) = (Client::sharing(&slots).await, Client::sharing(&slots).await);
+    let mut client = Client::sharing(&slots).await;
+    busy.request("GET", "/never", &[HERE]).await;
+    sleep(2 * SECOND).await;
+    client.request("GET", "/never", &[HERE]).await;
+    assert_code(client.get("/b/k", &[HERE]).await, "AccessDenied");
+    assert!(idle.served.is_finished());
+    assert_eq!(idle.outcome(0).await, Err(Reason::NO_ERROR));
+    client.request("GET", "/never", &[HERE]).await;
+    assert_code(client.get("/b/k", &[HERE]).await, "SlowDown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowded_server_admits_more_uploads_with_smaller_windows() {
+    let slots = Slots::new(16, 0);
+    let _crowd: Vec<_> = (0..4).map(|_| slots.take([127, 0, 0, 1].into())).collect();
+    let mut client = Client::sharing(&slots).await;
+    for _ in 0..11 {
+        client.request("PUT", "/never", &[HERE]).await;
+    }
+    assert_code(client.get("/b/k", &[HERE]).await, "AccessDenied");
+    client.fill_window(1).await;
+    assert_eq!(client.outcome(1).await, Err(Reason::FLOW_CONTROL_ERROR));
 }

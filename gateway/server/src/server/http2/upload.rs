@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::pace::Pace;
-use crate::server::stream::{LINGER_STALL_TIMEOUT, LINGER_TIME};
+use crate::pace::{Closing, Pace};
+use crate::server::stream::{LINGER_STALL_TIMEOUT, LINGER_TIME, SHUTDOWN_LINGER_TIMEOUT};
 
 /// Small frames are merged into blocks of at least this many bytes.
 const BLOCK_BYTES: usize = 4 << 10;
@@ -107,8 +107,8 @@ impl Receiver {
 
     /// Keeps receiving the request body after the response was sent, for clients that read the response only after
     /// finishing their upload. Stops if the client falls below `min_rate` bytes per second.
-    pub(super) async fn linger(mut self, min_rate: u64) {
-        let mut pace = Pace::new(min_rate, LINGER_STALL_TIMEOUT);
+    pub(super) async fn linger(mut self, min_rate: u64, closing: Closing) {
+        let mut pace = Pace::new(min_rate, LINGER_STALL_TIMEOUT).with_shutdown(closing, SHUTDOWN_LINGER_TIMEOUT);
         let rest = poll_fn(|cx| {
             loop {
                 match self.poll_receive(cx) {

@@ -1,7 +1,8 @@
-//! Shares the memory for connections among the open HTTP/1.1 connections.
+//! Shares the memory for connections among the open connections.
 //!
 //! hyper doubles a connection's read buffer whenever a read fills it. Shortening the reads therefore keeps the buffers
-//! small while there are many connections, and costs nothing while there are few.
+//! small while there are many connections, and costs nothing while there are few. The buffers of TLS and HTTP/2
+//! follow the same share.
 
 use std::io;
 use std::pin::Pin;
@@ -15,16 +16,31 @@ use tokio::io::{AsyncRead, ReadBuf};
 const OVERHEAD: usize = 16 << 10;
 /// An upload that waits for memory holds this many read buffers: hyper's, one in the body's channel, and its own.
 const BUFFERS: usize = 3;
-const MIN_BUFFER_LEN: usize = 16 << 10;
+const MIN_BUFFER_LEN: usize = 8 << 10;
 
 static OPEN: AtomicUsize = AtomicUsize::new(0);
 
-/// One connection's share of the memory.
+/// Counts a connection as open until it is dropped.
+pub(crate) struct OpenConnection(());
+
+impl OpenConnection {
+    pub(crate) fn new() -> Self {
+        OPEN.fetch_add(1, Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Relaxed);
+    }
+}
+
+/// One HTTP/1.1 connection's share of the memory.
 pub(super) struct ReadShare(Charge);
 
 impl ReadShare {
     pub(super) fn new() -> Self {
-        OPEN.fetch_add(1, Relaxed);
         Self(Charge::new(Part::Connections, OVERHEAD))
     }
 
@@ -37,7 +53,8 @@ impl ReadShare {
         if OVERHEAD + buf.capacity() > self.0.bytes() {
             self.0 = Charge::new(Part::Connections, OVERHEAD + buf.capacity());
         }
-        let max_len = max_read_len(memory::limit(Part::Connections), OPEN.load(Relaxed));
+        // Just below a power of two, hyper's buffer stops growing.
+        let max_len = max_buffer_len() - 1;
         if buf.remaining() <= max_len {
             return stream.poll_read(cx, buf);
         }
@@ -49,16 +66,14 @@ impl ReadShare {
     }
 }
 
-impl Drop for ReadShare {
-    fn drop(&mut self) {
-        OPEN.fetch_sub(1, Relaxed);
-    }
+/// Returns the bytes that one buffer of a connection may hold at present: a power of two.
+pub(crate) fn max_buffer_len() -> usize {
+    buffer_len(memory::limit(Part::Connections), OPEN.load(Relaxed))
 }
 
-/// Returns a length just below a power of two, at which hyper's buffer stops growing.
-fn max_read_len(memory: usize, connections: usize) -> usize {
+fn buffer_len(memory: usize, connections: usize) -> usize {
     let buffer_len = (memory / connections.max(1)).saturating_sub(OVERHEAD) / BUFFERS;
-    (1 << buffer_len.max(MIN_BUFFER_LEN).ilog2()) - 1
+    1 << buffer_len.max(MIN_BUFFER_LEN).ilog2()
 }
 
 #[cfg(test)]
@@ -67,6 +82,6 @@ mod tests {
 
     #[test]
     fn reads_shorten_as_connections_open() {
-        assert_eq!([32, 256, 100_000].map(|open| (max_read_len(32 << 20, open) + 1) >> 10), [256, 32, 16]);
+        assert_eq!([32, 256, 100_000].map(|open| buffer_len(32 << 20, open) >> 10), [256, 32, 8]);
     }
 }
