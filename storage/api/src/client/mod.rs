@@ -216,6 +216,11 @@ pub trait Disks: Send + Sync + 'static {
         std::future::ready(Err(ServiceError::Unavailable)).boxed()
     }
 
+    /// See [`Client::scarce_memory`].
+    fn scarce_memory(&self, _node: NodeId) -> BoxFuture<'_, Vec<String>> {
+        std::future::ready(Vec::new()).boxed()
+    }
+
     /// This process's diagnostic report, if it is a node.
     fn own_report(&self) -> Option<NodeReport> {
         None
@@ -323,6 +328,12 @@ impl Client {
 
     pub fn is_local(&self, id: DiskId) -> bool {
         self.disks.is_local(id)
+    }
+
+    /// Returns another node's [`cairn_storage_base::memory_wait::scarce_parts`], or nothing if it does not respond or its
+    /// release does not report them.
+    pub async fn scarce_memory(&self, node: NodeId) -> Vec<String> {
+        self.disks.scarce_memory(node).await
     }
 
     /// Returns the available diagnostic reports of the nodes. For a node that is down, its last report is returned.

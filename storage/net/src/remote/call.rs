@@ -229,7 +229,7 @@ fn lane(target: &str, body: &Body, to: Option<DiskId>) -> Lane {
             Lane::Greetings
         }
         _ if matches!(target, report::PATH | report::ALL_PATH | path::FORMATION) => Lane::Greetings,
-        _ if matches!(target, path::BEAT | path::VIEW_CHANGES) => Lane::Greetings,
+        _ if matches!(target, path::BEAT | path::VIEW_CHANGES | path::SCARCE_MEMORY) => Lane::Greetings,
         _ => Lane::Metadata,
     }
 }

@@ -24,8 +24,7 @@ impl Remote {
         node: NodeId,
         raise_to: Option<Levels>,
     ) -> Result<Option<LevelReport>, ServiceError> {
-        let last_heard = map.disks.iter().filter(|disk| disk.node == node).find_map(|disk| self.address_of(disk.id));
-        let address = last_heard.or_else(|| Some(map.node(node)?.address.clone())).ok_or(ServiceError::Unavailable)?;
+        let address = self.address_of_node(map, node).ok_or(ServiceError::Unavailable)?;
         let report = self.level_report_at(&address, raise_to).await?;
         if let Some(report) = &report {
             if (report.cluster, report.node) != (map.cluster, node) {

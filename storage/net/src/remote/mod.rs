@@ -436,6 +436,10 @@ impl Disks for Cluster {
         async move { self.0.level_report(&self.map(), node, raise_to).await }.boxed()
     }
 
+    fn scarce_memory(&self, node: NodeId) -> BoxFuture<'_, Vec<String>> {
+        async move { self.0.scarce_memory(&self.map(), node).await }.boxed()
+    }
+
     fn reports(&self) -> BoxFuture<'_, Vec<NodeReport>> {
         self.0.reports().boxed()
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_storage_api::cluster::report::{self, NodeReport};
 use cairn_storage_api::status::Overview;
+use cairn_storage_base::types::{ClusterMap, NodeId};
 use http::Method;
 use serde::de::DeserializeOwned;
 
@@ -19,6 +20,18 @@ impl Remote {
     /// Fetches one node's diagnostic report. Fails if the node runs a release without such reports.
     pub async fn report(&self, address: &str) -> Result<NodeReport, CallError> {
         self.get_json(address, report::PATH, REPORT_TIMEOUT).await
+    }
+
+    /// See [`cairn_storage_api::client::Client::scarce_memory`].
+    pub async fn scarce_memory(&self, map: &ClusterMap, node: NodeId) -> Vec<String> {
+        let Some(address) = self.address_of_node(map, node) else { return Vec::new() };
+        self.get_json(&address, path::SCARCE_MEMORY, VIEW_TIMEOUT).await.unwrap_or_default()
+    }
+
+    /// Returns the address at which a node was last heard, or else its address in `map`.
+    pub(super) fn address_of_node(&self, map: &ClusterMap, node: NodeId) -> Option<String> {
+        let last_heard = map.disks.iter().filter(|disk| disk.node == node).find_map(|disk| self.address_of(disk.id));
+        last_heard.or_else(|| Some(map.node(node)?.address.clone()))
     }
 
     /// Fetches one node's overview of the cluster.

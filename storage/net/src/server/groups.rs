@@ -8,6 +8,7 @@ use axum::response::Response;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::query::ObjectQuery;
 use cairn_storage_api::meta::{Envelope, Query};
+use cairn_storage_base::memory_wait;
 use cairn_storage_base::types::{DiskId, GroupId};
 use futures::future::join_all;
 use http::StatusCode;
@@ -90,6 +91,10 @@ pub(super) async fn report(State(state): Shared) -> Reply {
 
 pub(super) async fn reports(State(state): Shared) -> Reply {
     json(&state.backend.disks().reports().await)
+}
+
+pub(super) async fn scarce_memory() -> Reply {
+    json(&memory_wait::scarce_parts())
 }
 
 fn json(value: &impl serde::Serialize) -> Reply {

@@ -58,6 +58,7 @@ fn routes() -> Vec<(Method, String)> {
             "report::PATH" => report::PATH,
             "report::ALL_PATH" => report::ALL_PATH,
             "path::FORMATION" => path::FORMATION,
+            "path::SCARCE_MEMORY" => path::SCARCE_MEMORY,
             "path::HELLO" => path::HELLO,
             "path::OVERVIEW" => path::OVERVIEW,
             "path::BEAT" => path::BEAT,

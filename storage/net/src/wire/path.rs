@@ -29,6 +29,8 @@ pub const VIEW_CHANGES: &str = "/v1/view/changes";
 pub const WAITING: &str = "/v1/waiting";
 /// GET: whether the node's cluster may have been formed by mistake, as JSON.
 pub const FORMATION: &str = "/v1/formation";
+/// GET: the node's [`cairn_storage_base::memory_wait::scarce_parts`], as JSON. Older releases have no such route.
+pub const SCARCE_MEMORY: &str = "/v1/scarce-memory";
 /// GET: returns the node's [`cairn_storage_api::status::LevelReport`]. A release that supports only cluster level 1 has
 /// no such route.
 pub const LEVEL: &str = "/v1/level";

@@ -380,6 +380,10 @@ impl Disks for Inner {
         async move { self.remote.level_report(&Disks::map(self), node, raise_to).await }.boxed()
     }
 
+    fn scarce_memory(&self, node: NodeId) -> BoxFuture<'_, Vec<String>> {
+        async move { self.remote.scarce_memory(&Disks::map(self), node).await }.boxed()
+    }
+
     fn own_report(&self) -> Option<NodeReport> {
         Some(report::own(self))
     }

@@ -9,6 +9,7 @@ mod events;
 mod evidence;
 mod in_flight;
 mod members;
+mod memory;
 mod metrics;
 mod model;
 #[cfg(test)]
@@ -60,6 +61,7 @@ pub(super) struct Observation {
     examined: Examined,
     /// A problem of the responding gateway that makes its requests fail.
     own_problem: Option<Problem>,
+    shortages: Vec<memory::Shortage>,
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
     backup: Option<Backup>,
@@ -77,8 +79,9 @@ pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3E
 
 /// `probe_age` is how old the last check of a replication target may be.
 async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Result<Status, S3Error> {
-    let (observation, deleted_buckets, events, (replication, _), backup) = tokio::join!(
+    let (observation, shortages, deleted_buckets, events, (replication, _), backup) = tokio::join!(
         observe(client),
+        memory::shortages(client),
         async { timeout(GROUP_TIMEOUT, deleted_buckets::totals(client)).await.ok().flatten() },
         events::waiting(client),
         replication::backlogs(client, &gateway.settings().replication, probe_age),
@@ -90,7 +93,8 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
         last_completed_ms: backup.status.last_completed.map(|last| last.time_ms),
     });
     let own_problem = gateway.master_key_problem();
-    let mut observation = Observation { own_problem, deleted_buckets, events, replication, backup, ..observation? };
+    let mut observation =
+        Observation { own_problem, shortages, deleted_buckets, events, replication, backup, ..observation? };
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
     let status = model::evaluate(&observation);
     let is_in_flight = status.queued_repairs == 0
@@ -147,6 +151,7 @@ impl Observation {
             level: Level::V1,
             examined: Examined::default(),
             own_problem: None,
+            shortages: Vec::new(),
             events: Vec::new(),
             replication: Vec::new(),
             backup: None,

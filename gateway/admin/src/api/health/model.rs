@@ -9,7 +9,7 @@ use cairn_storage_api::cluster::space::Spaces;
 use cairn_storage_api::cluster::tolerance::{Evidence, Reached};
 use cairn_storage_base::types::{Form, GroupEntry, GroupId, Level};
 
-use super::{Observation, damage, members, work};
+use super::{Observation, damage, members, memory, work};
 use crate::api::cluster::layout;
 use crate::api::config::placement_name;
 
@@ -79,6 +79,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
             "Stop a node or disk only if another problem calls for it.",
         );
     }
+    memory::add_problems(&mut findings, &seen.shortages);
     add_replication_problems(&mut findings, seen);
     if findings.has("data-unavailable") {
         // The usual advice includes replacing the disks.

@@ -274,3 +274,19 @@ fn file_systems_that_are_shared_or_cannot_punch_holes_are_warned_of() {
     let [holes, shared] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
     assert!(holes.contains("/d on node 1 cannot punch holes") && shared.contains("/d of node 1 share one file system"));
 }
+
+#[test]
+fn a_memory_shortage_names_the_process_and_its_settings_and_leaves_the_cluster_healthy() {
+    let shortage = |address: Option<&str>, part: &str| memory::Shortage {
+        node_address: address.map(str::to_owned),
+        parts: vec![part.to_owned()],
+    };
+    let status =
+        after(|seen| seen.shortages = vec![shortage(None, "uploads"), shortage(Some("b:9100"), "peer_chunks")]);
+    assert_eq!((status.health, status.condition), (Health::Healthy, Condition::NeedsAttention));
+    assert_eq!(kinds(&status), ["memory-short"; 2]);
+    let (gateway, node) = (&status.problems[0], &status.problems[1]);
+    assert!(gateway.cause.contains("this gateway") && gateway.action.contains("`--body-pool`"));
+    assert!(node.cause.contains("node b:9100") && node.cause.contains("peer_chunks"));
+    assert!(node.action.contains("`--memory`") && !node.action.contains("--body-pool"));
+}
