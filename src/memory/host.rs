@@ -4,8 +4,11 @@ use std::path::Path;
 
 use cairn_storage::text_file;
 
-/// The largest default budget without a cgroup limit, where other processes probably share the machine.
-const MAX_SHARE_OF_RAM: usize = 4 << 30;
+use super::plan::DefaultBudget;
+
+/// The largest default budget by which caches are sized without a cgroup limit, where other processes probably share
+/// the machine.
+const MAX_CACHE_BASIS: usize = 4 << 30;
 /// The default budget if `/proc` is not mounted.
 const FALLBACK_BUDGET: usize = 2 << 30;
 
@@ -30,11 +33,11 @@ impl Host {
     }
 
     /// Leaves memory for the page cache and socket buffers, which a cgroup is charged for too.
-    pub fn default_budget(&self) -> usize {
+    pub fn default_budget(&self) -> DefaultBudget {
         match (self.limit, self.ram) {
-            (Some(limit), _) => limit / 4 * 3,
-            (None, Some(ram)) => (ram / 2).min(MAX_SHARE_OF_RAM),
-            (None, None) => FALLBACK_BUDGET,
+            (Some(limit), _) => DefaultBudget::uniform(limit / 4 * 3),
+            (None, Some(ram)) => DefaultBudget { total: ram / 2, cache_basis: (ram / 2).min(MAX_CACHE_BASIS) },
+            (None, None) => DefaultBudget::uniform(FALLBACK_BUDGET),
         }
     }
 }
@@ -77,6 +80,9 @@ fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage::memory::Part;
+
+    use super::super::{MemorySettings, Process};
     use super::*;
 
     const V2: &str = "30 20 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw";
@@ -89,7 +95,7 @@ mod tests {
         ];
         let files = [&proc, limits].concat();
         let read = |path: &Path| files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned());
-        Host::from_files(&read).default_budget()
+        Host::from_files(&read).default_budget().total
     }
 
     #[test]
@@ -110,8 +116,33 @@ mod tests {
     }
 
     #[test]
+    fn a_large_machine_gives_more_to_transfers_and_no_more_to_caches() {
+        for (serves_s3, disks) in [(true, 3), (true, 0), (false, 12)] {
+            let plan = |ram_gib: usize, total| {
+                let default = Host { ram: Some(ram_gib << 30), limit: None }.default_budget();
+                MemorySettings { total, ..MemorySettings::default() }
+                    .plan(Process { serves_s3, disks }, default)
+                    .unwrap()
+            };
+            let (small, large, explicit) = (plan(8, None), plan(64, None), plan(64, Some(32 << 30)));
+            assert_eq!(large.total, explicit.total);
+            for part in Part::ALL {
+                match part {
+                    Part::Uploads | Part::Responses | Part::PeerChunks => {
+                        assert!(large.limit(part) >= 8 * small.limit(part), "{part:?}");
+                        // Otherwise, raising `--memory` above the default could shrink the part.
+                        assert_eq!(large.limit(part), explicit.limit(part), "{part:?}");
+                    }
+                    Part::Connections => assert_eq!(large.limit(part) > small.limit(part), serves_s3),
+                    _ => assert_eq!(large.limit(part), small.limit(part), "{part:?}"),
+                }
+            }
+        }
+    }
+
+    #[test]
     fn missing_or_malformed_files_leave_a_default() {
         assert_eq!(budget("nonsense", " - cgroup2", &[]), 512_000);
-        assert_eq!(Host::from_files(&|_| None).default_budget(), FALLBACK_BUDGET);
+        assert_eq!(Host::from_files(&|_| None).default_budget().total, FALLBACK_BUDGET);
     }
 }

@@ -10,23 +10,28 @@
 //! | `raft_log`, `idle_buffers` | Recent log entries; buffers kept for reuse | Evicted | |
 //! | `peer_chunks`, `queues` | Requests between nodes, commands, XML bodies, repair | Callers wait or retry | |
 //!
+//! Uploads borrow from the block cache and the chunk cache, unless `--body-pool` sets their limit.
+//!
 //! The budget is not a hard limit. Queues shrink with it but can together exceed their part, as when a disk hangs.
 //! Listings, inventory reports and metadata repair have limits of their own. `scripts/soak-memory` checks a budget
 //! under mixed load.
 
 mod host;
+#[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
+mod huge_pages;
 mod plan;
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_gateway::server::Limits;
 use cairn_storage::memory::{self, Part};
 use metrics::gauge;
 
 use self::host::Host;
-pub use self::plan::{MemorySettings, Process};
+pub use self::plan::{DefaultBudget, MemorySettings, Process};
+
+const MAX_DEFAULT_CONNECTIONS: usize = 16_384;
 
 /// Intervals between samples of the resident size, below and above half of the budget.
 const SLOW_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,6 +58,9 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
         gauge!("cairn_memory_limit_bytes", "part" => part.name()).set(budget.limit(part) as f64);
     }
     ensure!(budget.install(), "the memory budget is already set");
+    if settings.body_pool.is_none() {
+        memory::allow_lending();
+    }
     tokio::spawn(watch(total));
     Ok(())
 }
@@ -60,7 +68,7 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
 /// Returns the maximum number of S3 connections under the installed budget.
 pub fn max_connections(settings: &MemorySettings) -> usize {
     let affordable = memory::limit(Part::Connections) / plan::PER_CONNECTION;
-    settings.connections.unwrap_or(affordable.min(Limits::default().connections))
+    settings.connections.unwrap_or(affordable.min(MAX_DEFAULT_CONNECTIONS))
 }
 
 async fn watch(total: usize) {
@@ -68,6 +76,7 @@ async fn watch(total: usize) {
     loop {
         let usage = memory::usage();
         used.iter().zip(usage).for_each(|(gauge, bytes)| gauge.set(bytes as f64));
+        memory::lend(usage[Part::Uploads as usize]);
         let resident = host::resident();
         if let Some(resident) = resident {
             gauge!("cairn_memory_resident_bytes").set(resident as f64);

@@ -12,13 +12,28 @@ const PER_DISK: usize = 4 * MIB;
 const MIN_WRITE_BUFFERS_PER_DISK: usize = 4 * MIB;
 const MAX_WRITE_BUFFERS: usize = 128 * MIB;
 /// The memory of a connection whose buffers have their smallest size.
-pub(super) const PER_CONNECTION: usize = 64 << 10;
+pub(super) const PER_CONNECTION: usize = 32 << 10;
 
 /// The roles of a process.
 #[derive(Debug, Clone, Copy)]
 pub struct Process {
     pub serves_s3: bool,
     pub disks: usize,
+}
+
+/// The budget of a process without `--memory`.
+#[derive(Debug, Clone, Copy)]
+pub struct DefaultBudget {
+    pub total: usize,
+    /// All parts but those of transfers are sized as for this budget, which is at most `total`. A transfer returns its
+    /// memory when it ends, while a cache stays full.
+    pub cache_basis: usize,
+}
+
+impl DefaultBudget {
+    pub const fn uniform(total: usize) -> Self {
+        Self { total, cache_basis: total }
+    }
 }
 
 /// `--memory`, and the settings that override a part of it.
@@ -33,15 +48,20 @@ pub struct MemorySettings {
 }
 
 impl MemorySettings {
-    /// Divides `--memory`, or else `default_total`. Overrides take their memory from the other parts of an explicit
+    /// Divides `--memory`, or else `default`. Overrides take their memory from the other parts of an explicit
     /// budget. A default budget grows instead, so that it never prevents a start.
     ///
     /// # Errors
     /// `--memory` is below the minimum, which the message gives.
-    pub fn plan(&self, process: Process, default_total: usize) -> Result<Budget> {
+    pub fn plan(&self, process: Process, default: DefaultBudget) -> Result<Budget> {
         let Some(total) = self.total else {
-            let budget = self.budget(process, Self::default().largest_share(process, default_total));
-            return Ok(Budget { total: budget.total.max(default_total), ..budget });
+            let [transfer_share, cache_share] =
+                [default.total, default.cache_basis].map(|total| Self::default().largest_share(process, total));
+            let budget = self.budget_by_part(process, |part| match part {
+                Part::Uploads | Part::Responses | Part::PeerChunks | Part::Connections => transfer_share,
+                _ => cache_share,
+            });
+            return Ok(Budget { total: budget.total.max(default.total), ..budget });
         };
         let minimum = self.budget(process, 0).total;
         let has_overrides = minimum > Self::default().budget(process, 0).total;
@@ -68,7 +88,11 @@ impl MemorySettings {
     }
 
     fn budget(&self, process: Process, share: usize) -> Budget {
-        let parts = Part::ALL.map(|part| self.limit(part, process, share));
+        self.budget_by_part(process, |_| share)
+    }
+
+    fn budget_by_part(&self, process: Process, share: impl Fn(Part) -> usize) -> Budget {
+        let parts = Part::ALL.map(|part| self.limit(part, process, share(part)));
         let sum = parts.into_iter().fold(0, usize::saturating_add);
         // A third more covers the allocator's rounding, and freed memory that it has not returned yet.
         Budget { total: sum.saturating_add(sum / 3 + PER_PROCESS + PER_DISK * process.disks), parts }
@@ -77,8 +101,8 @@ impl MemorySettings {
     /// Gives a part a number of shares, within the range in which more memory helps it. The caches have no upper bound.
     fn limit(&self, part: Part, Process { serves_s3, disks }: Process, share: usize) -> usize {
         let shares = |count: usize, min_mib: usize, max_mib: usize| (count * share).clamp(min_mib * MIB, max_mib * MIB);
-        // Beyond 256 MiB, memory for bodies helps only on large machines.
-        let bodies = |count, min_mib| shares(count, min_mib, 256).max(shares(2, 0, 4096));
+        // Beyond 256 MiB, memory for bodies helps only with many clients, so it grows more slowly.
+        let bodies = |count, min_mib| shares(count, min_mib, 256).max(shares(6, 0, 4096));
         let min_write_buffers = MIN_WRITE_BUFFERS_PER_DISK * disks;
         let cache = self.cache.unwrap_or((28 * share).max(min_write_buffers + 8 * MIB));
         let write_buffers = (cache / 2).min(MAX_WRITE_BUFFERS).max(min_write_buffers);
@@ -87,7 +111,10 @@ impl MemorySettings {
             Part::BlockCache | Part::WriteBuffers | Part::RaftLog | Part::PeerChunks if disks == 0 => 0,
             Part::Uploads => self.body_pool.map_or(bodies(22, 16), |pool| pool / 2),
             Part::Responses => self.body_pool.map_or(bodies(12, 16), |pool| pool / 2),
-            Part::Connections => shares(14, 20, 1024).max(self.connections.unwrap_or(0).saturating_mul(PER_CONNECTION)),
+            // Small budgets give connections a larger share, so that 384 MiB admits a thousand from one address.
+            Part::Connections => shares(14, 20, 1024)
+                .max(shares(20, 0, 40))
+                .max(self.connections.unwrap_or(0).saturating_mul(PER_CONNECTION)),
             Part::ChunkCache => self.recent_chunks.unwrap_or(if disks == 0 { 28 * share } else { 0 }),
             Part::ReadCache => self.read_cache,
             Part::BlockCache => cache.saturating_sub(write_buffers).max(4 * MIB),
@@ -115,18 +142,23 @@ mod tests {
 
     #[test]
     fn an_override_shrinks_the_other_parts_of_an_explicit_budget() {
-        let plain = explicit(1024).plan(SERVER, 0).unwrap();
-        let budget = MemorySettings { cache: Some(512 * MIB), ..explicit(1024) }.plan(SERVER, 0).unwrap();
+        let plain = explicit(1024).plan(SERVER, DefaultBudget::uniform(0)).unwrap();
+        let budget = MemorySettings { cache: Some(512 * MIB), ..explicit(1024) }
+            .plan(SERVER, DefaultBudget::uniform(0))
+            .unwrap();
         assert_eq!(budget.limit(Part::BlockCache) + budget.limit(Part::WriteBuffers), 512 * MIB);
         assert!(budget.total == plain.total && budget.limit(Part::Uploads) < plain.limit(Part::Uploads));
     }
 
     #[test]
     fn a_default_budget_grows_to_the_minimum_and_by_overrides() {
-        assert!(MemorySettings::default().plan(SERVER, MIB).unwrap().limit(Part::Uploads) >= 16 * MIB);
+        assert!(
+            MemorySettings::default().plan(SERVER, DefaultBudget::uniform(MIB)).unwrap().limit(Part::Uploads)
+                >= 16 * MIB
+        );
         for pool in [4096 * MIB, usize::MAX] {
             let settings = MemorySettings { body_pool: Some(pool), ..MemorySettings::default() };
-            let budget = settings.plan(SERVER, 256 * MIB).unwrap();
+            let budget = settings.plan(SERVER, DefaultBudget::uniform(256 * MIB)).unwrap();
             assert!(budget.total >= pool && budget.limit(Part::Uploads) == pool / 2);
         }
     }
@@ -136,7 +168,7 @@ mod tests {
         fn the_parts_fit_and_only_a_gateway_without_disks_caches_chunks(
             mib in prop_oneof![384..2048usize, 384..1_000_000usize], disks in 0..16usize, serves_s3: bool,
         ) {
-            let budget = explicit(mib).plan(Process { serves_s3: serves_s3 || disks == 0, disks }, 0).unwrap();
+            let budget = explicit(mib).plan(Process { serves_s3: serves_s3 || disks == 0, disks }, DefaultBudget::uniform(0)).unwrap();
             prop_assert!((mib * MIB / 3..mib * MIB / 4 * 3).contains(&budget.parts.iter().sum::<usize>()));
             prop_assert_eq!(budget.limit(Part::ChunkCache) > 0, disks == 0);
         }
