@@ -42,7 +42,7 @@ pub struct SettingArgs {
     #[arg(long, env = "CAIRN_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 
-    /// Resident memory that the process aims to stay under [default: 3/4 of the cgroup's limit, or half of the RAM up to 4GiB]
+    /// Resident memory that the process aims to stay under [default: 3/4 of the cgroup's limit, or half of the RAM]
     ///
     /// Sizes the pools, queues and caches. Too small a value is refused with the minimum.
     #[arg(long, env = "CAIRN_MEMORY", value_name = "SIZE")]
@@ -319,15 +319,15 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "text")]
     pub recent_chunks: Option<ByteSize>,
 
-    /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 4096]
+    /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 16384]
     ///
-    /// HTTP/2 streams count as connections. Above the limit, all requests but health checks get `SlowDown`. A low
-    /// open file limit (`ulimit -n`) lowers the value, with a warning.
+    /// HTTP/2 streams count as connections. At the limit, idle connections close, oldest first; then all requests but
+    /// health checks get `SlowDown`. A low open file limit (`ulimit -n`) lowers the value, with a warning.
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]
     pub connections: Option<usize>,
 
     /// Maximum concurrent connections per IPv4 address or IPv6 /64; 0 is unlimited
-    /// [default: seven eighths of those that --memory allows, up to 1024]
+    /// [default: seven eighths of all; at least 1024 if --connections is set]
     ///
     /// Behind a proxy, all clients share the proxy's address: allow as many as the proxy may open.
     #[arg(long, env = "CAIRN_CONNECTIONS_PER_ADDRESS", value_name = "N", help_heading = section::LIMITS)]
