@@ -84,3 +84,33 @@ def test_a_gateway_caches_chunks_by_default_and_reports_their_memory(gateway, bu
     eventually(lambda: len(body) <= metric(port, 'cairn_memory_used_bytes{part="chunk_cache"}') < 1.01 * len(body))
     assert 0 < metric(port, "cairn_memory_limit_bytes") < metric(port, "cairn_memory_budget_bytes")
     assert metric(port, "cairn_memory_unaccounted_bytes") > 0
+
+
+@pytest.mark.parametrize("flags", [(), ("--body-pool", "48MiB")], ids=["borrowed", "explicit"])
+def test_uploads_take_the_memory_of_the_cache_before_their_chunks_end_early(gateway, bucket, flags):
+    port, body = free_port(), os.urandom(8 << 20)
+    service = gateway("--memory", "384MiB", "--recent-chunks", "120MiB", "--metrics", f"127.0.0.1:{port}", *flags)
+    s3 = service.client()
+
+    def used(part):
+        return metric(port, f'cairn_memory_used_bytes{{part="{part}"}}')
+
+    for _ in range(10):
+        s3.put_object(Bucket=bucket, Key="hot", Body=os.urandom(8 << 20))
+        s3.get_object(Bucket=bucket, Key="hot")["Body"].read()
+    eventually(lambda: used("chunk_cache") > 70 << 20)
+    target = "/" + s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "slow"}).split("/", 3)[3]
+    uploads = [http.client.HTTPConnection("127.0.0.1", service.port, timeout=30) for _ in range(12)]
+    for upload in uploads:
+        upload.request("PUT", target, body[:-1], {"Content-Length": len(body)})
+    if flags:
+        eventually(lambda: metric(port, "cairn_stalled_chunks_total") > 0)
+        assert used("uploads") <= 24 << 20
+    else:
+        eventually(lambda: used("uploads") == 12 * len(body) and used("chunk_cache") <= 60 << 20)
+        assert not metric(port, "cairn_stalled_chunks_total")
+    for upload in uploads:
+        upload.send(body[-1:])
+        assert upload.getresponse().status == 200
+        upload.close()
+    assert s3.get_object(Bucket=bucket, Key="slow")["Body"].read() == body

@@ -300,6 +300,7 @@ mod tests {
 
     use std::time::Duration;
 
+    use cairn_storage_base::types::Form;
     use futures::FutureExt;
     use tokio::time::timeout;
 
@@ -308,7 +309,8 @@ mod tests {
 
     async fn batch(mut bytes: Bytes) -> Vec<Block> {
         let len = bytes.len();
-        let mut block = Pool::new(len).reserve(len, Duration::ZERO).await.unwrap().block(false).unwrap();
+        let mut chunk = Pool::new(len, 0, Duration::ZERO).open(len, 0, Form::Copies).await.unwrap();
+        let mut block = chunk.next_block(len, false).await.unwrap();
         assert_eq!(block.fill(&mut bytes, len), len);
         vec![block]
     }

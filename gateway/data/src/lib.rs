@@ -43,8 +43,8 @@ use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
-use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, GroupId, Level, StorageRule};
+use cairn_storage_base::{memory, placement};
 use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
@@ -80,7 +80,7 @@ impl DataPath {
         let room = ResponseBudget::new(settings.read_pool_bytes);
         let shared = Arc::new(Shared {
             client: client.clone(),
-            pool: Pool::new(settings.pool_bytes),
+            pool: Pool::new(settings.pool_bytes, memory::lendable(), settings.pool_wait),
             writer: Writer::new(client.clone(), place, &settings),
             reader: Arc::new(Reader::new(client, place, settings.clone(), room.clone())),
             room,
@@ -154,26 +154,26 @@ impl DataPath {
 
     /// Streams the byte range that `plan` describes, with read-ahead, for a server-side copy. The source disk verifies
     /// each piece. The stream ends after an error. Each piece must be dropped before the next is requested, because the
-    /// pieces reuse one memory reservation.
+    /// stream waits for that when memory is scarce.
     pub fn read(
         &self,
         group: GroupId,
         plan: ReadPlan,
     ) -> impl Stream<Item = Result<Bytes, ReadError>> + Send + 'static + use<> {
-        ChunkStream::copy(self.0.reader.clone(), group, plan).into_stream()
+        ChunkStream::new(self.0.reader.clone(), group, plan).into_stream()
     }
 
     /// Returns the byte range that `plan` describes as a response body of known length, once the first bytes have
     /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
-    /// connection.
+    /// connection. When memory is scarce, the body waits for each frame to be dropped before it yields the next.
     pub async fn open(&self, group: GroupId, plan: ReadPlan) -> Result<Body, S3Error> {
-        Ok(ChunkStream::for_response(self.0.reader.clone(), group, plan).into_body().await?)
+        Ok(ChunkStream::new(self.0.reader.clone(), group, plan).into_body().await?)
     }
 
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.room.whole(len, self.0.settings.pool_wait).await.map(ResponseReservation::new)
+        self.0.room.whole(len, self.0.settings.pool_wait).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with

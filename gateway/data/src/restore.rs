@@ -9,7 +9,7 @@ use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN};
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 
-use crate::pool::{Block, Reservation};
+use crate::pool::{BLOCK, Block, ChunkMemory};
 use crate::shared::Shared;
 
 /// Implements `DataPath::restore_chunk`.
@@ -23,9 +23,9 @@ pub(crate) async fn restore_chunk(
     let stored_len = stored_len
         .ok_or_else(|| S3Error::with(Code::InvalidArgument, format!("A chunk has 1 to {MAX_CHUNK_LEN} bytes.")))?;
     let form = shared.client.map().layout.form_for(stored_len);
-    let (memory, parity) =
-        shared.pool.reserve_chunk(len, form, shared.settings.pool_wait).await.ok_or(Code::SlowDown)?;
-    let pieces = read(shared, memory, len, bytes).await?;
+    let mut memory = shared.pool.open(len, len, form).await.ok_or(Code::SlowDown)?;
+    let pieces = read(shared, &mut memory, len, bytes).await?;
+    let parity = memory.close();
     let hashing = tokio::task::spawn_blocking(move || {
         let mut hasher = blake3::Hasher::new();
         for piece in &pieces {
@@ -46,7 +46,7 @@ pub(crate) async fn restore_chunk(
 /// Reads exactly `len` bytes into blocks of the upload pool.
 async fn read(
     shared: &Shared,
-    mut memory: Reservation,
+    memory: &mut ChunkMemory,
     len: usize,
     bytes: impl Stream<Item = Result<Bytes, S3Error>>,
 ) -> Result<Vec<Bytes>, S3Error> {
@@ -60,7 +60,7 @@ async fn read(
                 Some(block) => {
                     block.fill(&mut piece, len);
                 }
-                None => blocks.push(memory.block(false).ok_or(Code::InternalError)?),
+                None => blocks.push(memory.next_block(BLOCK, false).await.map_err(|_| Code::SlowDown)?),
             }
         }
     }

@@ -17,20 +17,20 @@ pub struct DataSettings {
     /// The longest body that goes into the metadata command itself: at most 16 KiB.
     pub inline_max: usize,
     /// Limit on all upload buffers together (the upload pool), including parity, and chunks whose third copy or last
-    /// shards are still being written.
+    /// shards are still being written. The pool exceeds it by what the process's memory budget lends from the caches.
     pub pool_bytes: usize,
     /// How much of the upload pool may be held by chunks that are already durable and wait only for their third copy.
     pub background_bytes: usize,
     /// How many chunks of one body are hashed and sent at once.
     pub chunks_in_flight: usize,
-    /// How many bytes a download reads from the disks before its client has consumed them.
+    /// The most bytes that a download reads from the disks before its client has consumed them.
     pub read_ahead_bytes: usize,
     /// Limit on all bytes that responses and server-side copies of objects have read but not yet consumed.
     pub read_pool_bytes: usize,
     /// Size of the in-memory cache of recently written and repeatedly read chunks.
     pub recent_bytes: usize,
-    /// If a client sends nothing for this long while other uploads wait for buffer memory, its partly filled chunk is
-    /// stored as a shorter chunk to free that memory.
+    /// When upload memory is short, partly filled chunks are stored as shorter ones. A chunk younger than this may fill
+    /// its current buffer first.
     pub stall: Duration,
     /// If the client sends nothing for this long, the request fails with `RequestTimeout`.
     pub idle: Duration,
@@ -58,10 +58,10 @@ impl Default for DataSettings {
             pool_bytes: 256 << 20,
             background_bytes: 64 << 20,
             chunks_in_flight: 3,
-            read_ahead_bytes: 4 << 20,
+            read_ahead_bytes: 32 << 20,
             read_pool_bytes: 256 << 20,
             recent_bytes: 0,
-            stall: Duration::from_secs(5),
+            stall: Duration::from_secs(1),
             idle: Duration::from_secs(60),
             pool_wait: Duration::from_secs(60),
             disk_timeout: Duration::from_secs(30),

@@ -1,7 +1,7 @@
 //! The write path: splits a body into chunks, hashes and writes them while more arrives, and verifies it at the end.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -15,23 +15,23 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cipher::{plaintext_len, sealed_len};
+use super::cipher::{SEGMENT, plaintext_len, sealed_len};
 use super::hash::{Digests, Hashed, Hashes, Lane, Transform};
 use super::intake::Source;
-use super::pool::{Block, Reservation};
+use super::pool::{BLOCK, Block, ChunkMemory, NoBlock, Reservation};
 use super::write::Written;
 use super::{Shared, Since, Stored};
 use crate::boundaries::{Boundaries, WINDOW, can_afford_short_chunk};
-use crate::compression::Packer;
+use crate::compression::{FRAME, Packer};
 use crate::intake::BodySpec;
 
-/// Size in bytes of an upload's next chunk after a partly filled one was stored to free the memory that a slow client
-/// held. The size doubles again with each completed chunk.
-const SLOW_CHUNK: usize = 256 << 10;
+/// A chunk may end at any length while the rest of its body still fits into chunks of this many bytes. For a body of
+/// 5 GiB, that leaves over 6,000 chunks to spare.
+const RESERVE_CHUNK_LEN: u64 = 512 << 10;
 
-/// An uploading client counts as stalled if filling one chunk takes more than this many times the longest allowed pause
-/// (`DataSettings::stall`).
-const SLOW_STALLS: u32 = 6;
+/// A client gets full blocks even when memory is short if it has sent [`RATE_SAMPLE`] bytes at this many per second.
+const FAST_RATE: f64 = BLOCK as f64;
+const RATE_SAMPLE: u64 = 256 << 10;
 
 /// At most this many times more content-defined chunks are in flight than chunks of a fixed length.
 const MAX_SHORT_CHUNK_FACTOR: usize = 8;
@@ -123,18 +123,22 @@ pub(crate) fn chunk_len((preferred, longest): (usize, usize), remaining: u64, ch
     usize::try_from(len).ok()
 }
 
+/// Returns the length below which the next chunk must not end, so that the `remaining` bytes fit into the body's chunk
+/// list however often memory is short. It never exceeds [`chunk_len`].
+fn min_chunk_len(remaining: u64, chunks: usize) -> usize {
+    let left = MAX_CHUNKS_PER_BODY.saturating_sub(chunks).max(1) as u64;
+    if remaining.div_ceil(RESERVE_CHUNK_LEN) < left { 0 } else { remaining.div_ceil(left) as usize }
+}
+
 /// The chunk that is being filled.
 struct OpenChunk {
-    room: Reservation,
-    /// The memory for the chunk's parity, if it is to be erasure-coded.
-    parity: Option<Reservation>,
+    memory: ChunkMemory,
     block: Option<Block>,
     filled: usize,
     /// The chunk is complete at this length, in bytes.
     goal: usize,
     /// Set if the chunk ends earlier at a boundary in its content.
     boundaries: Option<Boundaries>,
-    since: Instant,
 }
 
 impl OpenChunk {
@@ -165,8 +169,11 @@ struct Chunker {
     /// Preferred and maximum plaintext bytes per chunk, after subtracting encryption overhead.
     chunk_size: usize,
     longest: usize,
-    /// Current target chunk size, which is reduced after the client stalls.
-    target_len: usize,
+    /// The length of a slow client's blocks: one unit of compression or encryption.
+    short_block: usize,
+    started: Instant,
+    /// Whether a chunk has ended early for lack of memory.
+    was_evicted: bool,
     open: Option<OpenChunk>,
     /// Full blocks of the open chunk that have not been submitted for hashing yet.
     unhashed: Vec<Block>,
@@ -197,7 +204,9 @@ impl Chunker {
             boundaries,
             chunk_size,
             longest,
-            target_len: chunk_size,
+            short_block: if matches!(transform, Transform::Compress(_)) { FRAME } else { SEGMENT },
+            started: Instant::now(),
+            was_evicted: false,
             open: None,
             unhashed: Vec::new(),
             lane: Lane::new(digests, transform, shared.turns.clone(), Size::of(spec.length)),
@@ -227,38 +236,25 @@ impl Chunker {
         self.end_chunk().await
     }
 
-    /// Returns the next bytes from the source. If the source stalls while other uploads wait for buffer memory, ends
-    /// the open chunk early.
+    /// Returns the next bytes from the source. Ends the open chunk if the pool evicts it meanwhile.
     async fn next_piece(&mut self, source: &mut Source) -> Result<Option<Bytes>, S3Error> {
-        let (stall, idle) = (self.shared.settings.stall, self.shared.settings.idle);
-        let mut silent = Duration::ZERO;
-        loop {
-            if let Ok(piece) = timeout(stall, source.next()).await {
-                let piece = piece?;
-                let slow = |open: &OpenChunk| open.since.elapsed() > stall * SLOW_STALLS;
-                if piece.is_some() && self.open.as_ref().is_some_and(slow) {
-                    self.end_chunk_if_contended().await?;
+        let next = {
+            let mut next = pin!(timeout(self.shared.settings.idle, source.next()));
+            loop {
+                let Some(open) = &self.open else { break next.await };
+                tokio::select! {
+                    biased;
+                    next = &mut next => break next,
+                    () = open.memory.evicted(self.shared.settings.stall) => self.end_evicted_chunk().await?,
                 }
-                return Ok(piece);
             }
-            silent += stall;
-            if silent >= idle {
-                return Err(source.timed_out());
-            }
-            self.end_chunk_if_contended().await?;
-        }
+        };
+        next.map_err(|_| source.timed_out())?
     }
 
-    async fn end_chunk_if_contended(&mut self) -> Result<(), S3Error> {
-        if self.open.is_none() || !self.shared.pool.is_contended() {
-            return Ok(());
-        }
-        if chunk_len((SLOW_CHUNK, self.longest), self.length - self.taken, self.chunks + 1).is_none() {
-            // So many chunks have been ended early that the rest of the body would not fit.
-            return Err(Code::SlowDown.into());
-        }
+    async fn end_evicted_chunk(&mut self) -> Result<(), S3Error> {
         metrics::counter!("cairn_stalled_chunks_total").increment(1);
-        self.target_len = SLOW_CHUNK.min(self.chunk_size);
+        self.was_evicted = true;
         self.end_chunk().await
     }
 
@@ -274,7 +270,17 @@ impl Chunker {
         };
         let block = match &mut open.block {
             Some(block) => block,
-            None => open.block.insert(open.room.block(self.is_sealed).ok_or(Code::InternalError)?),
+            None => {
+                let is_fast =
+                    self.taken >= RATE_SAMPLE && self.taken as f64 >= FAST_RATE * self.started.elapsed().as_secs_f64();
+                let len = if is_fast || self.shared.pool.is_ample() { BLOCK } else { self.short_block };
+                match open.memory.next_block(len, self.is_sealed).await {
+                    Ok(block) => open.block.insert(block),
+                    Err(NoBlock::Evicted) => return self.end_evicted_chunk().await.map(|()| Bytes::new()),
+                    Err(NoBlock::TimedOut) => return Err(Code::SlowDown.into()),
+                    Err(NoBlock::Complete) => return Err(Code::InternalError.into()),
+                }
+            }
         };
         let search_at = open.boundaries.map_or(usize::MAX, |boundaries| boundaries.next_search(open.filled));
         let count = block.fill(piece, open.goal.min(search_at) - open.filled);
@@ -287,7 +293,6 @@ impl Chunker {
             self.unhashed.extend(open.block.take());
         }
         if is_complete {
-            self.target_len = self.target_len.saturating_mul(2).min(self.chunk_size);
             self.end_chunk().await?;
         } else if is_full && self.lane.is_idle() && !self.writes.is_backed_up()? {
             self.lane.feed(std::mem::take(&mut self.unhashed)).await?;
@@ -298,21 +303,26 @@ impl Chunker {
     async fn open_chunk(&mut self) -> Result<OpenChunk, S3Error> {
         let remaining = self.length - self.taken;
         let boundaries = self.boundaries.filter(|_| can_afford_short_chunk(remaining, self.chunks));
-        let goal = match boundaries {
-            Some(_) => usize::try_from(remaining).map_or(self.target_len, |remaining| remaining.min(self.target_len)),
-            None => chunk_len((self.target_len, self.longest), remaining, self.chunks).ok_or(Code::EntityTooLarge)?,
+        let (goal, min_len) = if boundaries.is_some() {
+            (remaining.min(self.chunk_size as u64) as usize, 0)
+        } else {
+            // Return to the usual boundaries after an eviction, so that the later chunks deduplicate.
+            let past_boundary = if self.was_evicted { (self.taken % self.chunk_size as u64) as usize } else { 0 };
+            let goal = chunk_len((self.chunk_size - past_boundary, self.longest), remaining, self.chunks);
+            (goal.ok_or(Code::EntityTooLarge)?, min_chunk_len(remaining, self.chunks))
         };
-        let room = if self.is_sealed { sealed_len(goal) } else { goal };
-        let form = self.shared.client.map().layout.form_for(u32::try_from(room).map_err(|_| Code::InternalError)?);
-        let reserved = self.shared.pool.reserve_chunk(room, form, self.shared.settings.pool_wait).await;
-        let (room, parity) = reserved.ok_or(Code::SlowDown)?;
-        Ok(OpenChunk { room, parity, block: None, filled: 0, goal, boundaries, since: Instant::now() })
+        let [len, min_len] = [goal, min_len].map(|len| if self.is_sealed { sealed_len(len) } else { len });
+        let min_len = min_len.next_multiple_of(self.short_block).min(len);
+        self.writes.drain_while_borrowing().await?;
+        let form = self.shared.client.map().layout.form_for(u32::try_from(len).map_err(|_| Code::InternalError)?);
+        let memory = self.shared.pool.open(len, min_len, form).await.ok_or(Code::SlowDown)?;
+        Ok(OpenChunk { memory, block: None, filled: 0, goal, boundaries })
     }
 
     /// Ends the open chunk and starts writing it.
     async fn end_chunk(&mut self) -> Result<(), S3Error> {
-        let Some(OpenChunk { block, room, parity, filled, .. }) = self.open.take() else { return Ok(()) };
-        drop(room);
+        let Some(OpenChunk { block, memory, filled, .. }) = self.open.take() else { return Ok(()) };
+        let parity = memory.close();
         self.unhashed.extend(block);
         self.chunks += 1;
         if self.writes.is_backed_up()? {
@@ -398,6 +408,15 @@ impl Writes {
     fn is_backed_up(&mut self) -> Result<bool, S3Error> {
         self.collect_finished()?;
         Ok(self.tasks.len() >= self.max_in_flight.max(2))
+    }
+
+    /// Waits until at most a third of the allowed writes are in flight, if the pool holds memory of the caches. A longer
+    /// queue for the disks is not worth evicting cached data.
+    async fn drain_while_borrowing(&mut self) -> Result<(), S3Error> {
+        while self.shared.pool.is_borrowing() && self.tasks.len() > self.max_in_flight.div_ceil(3) {
+            self.wait_for_one().await?;
+        }
+        Ok(())
     }
 
     fn collect_finished(&mut self) -> Result<(), S3Error> {

@@ -1,4 +1,5 @@
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use axum::body::Body;
 use cairn_gateway_protocol::auth::Payload;
@@ -224,12 +225,12 @@ async fn a_chunk_of_a_silent_client_is_cut_when_others_wait() {
     let other = start(&path, intake(&bytes, bytes.len()));
     let began = Instant::now();
     other.await.unwrap().unwrap();
-    assert!(began.elapsed() <= Duration::from_secs(6));
+    assert!(began.elapsed() < Duration::from_secs(1));
 
     sender.send(Bytes::copy_from_slice(&bytes[1_000..])).unwrap();
     drop(sender);
     let stored = silent.await.unwrap().unwrap();
-    assert_eq!(chunk_lens(&stored.body), [1_000, 64 * KIB, 99_000 - 64 * KIB]);
+    assert_eq!(chunk_lens(&stored.body), [1_000, 64 * KIB - 1_000, 100_000 - 64 * KIB]);
     assert_eq!(read_back(&path, &stored).await, bytes);
 }
 
@@ -290,6 +291,21 @@ async fn a_failed_chunk_ends_the_upload_before_all_of_it_was_read() {
 }
 
 proptest! {
+    #[test]
+    fn a_body_fits_even_if_every_chunk_is_evicted_as_early_as_possible(
+        length in prop_oneof![Just(5u64 << 30), 1..=(5u64 << 30)],
+        evicted_at in prop_oneof![Just(1), 1..600 * KIB],
+    ) {
+        let (mut remaining, mut chunks) = (length, 0);
+        while remaining > 0 {
+            let (len, min_len) = (chunk_len((1, MAX_CHUNK_LEN), remaining, chunks), min_chunk_len(remaining, chunks));
+            prop_assert!(Some(min_len) <= len && min_len as u64 <= RESERVE_CHUNK_LEN);
+            remaining = remaining.saturating_sub(evicted_at.max(min_len) as u64);
+            chunks += 1;
+        }
+        prop_assert!(chunks <= MAX_CHUNKS_PER_BODY);
+    }
+
     #[test]
     fn a_body_never_needs_more_chunks_than_it_may_have(
         preferred in 64 * KIB..=MAX_CHUNK_LEN,

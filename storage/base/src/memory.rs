@@ -16,6 +16,9 @@ const MAX_PRESSURE: usize = 8;
 
 static BUDGET: OnceLock<Budget> = OnceLock::new();
 static PRESSURE: AtomicUsize = AtomicUsize::new(0);
+/// The bytes that uploads may borrow from the caches, and the steps by which the caches have shrunk for that.
+static LENDABLE: AtomicUsize = AtomicUsize::new(0);
+static LENT_STEPS: AtomicUsize = AtomicUsize::new(0);
 static CHARGED: [AtomicUsize; Part::ALL.len()] = [const { AtomicUsize::new(0) }; Part::ALL.len()];
 static METERS: Mutex<Vec<(Part, Callback<usize>)>> = Mutex::new(Vec::new());
 static CACHES: Mutex<Vec<Callback<()>>> = Mutex::new(Vec::new());
@@ -183,9 +186,33 @@ pub fn on_pressure_change<T: Send + Sync + 'static>(cache: &Arc<T>, resize: impl
     }
 }
 
-/// Returns how much of its `capacity` a cache may use under the current pressure.
+/// Returns how much of its `capacity` a cache may use under the current pressure, and with what uploads have borrowed.
 pub fn cache_allowance(capacity: usize) -> usize {
-    capacity - capacity / MAX_PRESSURE * PRESSURE.load(Relaxed)
+    capacity - capacity / MAX_PRESSURE * PRESSURE.load(Relaxed).max(LENT_STEPS.load(Relaxed))
+}
+
+/// Returns how many of a block cache's `bytes` it can give up. A quarter always stays, for filters and indexes.
+pub fn elastic_blocks(bytes: usize) -> usize {
+    bytes / 4 * 3
+}
+
+/// Lets uploads borrow the memory of the caches. The caller must then call [`lend`] regularly.
+pub fn allow_lending() {
+    LENDABLE.store(limit(Part::ChunkCache).saturating_add(elastic_blocks(limit(Part::BlockCache))), Relaxed);
+}
+
+/// Returns the bytes by which uploads may exceed their part.
+pub fn lendable() -> usize {
+    LENDABLE.load(Relaxed)
+}
+
+/// Resizes the caches, so that they leave free what `upload_bytes` take beyond [`Part::Uploads`].
+pub fn lend(upload_bytes: usize) {
+    let borrowed = upload_bytes.saturating_sub(limit(Part::Uploads));
+    let steps = borrowed.div_ceil((lendable() / MAX_PRESSURE).max(1)).min(MAX_PRESSURE);
+    if LENT_STEPS.swap(steps, Relaxed) != steps {
+        CACHES.lock().retain(|resize| resize().is_some());
+    }
 }
 
 /// Whether the caches have shrunk as far as they can, so that requests must use less memory.

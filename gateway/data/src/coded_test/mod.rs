@@ -1,5 +1,6 @@
 //! Tests of the data path under placement by ranges, with erasure coding or two failures.
 
+mod crowd_test;
 mod read_test;
 mod write_test;
 
@@ -40,7 +41,7 @@ fn table(width: usize) -> Arc<Table> {
 }
 
 /// Sets the redundancy, and retires the previous scheme.
-fn set_redundancy(map: &mut ClusterMap, form: &str) {
+pub(crate) fn set_redundancy(map: &mut ClusterMap, form: &str) {
     let layout = &mut map.layout;
     (layout.redundancy, layout.copies) = (form.parse().unwrap(), Some(table(3)));
     layout.retiring.extend(layout.shards.take());

@@ -29,8 +29,7 @@ impl DatabaseCache {
         memory::meter(Part::BlockCache, &cache, |cache| {
             cache.blocks.get_usage().saturating_sub(cache.write_buffers.get_usage())
         });
-        // A quarter of the blocks always stays, for filters and indexes.
-        let elastic = bytes.saturating_sub(write_buffer_bytes) / 4 * 3;
+        let elastic = memory::elastic_blocks(bytes.saturating_sub(write_buffer_bytes));
         memory::on_pressure_change(&cache, move |cache| {
             cache.blocks.clone().set_capacity(bytes - elastic + memory::cache_allowance(elastic));
         });

@@ -1,0 +1,251 @@
+//! The bounded memory pool for incoming chunks.
+//!
+//! An upload takes one block at a time, as its bytes arrive. Memory is then in an *open* chunk, which waits for its
+//! client, or in a complete one, which waits only for disks. Open chunks may fill the pool, including what it borrows
+//! from the caches, except for a headroom. Beyond that some are *evicted*: stored as shorter chunks.
+//!
+//! The headroom exceeds any one request, and an evicted chunk ends without more memory. So an upload that waits for the
+//! pool waits for disks, not for another client, and half-filled chunks cannot deadlock.
+//!
+//! A chunk that must reach a minimum length is *pinned* until it has. Pinned chunks queue for a quota of their own
+//! before they take any memory, so they delay only each other.
+
+mod block;
+mod open_chunks;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cairn_storage_api::client::place_in_page;
+use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::memory_wait::Wait;
+use cairn_storage_base::queue::{Permits, Size};
+use cairn_storage_base::shard::{payload_len, shard_len};
+use cairn_storage_base::types::{Form, MAX_CHUNK_LEN, Scheme};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::block::{Block, Reservation};
+use self::open_chunks::OpenChunks;
+pub(crate) use crate::block_memory::BLOCK;
+
+/// The smallest headroom, in bytes. It holds a block of [`max_block_len`] and its parity.
+const MIN_HEADROOM: usize = 6 * BLOCK;
+/// How often an upload checks whether a process near its budget can afford another block.
+const PRESSURE_POLL: Duration = Duration::from_millis(10);
+
+pub(crate) struct Pool {
+    /// The pool's free capacity, as one permit per byte.
+    permits: Arc<Permits>,
+    capacity: usize,
+    /// The part of `capacity` that is not borrowed from the caches.
+    own: usize,
+    /// The most bytes that open chunks may hold.
+    open_limit: usize,
+    open: Mutex<OpenChunks>,
+    /// The quota of pinned chunks, as one permit per byte.
+    pins: Arc<Permits>,
+    pin_quota: usize,
+    max_wait: Duration,
+    waiting: AtomicUsize,
+}
+
+impl Pool {
+    /// Creates a pool of `own` bytes that may take `borrowable` more from the caches. Each wait lasts at most `max_wait`.
+    pub(crate) fn new(own: usize, borrowable: usize, max_wait: Duration) -> Arc<Self> {
+        let capacity = own.saturating_add(borrowable).min(Semaphore::MAX_PERMITS);
+        // More than the quarter of the pool that background writes to a hung disk can hold.
+        let open_limit = capacity.saturating_sub((own / 8 * 3).max(MIN_HEADROOM));
+        let pin_quota = (open_limit / 2).max(1);
+        let pool = Arc::new(Self {
+            permits: Permits::new(capacity),
+            capacity,
+            own,
+            open_limit,
+            open: Mutex::default(),
+            pins: Permits::new(pin_quota),
+            pin_quota,
+            max_wait,
+            waiting: AtomicUsize::new(0),
+        });
+        memory::meter(Part::Uploads, &pool, Self::in_use);
+        pool
+    }
+
+    /// Opens a chunk of up to `len` stored bytes, without taking memory. It is pinned until it has `min_len` bytes.
+    /// Returns `None` if the wait for the quota of pinned chunks times out.
+    pub(crate) async fn open(self: &Arc<Self>, len: usize, min_len: usize, form: Form) -> Option<ChunkMemory> {
+        let scheme = match form {
+            // A pool that is too small for the parity stores copies.
+            Form::Shards(scheme) if with_parity(Some(scheme), len) <= self.capacity => Some(scheme),
+            _ => None,
+        };
+        let pin = match with_parity(scheme, min_len).min(self.pin_quota) {
+            0 => None,
+            bytes => Some(self.acquire(&self.pins, bytes, Size::of(min_len as u64)).await?),
+        };
+        let opened = Instant::now();
+        let (id, eviction) = self.open.lock().insert(opened);
+        let pool = self.clone();
+        Some(ChunkMemory { pool, id, eviction, opened, len, min_len, pin, allocated: 0, scheme, parity: None })
+    }
+
+    /// Takes `bytes` of `permits`, waiting in the queue of `size`. Returns `None` on timeout.
+    async fn acquire(&self, permits: &Arc<Permits>, bytes: usize, size: Size) -> Option<OwnedSemaphorePermit> {
+        let count = u32::try_from(bytes).ok()?;
+        if !self.must_drain()
+            && let Some(permit) = permits.try_acquire(count)
+        {
+            return Some(permit);
+        }
+        let _waiting = (WaiterGuard::new(self), Wait::begin(Part::Uploads));
+        let acquired = async {
+            while self.must_drain() {
+                sleep(PRESSURE_POLL).await;
+            }
+            permits.acquire(count, size, bytes).await
+        };
+        timeout(self.max_wait, acquired).await.ok()?
+    }
+
+    /// Whether the process is near its budget, and complete chunks hold more than the headroom.
+    fn must_drain(&self) -> bool {
+        let max_complete = (self.capacity - self.open_limit).max(MAX_CHUNK_LEN);
+        memory::is_exhausted() && self.in_use().saturating_sub(self.open.lock().bytes()) > max_complete
+    }
+
+    /// Whether open chunks hold so little that a client of unknown speed may have a full block.
+    pub(crate) fn is_ample(&self) -> bool {
+        self.open.lock().bytes() <= self.open_limit.min(self.own) / 4
+    }
+
+    /// Whether the pool holds memory of the caches.
+    pub(crate) fn is_borrowing(&self) -> bool {
+        self.in_use() > self.own
+    }
+
+    /// Whether the pool is borrowing, or any upload is waiting for it.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.is_borrowing() || self.waiting.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns the number of bytes that are currently reserved.
+    pub(crate) fn in_use(&self) -> usize {
+        self.capacity - self.permits.available()
+    }
+}
+
+/// Returns the memory that `len` bytes of a chunk and their parity take.
+fn with_parity(scheme: Option<Scheme>, len: usize) -> usize {
+    len + scheme.map_or(0, |scheme| scheme.parity() * payload_len(scheme, len as u32) as usize)
+}
+
+/// Returns the length of a full block, which is less under a scheme that is mostly parity.
+fn max_block_len(scheme: Option<Scheme>) -> usize {
+    if with_parity(scheme, BLOCK) <= MIN_HEADROOM { BLOCK } else { BLOCK / 2 }
+}
+
+/// Why a chunk gets no further block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NoBlock {
+    /// The chunk must end at its current length, which is not zero.
+    Evicted,
+    TimedOut,
+    /// The chunk already has blocks for its whole length.
+    Complete,
+}
+
+/// The source of one open chunk's blocks. Lengths are in stored bytes.
+pub(crate) struct ChunkMemory {
+    pool: Arc<Pool>,
+    id: u64,
+    eviction: CancellationToken,
+    opened: Instant,
+    len: usize,
+    min_len: usize,
+    pin: Option<OwnedSemaphorePermit>,
+    /// The total length of the chunk's blocks.
+    allocated: usize,
+    scheme: Option<Scheme>,
+    /// Grows with each block, so that the chunk can end at any time without waiting for memory.
+    parity: Option<Reservation>,
+}
+
+impl ChunkMemory {
+    /// Returns an empty block of at most `max_len` bytes. All earlier blocks must be full. A block never crosses the
+    /// chunk's minimum length. See [`Reservation::block`] for `is_to_be_sealed`.
+    pub(crate) async fn next_block(&mut self, max_len: usize, is_to_be_sealed: bool) -> Result<Block, NoBlock> {
+        self.pin.take_if(|_| self.allocated >= self.min_len);
+        self.report();
+        let max_len = max_len.min(max_block_len(self.scheme));
+        let end = (self.allocated + max_len).min(if self.pin.is_some() { self.min_len } else { self.len });
+        let bytes = with_parity(self.scheme, end) - with_parity(self.scheme, self.allocated);
+        let permit = tokio::select! {
+            biased;
+            () = self.eviction.cancelled() => return Err(NoBlock::Evicted),
+            permit = self.pool.acquire(&self.pool.permits, bytes, Size::of(self.len as u64)) => permit,
+        };
+        // Shards begin at multiples of a page, so one offset suits them all.
+        let piece_len = self.scheme.map_or(self.len, |scheme| shard_len(scheme, self.len as u32) as usize);
+        let mut reserved = Reservation::new(permit.ok_or(NoBlock::TimedOut)?, place_in_page(piece_len));
+        let block = reserved.split(end - self.allocated).and_then(|mut data| data.block(is_to_be_sealed));
+        match &mut self.parity {
+            Some(parity) => parity.merge(reserved),
+            None => self.parity = self.scheme.map(|_| reserved),
+        }
+        self.allocated = end;
+        self.report();
+        block.ok_or(NoBlock::Complete)
+    }
+
+    /// Records this chunk's memory, and evicts chunks if they hold too much.
+    fn report(&self) {
+        let limit = if memory::is_exhausted() { self.pool.open_limit / 2 } else { self.pool.open_limit };
+        let mut open = self.pool.open.lock();
+        open.update(self.id, with_parity(self.scheme, self.allocated), self.pin.is_some());
+        open.evict_above(limit, Instant::now());
+    }
+
+    /// Waits until the chunk is evicted and has been open for `min_age`. Without that age, more uploads than blocks
+    /// would store each network packet as a chunk. Cancel-safe.
+    pub(crate) async fn evicted(&self, min_age: Duration) {
+        self.eviction.cancelled().await;
+        sleep(min_age.saturating_sub(self.opened.elapsed())).await;
+    }
+
+    /// Ends the chunk. Returns the memory for its parity, if it is to be erasure-coded.
+    pub(crate) fn close(mut self) -> Option<Reservation> {
+        self.parity.take()
+    }
+}
+
+impl Drop for ChunkMemory {
+    fn drop(&mut self) {
+        self.pool.open.lock().remove(self.id);
+    }
+}
+
+/// Counts one upload as waiting for the pool until the guard is dropped.
+struct WaiterGuard<'a>(&'a Pool);
+
+impl<'a> WaiterGuard<'a> {
+    fn new(pool: &'a Pool) -> Self {
+        pool.waiting.fetch_add(1, Ordering::Relaxed);
+        metrics::gauge!("cairn_upload_pool_waiting").increment(1);
+        Self(pool)
+    }
+}
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        metrics::gauge!("cairn_upload_pool_waiting").decrement(1);
+    }
+}
+
+#[cfg(test)]
+#[path = "pool_test.rs"]
+mod tests;
