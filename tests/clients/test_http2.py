@@ -43,6 +43,15 @@ def test_curl_puts_and_gets_with_the_headers_of_http_1(server, tmp_path, size):
         assert names(*arguments) == names("--http1.1", *arguments), arguments
 
 
+def test_a_low_limit_per_address_admits_ten_uploads_on_one_connection(tmp_path):
+    make_file(tmp_path / "up", 2 << 20)
+    (tmp_path / "server").mkdir()
+    with SecureServer(tmp_path / "server", "--http2", "on", "--connections-per-address", "64") as server:
+        run(*curl(server), "-X", "PUT", f"{server.url}/bucket")
+        uploads = [argument for n in range(10) for argument in ("-T", tmp_path / "up", f"{server.url}/bucket/{n}")]
+        assert run(*curl(server), "--parallel", *uploads).stdout == "2 200" * 10
+
+
 def test_curl_is_told_to_continue_and_reads_its_refusals(server, tmp_path):
     make_file(tmp_path / "up", 8 << 20)
     upload = [*curl(server), "--expect100-timeout", "100", "-T", tmp_path / "up"]

@@ -32,7 +32,16 @@ impl Lifetime<'_> {
         // Polling a token takes its lock, so each connection has its own.
         let mut shutdown = pin!(self.closing.child_token().cancelled_owned().fuse());
         let mut timed = state.phase();
-        let mut expiry = pin!(self.expired(timed.0));
+        let opened = Instant::now();
+        let expired = |(phase, requests)| async move {
+            if phase == Phase::Head && requests == 0 {
+                // The time before the first byte counts too.
+                let _ = timeout(self.head_timeout.saturating_sub(opened.elapsed()), self.expired(phase)).await;
+            } else {
+                self.expired(phase).await;
+            }
+        };
+        let mut expiry = pin!(expired(timed));
         poll_fn(|cx| {
             if shutdown.as_mut().poll(cx).is_ready() {
                 finish(connection.as_mut());
@@ -44,7 +53,7 @@ impl Lifetime<'_> {
             let current = state.phase();
             if current != timed {
                 timed = current;
-                expiry.set(self.expired(current.0));
+                expiry.set(expired(current));
             }
             ready!(expiry.as_mut().poll(cx));
             if current.0 != Phase::Head {

@@ -40,7 +40,7 @@ pub(super) enum Phase {
     Head,
     /// A request is being handled, or its response is being written.
     Request,
-    /// The kernel has the whole response, and nothing has arrived since.
+    /// The kernel has the whole response, and nothing has arrived since. Part of a pipelined head may be buffered.
     Idle,
     Closing,
 }

@@ -113,7 +113,9 @@ impl Connection<'_> {
         F: Future<Output = Response<B>> + Send + 'static,
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
-        let (limits, window) = (self.limits, stream_window(self.slots.is_crowded()));
+        // A full window takes many slots, of which an address with a low limit has few.
+        let has_few_slots = self.slots.is_crowded() || self.slots.max_per_address() < self.limits.connections / 4;
+        let (limits, window) = (self.limits, stream_window(has_few_slots));
         let preface = timeout(limits.head_timeout, settings(&limits, window).handshake::<_, Piece>(batch));
         let Some(Ok(connection)) = self.closing.run_until_cancelled(preface).await else { return Ok(None) };
         let mut connection = connection?;
