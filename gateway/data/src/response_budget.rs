@@ -143,8 +143,8 @@ impl ResponseBudget {
     /// Allows one of `streams` streams a short frame of as many bytes as the result has permits. The frame's memory comes
     /// from its read or from [`Self::try_copy`]. Returns `None` on timeout.
     pub(super) async fn allow_short_frame(&self, pace: Pace, streams: usize, max_wait: Duration) -> Option<Permit> {
-        // A new consumer may never read, so its frame leaves space for many more like it.
-        let of_free = self.held.free() / if pace == Pace::Unknown { 512 } else { 32 };
+        // A new consumer may never read, so among many its frame leaves space for many more like it.
+        let of_free = self.held.free() / if pace == Pace::Unknown && streams > 32 { 512 } else { 32 };
         let len = of_free.min(self.held.total / 8 * 7 / streams.max(1)).clamp(MIN_FRAME, BLOCK);
         self.held.take(1 << len.ilog2(), max_wait).await
     }

@@ -57,7 +57,7 @@ impl Pool {
     /// Creates a pool of `own` bytes that may take `borrowable` more from the caches. Each wait lasts at most `max_wait`.
     pub(crate) fn new(own: usize, borrowable: usize, max_wait: Duration) -> Arc<Self> {
         let capacity = own.saturating_add(borrowable).min(Semaphore::MAX_PERMITS);
-        // More than the quarter of the pool that background writes to a hung disk can hold.
+        // In all but the smallest pools, the headroom exceeds what background writes to a hung disk can hold.
         let open_limit = capacity.saturating_sub((own / 8 * 3).max(MIN_HEADROOM));
         let pin_quota = (open_limit / 2).max(1);
         let pool = Arc::new(Self {

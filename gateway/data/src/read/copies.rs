@@ -116,7 +116,7 @@ impl Reader {
             }
             let hedge = async {
                 sleep(self.settings.hedge_after).await;
-                self.hedges.acquire().await
+                self.hedges.acquire_many((unit.range.len() >> 20).max(1) as u32).await
             };
             let may_hedge = candidates.may_have_more();
             let response = tokio::select! {

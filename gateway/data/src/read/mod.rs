@@ -46,7 +46,7 @@ use crate::settings::{DataSettings, PlacementFn};
 use crate::slow_disks::SlowDisks;
 
 /// Maximum number of concurrent hedged reads, which are duplicate requests to another disk when the first is slow. If
-/// all disks are slow, more duplicates would only slow them further.
+/// all disks are slow, more duplicates would only slow them further. A long read counts once per MiB.
 const MAX_HEDGED: usize = 16;
 
 /// Maximum attempts to read one range from a busy disk.

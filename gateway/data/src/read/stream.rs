@@ -57,6 +57,8 @@ pub(crate) struct ChunkStream {
     /// The length of the latest frame, and when the consumer received it.
     last_frame: Option<(usize, Instant)>,
     held: Arc<HeldFrames>,
+    /// Whether a wait for the consumer to drop its frames has timed out. It may be collecting the body.
+    keeps_frames: bool,
     key: Option<DataKey>,
     last_form: Arc<LastForm>,
     /// The compressed chunk that was last read, with its offset in the object.
@@ -94,6 +96,7 @@ impl ChunkStream {
             parked: None,
             last_frame: None,
             held: Arc::default(),
+            keeps_frames: false,
             key: plan.key,
             last_form: Arc::default(),
             compressed: None,
@@ -137,13 +140,15 @@ impl ChunkStream {
     /// Waits until the consumer has dropped its earlier frames, and returns a copy of the next few bytes.
     async fn short_frame(&mut self) -> Result<(Bytes, ResponseReservation), ReadError> {
         let (max_wait, began, held) = (self.reader.settings.pool_wait, Instant::now(), &self.held);
-        let dropped = async {
-            while (1..MAX_CONNECTION_QUEUE).contains(&held.bytes.load(Ordering::Acquire)) {
-                held.dropped.notified().await;
-            }
-        };
-        // Ending a stalled response is left to the connection's own timeout.
-        let _ = timeout(max_wait, dropped).await;
+        if !self.keeps_frames {
+            let dropped = async {
+                while (1..MAX_CONNECTION_QUEUE).contains(&held.bytes.load(Ordering::Acquire)) {
+                    held.dropped.notified().await;
+                }
+            };
+            // Ending a stalled response is left to the connection's own timeout.
+            self.keeps_frames = timeout(max_wait, dropped).await.is_err();
+        }
         self.window.note_consumed(0, began.elapsed());
         let streams = Arc::strong_count(&self.streams) - 1;
         let allowance = self.reader.room.allow_short_frame(self.window.pace(), streams, max_wait).await;

@@ -114,8 +114,16 @@ impl ChunkMemory {
     /// Claims `used` of eventually `max` bytes in the pool for slow senders, or returns `None` after a timeout.
     pub async fn claim_for_slow_sender(&self, used: usize, max: usize) -> Option<Claim> {
         let mut claim = self.slow_senders.claim((), max);
-        timeout(TIMEOUT, claim.grow_to(used)).await.ok()?;
+        timeout(TIMEOUT, grow_slow_claim(&mut claim, used)).await.ok()?;
         Some(claim)
+    }
+}
+
+/// Grows a slow sender's claim to `bytes`, and records any wait.
+pub(super) async fn grow_slow_claim(claim: &mut Claim, bytes: usize) {
+    if !claim.try_grow_to(bytes) {
+        let _wait = Wait::begin(Part::Queues);
+        claim.grow_to(bytes).await;
     }
 }
 

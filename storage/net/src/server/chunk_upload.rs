@@ -17,7 +17,7 @@ use cairn_storage_base::types::{ChunkId, DiskId};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
-use super::chunk_memory::{ChunkMemory, Reservation};
+use super::chunk_memory::{ChunkMemory, Reservation, grow_slow_claim};
 use super::reply::Refusal;
 
 /// Timeout for receiving the whole body of a chunk.
@@ -75,7 +75,7 @@ async fn collect(
             return Err(Refusal::malformed("the chunk is longer than its Content-Length"));
         }
         if let UploadMemory::Slow(claim) = &mut held {
-            claim.grow_to(occupied(len, total)).await;
+            grow_slow_claim(claim, occupied(len, total)).await;
         }
         check.update(&piece);
         gathered.push(piece);
