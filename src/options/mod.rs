@@ -309,7 +309,7 @@ pub struct SettingArgs {
 
     /// Memory for request and response bodies in flight, at least 32MiB [default: a share of --memory]
     ///
-    /// Half is for uploads, and half for responses and copies.
+    /// Half is for uploads, and half for responses and copies. If it is set, uploads borrow nothing from the caches.
     #[arg(long, env = "CAIRN_BODY_POOL", value_name = "SIZE", help_heading = section::DATA_PATH)]
     #[serde(deserialize_with = "text")]
     pub body_pool: Option<ByteSize>,
@@ -322,7 +322,7 @@ pub struct SettingArgs {
     /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 16384]
     ///
     /// HTTP/2 streams count as connections. At the limit, idle connections close, oldest first; then all requests but
-    /// health checks get `SlowDown`. A low open file limit (`ulimit -n`) lowers the value, with a warning.
+    /// health checks get `SlowDown`. A low open file limit (`ulimit -n`) lowers the value.
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]
     pub connections: Option<usize>,
 

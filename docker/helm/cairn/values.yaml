@@ -42,6 +42,7 @@ storage:
   storageClass: ""
   # No two nodes share a value of this label. If empty, all copies may be on one machine.
   topologyKey: kubernetes.io/hostname
+  # Without a memory limit or CAIRN_MEMORY, a busy pod may take half of its machine's RAM. So may a gateway.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
   nodeSelector: {}
