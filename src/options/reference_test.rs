@@ -170,6 +170,8 @@ fn passing_a_default_from_the_configuration_reference_changes_nothing() {
         "--oidc-client-id=s3",
         "--ldap-url=ldaps://ldap.example.com",
         "--ldap-user-base=dc=example",
+        // Otherwise an explicit `--header-timeout` sets this too.
+        "--idle-timeout=3m",
     ];
     let effective = |flag: &[&str]| {
         let mut settings = resolve(&[&enabled[..], flag].concat());

@@ -53,6 +53,11 @@ impl Slots {
         Arc::new(Self { total, per_address, taken: Mutex::default() })
     }
 
+    /// Whether one address may hold less than a quarter of the connections.
+    pub(super) fn has_low_address_limit(&self) -> bool {
+        self.max_per_address() < self.total / 4
+    }
+
     /// Returns the maximum number of connections that a single client address can hold.
     pub(super) fn max_per_address(&self) -> usize {
         if self.per_address == 0 { self.total } else { self.total.min(self.per_address) }

@@ -114,7 +114,7 @@ impl Connection<'_> {
         B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
     {
         // A full window takes many slots, of which an address with a low limit has few.
-        let has_few_slots = self.slots.is_crowded() || self.slots.max_per_address() < self.limits.connections / 4;
+        let has_few_slots = self.slots.is_crowded() || self.slots.has_low_address_limit();
         let (limits, window) = (self.limits, stream_window(has_few_slots));
         let preface = timeout(limits.head_timeout, settings(&limits, window).handshake::<_, Piece>(batch));
         let Some(Ok(connection)) = self.closing.run_until_cancelled(preface).await else { return Ok(None) };
