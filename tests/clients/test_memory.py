@@ -69,9 +69,15 @@ def test_one_address_cannot_take_all_connections_of_a_small_budget(gateway):
             connections.callback(connection.close)
             with contextlib.suppress(ConnectionError):
                 connection.request("GET", "/")
-                return connection.getresponse().status == 403
+                response = connection.getresponse()
+                response.read()
+                if response.status != 403:
+                    return False
+                # Begin another request, because an idle connection would be closed for the next one.
+                connection.send(b"GET /")
+                return True
 
-        assert not all(is_served("127.0.0.1") for _ in range(400))
+        assert not all(is_served("127.0.0.1") for _ in range(700))
         assert is_served("127.0.0.2")
 
 
