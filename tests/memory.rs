@@ -13,7 +13,7 @@ const BOUND_BYTES: u64 = 1 << 30;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_two_hundred_uploads_of_a_gibibyte_at_once_stay_under_a_gibibyte() {
-    let server = Server::start(3, &["--gc-grace", "5s"]).await;
+    let server = Server::start(3, &["--gc-grace", "5s", "--memory", "1GiB"]).await;
     let s3 = server.s3();
     s3.create_bucket("many").await;
     let block = body(5, 1 << 20);
