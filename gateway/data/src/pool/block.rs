@@ -35,13 +35,13 @@ impl Reservation {
     /// Returns the next empty block: [`BLOCK`] bytes, or the rest of the reservation. With `is_to_be_sealed`, the block
     /// accepts less data, so that the data still fits after encryption.
     pub(crate) fn block(&mut self, is_to_be_sealed: bool) -> Option<Block> {
-        let room = self.permit.num_permits().min(BLOCK);
-        let permit = self.permit.split(room).filter(|_| room > 0)?;
-        let is_aligned = room > MAX_UNALIGNED_LEN;
-        let bytes = BlockMemory::new(if is_aligned { room + PAGE } else { room });
+        let capacity = self.permit.num_permits().min(BLOCK);
+        let permit = self.permit.split(capacity).filter(|_| capacity > 0)?;
+        let is_aligned = capacity > MAX_UNALIGNED_LEN;
+        let bytes = BlockMemory::new(if is_aligned { capacity + PAGE } else { capacity });
         let start = if is_aligned { (PAGE + self.place - bytes.as_ptr().addr() % PAGE) % PAGE } else { 0 };
-        let limit = if is_to_be_sealed { plaintext_len(room) } else { room };
-        Some(Block { bytes, start, end: start, limit, room, permit })
+        let limit = if is_to_be_sealed { plaintext_len(capacity) } else { capacity };
+        Some(Block { bytes, start, end: start, limit, capacity, permit })
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Block {
     start: usize,
     /// Offset in `bytes` at which it ends. Later bytes may belong to an earlier upload.
     end: usize,
-    room: usize,
+    capacity: usize,
     permit: OwnedSemaphorePermit,
 }
 
@@ -84,11 +84,11 @@ impl Block {
     pub(crate) fn truncate(&mut self, len: usize) {
         self.end = self.end.min(self.start + len);
         let len = self.as_ref().len();
-        if len < self.room / 2 {
+        if len < self.capacity / 2 {
             let mut exact = BlockMemory::new(len);
             exact.copy_from_slice(self.as_ref());
-            drop(self.permit.split(self.room - len));
-            (self.bytes, self.start, self.end, self.room) = (exact, 0, len, len);
+            drop(self.permit.split(self.capacity - len));
+            (self.bytes, self.start, self.end, self.capacity) = (exact, 0, len, len);
         }
         self.limit = len;
     }
