@@ -10,10 +10,11 @@ use cairn_storage_base::types::{Compression, ManifestId, StorageRule};
 use futures::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
 
-use super::load::LATENCY_LIFETIME;
+use super::load::{LATENCY_LIFETIME, MIN_SLOW_TIME};
 use super::*;
 use crate::coded_test::set_redundancy;
 use crate::fake::{Fake, GROUP};
+use crate::response_budget::Pace;
 use crate::{DataPath, ReadPlan};
 
 const MIB: usize = 1 << 20;
@@ -130,24 +131,22 @@ async fn crowd(form: &str, encoding: Encoding, budget_mib: usize) -> Vec<usize> 
     reads
 }
 
-/// Checks that nearly all of 16 MiB came in long reads. A few are short when the whole crowd reads at the same instant.
-fn assert_long(reads: &[usize]) {
-    let long = reads.iter().filter(|len| **len > MIB * 3 / 4).count();
-    assert!(long >= 14, "{long} long reads");
+fn count_long(reads: &[usize]) -> usize {
+    reads.iter().filter(|len| **len > MIB * 3 / 4).count()
 }
 
 // A server's responses get about 80 MiB of a budget of 1 GiB, and 24 MiB of 384 MiB.
 
 #[tokio::test(start_paused = true)]
 async fn a_crowd_progresses_and_leaves_long_reads_to_a_fast_reader() {
-    for budget_mib in [24, 80] {
-        assert_long(&crowd("copies", Encoding::Plain, budget_mib).await);
-    }
+    assert_eq!(count_long(&crowd("copies", Encoding::Plain, 24).await), 16);
+    // Here the fast reader starts while the crowd's reads hold the memory, so its first MiB comes in pieces.
+    assert_eq!(count_long(&crowd("copies", Encoding::Plain, 80).await), 15);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_crowd_progresses_on_encrypted_shards() {
-    assert_long(&crowd("4+2", Encoding::Encrypted, 24).await);
+    assert_eq!(count_long(&crowd("4+2", Encoding::Encrypted, 24).await), 16);
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,10 +218,53 @@ async fn reads_avoid_a_distant_or_queued_copy_and_return_when_it_recovers() {
         rig.take_reads().iter().map(Vec::len).collect::<Vec<_>>()
     };
     rig.set_latency(0..2, 100);
-    assert_eq!(reads_by_disk(1).await[..3], [1, 1, 58]);
+    // After its first late read, the preferred copy is kept for `MIN_SLOW_TIME`.
+    assert_eq!(reads_by_disk(1).await[..3], [21, 1, 38]);
     rig.set_latency(0..3, 8);
     sleep(LATENCY_LIFETIME).await;
     assert_eq!(reads_by_disk(1).await[..3], [60, 0, 0]);
     let spread = reads_by_disk(60).await;
     assert!(spread[..3].iter().all(|reads| *reads >= 10), "{spread:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_late_reads_keeps_the_copy_and_the_read_length_but_lasting_latency_changes_both() {
+    let rig = Rig::new("copies", Encoding::Plain, 8, 256).await;
+    let reads_by_disk = async |latency_ms: u64, mib: usize| {
+        rig.set_latency(0..3, latency_ms);
+        rig.open(mib * MIB).await.into_data_stream().for_each(async |frame| drop(frame.unwrap())).await;
+        rig.take_reads()
+    };
+    for latency_ms in [0, 30, 0, 30, 3, 3] {
+        assert_eq!(reads_by_disk(latency_ms, 24).await[0], [MIB; 24], "at {latency_ms} ms");
+    }
+    let reads = reads_by_disk(30, 96).await;
+    assert!(reads[0].contains(&(8 * MIB)) && reads[1..].concat().is_empty(), "{reads:?}");
+    sleep(MIN_SLOW_TIME).await;
+    assert!(!reads_by_disk(30, 24).await[1].is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
+    let rig = Rig::new("copies", Encoding::Plain, 1, 32).await;
+    let _held: Vec<_> = std::iter::from_fn(|| rig.path.0.room.try_long_frame(1, Pace::Fast)).collect();
+    let collecting = axum::body::to_bytes(rig.open(MIB).await, usize::MAX);
+    let collected = timeout(2 * DataSettings::default().pool_wait, collecting).await;
+    assert!(collected.unwrap().unwrap() == rig.data);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hedged_reads_are_limited_by_their_length() {
+    let rig = Rig::new("copies", Encoding::Plain, 8, 256).await;
+    rig.set_latency(0..6, 30);
+    let (mut frames, mut position) = (rig.open(256 * MIB).await.into_data_stream(), 0);
+    while position < 64 * MIB {
+        rig.check(&mut position, &frames.next().await.unwrap().unwrap());
+    }
+    sleep(Duration::from_millis(100)).await;
+    rig.take_reads();
+    rig.set_latency(0..6, 5_000);
+    assert!(timeout(Duration::from_secs(4), frames.count()).await.is_err());
+    let requested: usize = rig.take_reads().concat().iter().sum();
+    assert_eq!(requested, DataSettings::default().read_ahead_bytes + MAX_HEDGED * MIB);
 }

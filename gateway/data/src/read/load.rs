@@ -8,11 +8,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::holders::Holder;
+use super::latency::{JitterFilter, PROMPT, delay};
 
-/// Lower latencies count as equal, because they depend more on the CPU's load than on the disk.
-const MIN_LATENCY: Duration = Duration::from_millis(5);
 /// A latency is forgotten after this time, so that a disk that reads avoid is measured again.
 pub(super) const LATENCY_LIFETIME: Duration = Duration::from_secs(10);
+/// Reads leave a disk only once it has been slow for this time. A disk is briefly slow while it loads new data into the
+/// page cache, and reading other copies would load the same data again.
+pub(super) const MIN_SLOW_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Default)]
 struct Load {
@@ -25,8 +27,8 @@ struct Load {
 /// Returns the index of the copy to read. The first is preferred, because it saves the network or keeps a hot chunk in
 /// only one page cache. Another is chosen if it should respond in less than half the time.
 fn choose(mut loads: impl Iterator<Item = Load>) -> usize {
-    let wait = |load: Load| load.latency.max(MIN_LATENCY).saturating_mul(load.queue + 1);
-    let Some(preferred) = loads.next().filter(|load| load.latency > MIN_LATENCY) else { return 0 };
+    let wait = |load: Load| load.latency.max(PROMPT).saturating_mul(load.queue + 1);
+    let Some(preferred) = loads.next().filter(|load| load.latency > PROMPT) else { return 0 };
     let best = loads.map(wait).zip(1..).min();
     best.filter(|(best, _)| *best < wait(preferred) / 2).map_or(0, |(_, index)| index)
 }
@@ -39,10 +41,25 @@ fn smooth(latency: Duration, sample: Duration) -> Duration {
 #[derive(Default)]
 struct Entry {
     load: Load,
+    jitter: JitterFilter,
     measured: Option<Instant>,
+    slow_since: Option<Instant>,
 }
 
 impl Entry {
+    fn record(&mut self, delay: Duration) {
+        if !self.jitter.accepts(delay) {
+            return;
+        }
+        let now = Instant::now();
+        (self.load.latency, self.measured) = (smooth(self.load.latency, delay), Some(now));
+        if delay > PROMPT {
+            self.slow_since.get_or_insert(now);
+        } else if self.jitter.is_mostly_prompt() {
+            self.slow_since = None;
+        }
+    }
+
     fn current(&self) -> Load {
         let is_fresh = self.measured.is_some_and(|at| at.elapsed() < LATENCY_LIFETIME);
         if is_fresh { self.load } else { Load { latency: Duration::ZERO, ..self.load } }
@@ -56,6 +73,10 @@ impl DiskLoads {
     /// Moves the best of `holders` to the front, and keeps the order of the others.
     pub(super) fn promote_best(&self, holders: &mut [Holder]) {
         let disks = self.0.lock();
+        let slow_since = holders.first().and_then(|preferred| disks.get(&preferred.disk)?.slow_since);
+        if slow_since.is_none_or(|since| since.elapsed() < MIN_SLOW_TIME) {
+            return;
+        }
         let best = choose(holders.iter().map(|holder| disks.get(&holder.disk).map(Entry::current).unwrap_or_default()));
         if best > 0 {
             holders[..=best].rotate_right(1);
@@ -77,9 +98,9 @@ pub(super) struct QueuedRead<'a> {
 }
 
 impl QueuedRead<'_> {
-    /// Records the latency of a successful read, less a nanosecond per byte, so that long reads do not look slow.
+    /// Records the latency of a successful read.
     pub(super) fn succeed(mut self, bytes: usize) {
-        self.latency = Some(self.began.elapsed().saturating_sub(Duration::from_nanos(bytes as u64)));
+        self.latency = Some(delay(bytes, self.began.elapsed()));
     }
 }
 
@@ -88,8 +109,8 @@ impl Drop for QueuedRead<'_> {
         let mut disks = self.loads.0.lock();
         let Some(entry) = disks.get_mut(&self.disk) else { return };
         entry.load.queue -= 1;
-        if let Some(sample) = self.latency {
-            (entry.load.latency, entry.measured) = (smooth(entry.load.latency, sample), Some(Instant::now()));
+        if let Some(delay) = self.latency {
+            entry.record(delay);
         }
     }
 }

@@ -13,6 +13,7 @@ mod findings;
 #[cfg(test)]
 mod flow_test;
 mod holders;
+mod latency;
 mod load;
 mod shards;
 mod stream;
@@ -20,7 +21,6 @@ mod window;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU8;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +37,7 @@ use self::holders::{Reach, forms_to_try};
 use self::load::DiskLoads;
 use self::shards::HedgeAllowance;
 pub(crate) use self::stream::ChunkStream;
+use self::window::ReadHistory;
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT, SEGMENT, sealed_len};
 use crate::error::ReadError;
 use crate::recent::RecentChunks;
@@ -79,8 +80,8 @@ pub(crate) struct Reader {
     streams: Arc<()>,
     /// Counts the streams that hold reads and are not slow, in the same way.
     sharers: Arc<()>,
-    /// The latest [`window::Window::waits`] of such a stream.
-    recent_waits: AtomicU8,
+    /// The latest history of such a stream.
+    recent_history: Mutex<ReadHistory>,
     loads: DiskLoads,
     slow: SlowDisks,
     hedges: Semaphore,
@@ -95,7 +96,7 @@ impl Reader {
             sweeper: Sweeper::new(room.clone()),
             streams: Arc::default(),
             sharers: Arc::default(),
-            recent_waits: AtomicU8::new(0),
+            recent_history: Mutex::default(),
             loads: DiskLoads::default(),
             slow: SlowDisks::default(),
             hedges: Semaphore::new(MAX_HEDGED),

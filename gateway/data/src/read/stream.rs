@@ -85,6 +85,7 @@ impl Drop for HeldFrame {
 
 impl ChunkStream {
     pub(crate) fn new(reader: Arc<Reader>, group: GroupId, plan: ReadPlan) -> Self {
+        let history = *reader.recent_history.lock();
         Self {
             group,
             manifest: plan.manifest,
@@ -92,7 +93,7 @@ impl ChunkStream {
             position: plan.first,
             requested: plan.first,
             end: if plan.first > plan.last { plan.first } else { plan.last.saturating_add(1) },
-            window: Window::new(reader.recent_waits.load(Ordering::Relaxed)),
+            window: Window::new(history),
             parked: None,
             last_frame: None,
             held: Arc::default(),
@@ -194,7 +195,7 @@ impl ChunkStream {
             let (len, latency) = reads.complete_first().await?;
             self.window.note_read(len, latency);
             if self.window.pace() != Pace::Slow {
-                self.reader.recent_waits.store(self.window.waits(), Ordering::Relaxed);
+                *self.reader.recent_history.lock() = self.window.history();
             }
         }
         Ok(reads)

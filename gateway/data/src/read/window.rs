@@ -5,6 +5,7 @@ use std::time::Duration;
 use cairn_storage_base::layout::BLOCK;
 use cairn_storage_base::types::MAX_CHUNK_LEN;
 
+use super::latency::{JitterFilter, PROMPT, delay};
 use crate::response_budget::Pace;
 
 /// The length of a stream's first read, and of all reads from disks that respond at once. It is small enough that the
@@ -23,8 +24,6 @@ const AVERAGE_SECS: f64 = 2.0;
 const SLOW_RATE: f64 = (4 << 20) as f64;
 const MIN_SLOW_SECS: f64 = 0.2;
 
-/// A read that takes longer than this, plus a nanosecond per byte, has waited for a device or a network.
-const PROMPT: Duration = Duration::from_millis(1);
 /// The window stops growing at this latency and shrinks at twice as much, well before reads are hedged.
 const QUEUED: Duration = Duration::from_millis(200);
 /// After this many consecutive reads have waited, each further one doubles the window, up to [`MAX_DOUBLINGS`] times.
@@ -40,6 +39,14 @@ pub(super) struct Sizes {
     pub window: usize,
 }
 
+/// How promptly a stream's disks have responded.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReadHistory {
+    jitter: JitterFilter,
+    /// The number of consecutive reads that have waited for a device or a network.
+    waits: u8,
+}
+
 /// The measurements of one stream.
 #[derive(Default)]
 pub(super) struct Window {
@@ -48,18 +55,17 @@ pub(super) struct Window {
     discarded_at: Option<usize>,
     recent_bytes: f64,
     recent_secs: f64,
-    /// The number of consecutive reads that have waited.
-    waits: u8,
+    history: ReadHistory,
 }
 
 impl Window {
-    /// Starts from the [`Self::waits`] of an earlier stream, so that ranged downloads need not each measure the disks.
-    pub(super) fn new(waits: u8) -> Self {
-        Self { waits, ..Self::default() }
+    /// Starts from the history of an earlier stream, so that ranged downloads need not each measure the disks.
+    pub(super) fn new(history: ReadHistory) -> Self {
+        Self { history, ..Self::default() }
     }
 
-    pub(super) fn waits(&self) -> u8 {
-        self.waits
+    pub(super) fn history(&self) -> ReadHistory {
+        self.history
     }
 
     /// Records that the consumer needed `time` for `bytes`. Time spent waiting for disks or memory does not count.
@@ -71,12 +77,13 @@ impl Window {
     }
 
     pub(super) fn note_read(&mut self, bytes: usize, latency: Duration) {
-        if latency <= PROMPT + Duration::from_nanos(bytes as u64) {
-            self.waits = 0;
+        let (ReadHistory { jitter, waits }, delay) = (&mut self.history, delay(bytes, latency));
+        if !jitter.accepts(delay) || delay <= PROMPT {
+            *waits = 0;
         } else if latency < QUEUED {
-            self.waits = (self.waits + 1).min(WAITS_BEFORE_GROWTH + MAX_DOUBLINGS);
+            *waits = (*waits + 1).min(WAITS_BEFORE_GROWTH + MAX_DOUBLINGS);
         } else if latency > 2 * QUEUED {
-            self.waits = self.waits.saturating_sub(1);
+            *waits = waits.saturating_sub(1);
         }
     }
 
@@ -103,8 +110,8 @@ impl Window {
 
     /// Sizes the next reads. The window grows beyond its base only within `share` bytes, and never exceeds `limit`.
     pub(super) fn sizes(&self, share: usize, limit: usize) -> Sizes {
-        let for_disks = (BASE_WINDOW << self.waits.saturating_sub(WAITS_BEFORE_GROWTH)).min(share).min(limit);
-        let for_disks = for_disks.max(BASE_WINDOW);
+        let doublings = self.history.waits.saturating_sub(WAITS_BEFORE_GROWTH);
+        let for_disks = (BASE_WINDOW << doublings).min(share).min(limit).max(BASE_WINDOW);
         let for_consumer = match self.pace() {
             Pace::Unknown if self.consumed == 0 => return Sizes { read: UNIT, window: BASE_WINDOW.min(limit) },
             Pace::Unknown => 2 * SOCKET_BUFFERS,
