@@ -42,7 +42,8 @@ async fn in_full_deleted_segments_lower_the_tolerance() {
     let status = server.status_when("the loss is seen", |status| status["health"] != "healthy").await;
     assert_eq!(status["tolerance"]["disks"], 1, "{}", status["tolerance"]);
     assert!(has_problem(&status, "segments-lost"), "{status:#}");
-    // Repair has completed one chunk and waits for its rate, and the disks list the others themselves.
+    // Repair has completed one chunk and waits for its rate. The disks list the others when they next scan them.
+    server.admin(&["gc", "run"]).await.expect("a scan of all disks");
     let status = server.status_when("the disks have found the gaps", |status| status["misplaced"] != 0).await;
     assert_eq!(status["tolerance"]["disks"], 1, "{status:#}");
 }
