@@ -492,6 +492,15 @@ async fn the_idle_timeout_applies_between_requests_and_the_header_timeout_otherw
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_first_byte_does_not_restart_the_header_timeout_of_a_new_connection() {
+    let (mut client, start) = (in_memory(), tokio::time::Instant::now());
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    client.write_all(b"GET").await.unwrap();
+    assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+    assert_eq!(start.elapsed().as_secs(), 60);
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn the_kernel_queues_little_for_a_client_that_does_not_read() {

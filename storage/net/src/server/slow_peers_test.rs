@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use cairn_storage_api::client::{DiskError, DiskService};
 use cairn_storage_base::buffer::BUFFER;
+use cairn_storage_base::memory_wait::{LONG_WAIT, scarce_parts};
 use cairn_storage_base::types::{ChunkId, GroupId, MAX_CHUNK_LEN};
 use futures::StreamExt;
 use http_body_util::BodyExt;
@@ -145,4 +146,17 @@ fn the_uploads_of_one_address_leave_slots_for_others() {
         std::iter::from_fn(|| admission::upload_slot(&slots, Some([127, 0, 0, host].into()))).collect()
     };
     assert_eq!([1, 2, 3].map(fill).map(|held| held.len()), [1024, 256, 0]);
+}
+
+#[tokio::test]
+async fn a_slow_sender_that_waits_for_memory_is_reported() {
+    let memory = ChunkMemory::new(POOL);
+    let claim = || Box::pin(memory.claim_for_slow_sender(MAX_CHUNK_LEN, MAX_CHUNK_LEN));
+    let held: Vec<_> = std::iter::from_fn(|| claim().now_or_never()).collect();
+    let mut waiting = claim();
+    assert!((&mut waiting).now_or_never().is_none());
+    sleep(LONG_WAIT).await;
+    assert_eq!(scarce_parts(), ["queues"]);
+    drop(held);
+    assert!(waiting.await.is_some());
 }
