@@ -141,7 +141,7 @@ async fn with_one_directory_only_the_damaged_object_fails() {
     let (s3, path) = (server.s3(), format!("/{BUCKET}/{}", key(7)));
     let read = s3.send("GET", &path, "", Vec::new()).await.expect("a response");
     assert_eq!(read.status(), StatusCode::INTERNAL_SERVER_ERROR);
-    assert!(server.log_tail().contains(&format!("s3:/{path}")), "{}", server.log_tail());
+    eventually("the log names the object", TIMEOUT, async || server.log_tail().contains(&format!("s3:/{path}"))).await;
     // The state machine itself reads the body of a copy.
     let copy = s3.send_with("PUT", "/small/copy", "", &[("x-amz-copy-source", &path)], Vec::new()).await;
     assert_eq!(copy.expect("a response").status(), StatusCode::INTERNAL_SERVER_ERROR);

@@ -20,7 +20,7 @@ from expect import error
 from pki import Authority
 from test_iam import client_of
 from test_secrets import Store
-from tools import eventually
+from tools import eventually, wait_for_log
 
 UNPACKED = pathlib.Path(f"{sys.prefix}-slapd")
 BASE = "dc=example,dc=org"
@@ -221,7 +221,7 @@ def test_a_name_that_cannot_be_read_from_the_directory_is_not_guessed(start, tmp
     with slapd(tmp_path, "access to attrs=uid by * search") as url:
         store = start(url, *READER, "--ldap-group-filter", "(|(member=%d)(memberUid=%s))")
         assert "IDPCommunicationError" in ask(store, "ANNA", "annas password").text
-    assert "let ldap_bind_dn read them" in (tmp_path / "server.log").read_text()
+    wait_for_log(tmp_path / "server.log", "let ldap_bind_dn read them")
 
 
 def test_a_bind_error_is_logged_and_starttls_satisfies_a_directory_that_demands_tls(start, tmp_path):
@@ -231,7 +231,7 @@ def test_a_bind_error_is_logged_and_starttls_satisfies_a_directory_that_demands_
     more += ["access to attrs=userPassword by anonymous auth", "access to * by * read"]
     with slapd(tmp_path, "\n    ".join(more)) as url:
         refused = ask(start(url), "anna", "annas password")
-        assert "confidentialityRequired" in (tmp_path / "server.log").read_text()
+        wait_for_log(tmp_path / "server.log", "confidentialityRequired")
         assert "IDPCommunicationError" in refused.text
         untrusting = start(url, "--ldap-starttls=on")
         assert "IDPCommunicationError" in ask(untrusting, "anna", "annas password").text
@@ -239,13 +239,14 @@ def test_a_bind_error_is_logged_and_starttls_satisfies_a_directory_that_demands_
         assert "<Credentials>" in ask(store, "anna", "annas password").text
         logged = (tmp_path / "server.log").read_text().count("LDAP")
         assert ask(store, "anna", "wrong").status_code == 403
+        store.stop()
         assert (tmp_path / "server.log").read_text().count("LDAP") == logged, "a wrong password is no warning"
 
 
 def test_starttls_never_falls_back_to_plain_text(directory, start, tmp_path):
     store = start(directory, *READER, "--ldap-starttls=on")
     assert "IDPCommunicationError" in ask(store, "anna", "annas password").text
-    assert "StartTLS" in (tmp_path / "server.log").read_text()
+    wait_for_log(tmp_path / "server.log", "StartTLS")
 
 
 def test_a_directory_that_does_not_answer_is_told_and_no_password_is_logged(store, directory):

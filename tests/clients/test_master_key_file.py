@@ -81,14 +81,15 @@ def test_an_upgraded_cluster_changes_to_the_key_without_a_restart(old_store, tmp
     server = store.start("--master-key-file", file)
     separate = gateway(store, "--master-key-file", file)
     encrypt(server, "before")
-    assert "cairn upgrade finish" in log(store) and "cairn upgrade finish" in rotate(store, separate).stderr
+    eventually(lambda: "cairn upgrade finish" in log(store))
+    assert "cairn upgrade finish" in rotate(store, separate).stderr
     # At level 1 a process that knows only the misread key, as the old release does, can read everything.
     assert decrypts(gateway(store, keys=[misread]), "before")
 
     store.cairn(server, "upgrade", "finish")
     assert decrypts(server, "before")
     store.cairn(server, "user", "add", "anna")
-    assert "misread as a key" in log(store)
+    eventually(lambda: "misread as a key" in log(store))
     eventually(lambda: "Warning" not in rotate(store, separate).stderr)
     encrypt(separate, "after")
     assert store.cairn(server, "key", "rotate")["sealed"] == 0

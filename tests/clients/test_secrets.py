@@ -11,7 +11,7 @@ import requests
 from conftest import BINARY, Keys, Process, Service, free_port
 from expect import error
 from test_iam import client_of
-from tools import run
+from tools import run, wait_for_log
 
 OLD, NEW = "the old master key of the cluster", "the new master key of the cluster"
 
@@ -130,7 +130,8 @@ def test_no_secret_is_on_a_disk_and_the_master_key_is_changed_while_all_keys_go_
     with error("InvalidAccessKeyId", 403):
         gateway.client(Keys("NOBODYNOBODYNOBODYNO", "x" * 40)).list_buckets()
     assert requests.get(f"{gateway.url}/_cairn/health/ready", timeout=10).status_code == 503
-    assert (store.directory / "gateway.log").read_text().count("a master key that this server lacks") == 1
+    warning = "a master key that this server lacks"
+    assert wait_for_log(store.directory / "gateway.log", warning).count(warning) == 1
     gateway = store.run("gateway", Process, "--join", f"127.0.0.1:{store.rpc}", keys=[NEW])
     check(gateway)
     store.stop()

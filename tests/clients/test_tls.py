@@ -17,7 +17,7 @@ import pytest
 import requests
 
 from conftest import BINARY, REGION, Keys, Process, free_port
-from tools import make_file, run, scaled, sha256
+from tools import make_file, run, scaled, sha256, wait_for_log
 
 CONFIGURATION = """
 [req]
@@ -261,7 +261,8 @@ def test_a_renewed_certificate_is_taken_up_while_a_download_goes_on(nodes, bucke
     assert shown(nodes) == nodes.certificate.read_text().strip()
     assert nodes.client(nodes.renewed).head_object(Bucket=bucket, Key="large")["ContentLength"] == 64 << 20
     assert metric(nodes, "cairn_s3_tls_reloads_total") == [1, 1]
-    assert nodes.renewed.log.read_text().count("failed to load a new TLS certificate") == 1
+    warning = "failed to load a new TLS certificate"
+    assert wait_for_log(nodes.renewed.log, warning).count(warning) == 1
 
 
 def pair(certificate, key):

@@ -16,7 +16,7 @@ from conftest import BINARY, free_port
 from expect import error
 from pki import Authority
 from test_secrets import Store
-from tools import run
+from tools import run, wait_for_log
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not shutil.which("vault"), reason="Vault is not installed")]
 
@@ -136,7 +136,7 @@ def test_only_a_missing_key_is_reported_as_missing(s3, vault, tmp_path):
     vault.ask("transit/keys/photos")
     with error("KMS.KMSInvalidStateException", 400):
         get(s3, "a")
-    assert "authentication failed" in (tmp_path / "server.log").read_text()
+    wait_for_log(tmp_path / "server.log", "authentication failed")
 
 
 def test_plain_http_to_vaults_tls_port_is_no_missing_key(vault, tmp_path, request):
@@ -189,7 +189,7 @@ def test_the_redirect_of_a_standby_is_followed_over_tls_only(vault, tmp_path, re
         for active, logged in [(own.replace("https", "http"), "use https"), (own, "more than 3 times")]:  # noqa: B007
             with error("ServiceUnavailable", 503):
                 get(s3, "a")
-            assert logged in (tmp_path / "server.log").read_text()
+            wait_for_log(tmp_path / "server.log", logged)
         standby.shutdown()
 
 

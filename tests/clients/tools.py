@@ -35,6 +35,12 @@ def eventually(look, seconds=60):
     return found
 
 
+def wait_for_log(log, text):
+    """The contents of a server's log, once they include `text`. A line may be written after its request's response."""
+    eventually(lambda: text in log.read_text())
+    return log.read_text()
+
+
 def before_expiry(attempt):
     """The result of `attempt(ends)`, which makes something that expires at that Unix time and uses it while it is valid.
 

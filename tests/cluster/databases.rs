@@ -96,6 +96,5 @@ async fn a_damaged_chunk_index_is_rebuilt_from_the_segments() {
     }
     cluster.restart(1);
     wait_until_verified(&cluster).await;
-    let log = fs::read_to_string(cluster.nodes[1].log_path()).expect("a log");
-    assert!(log.contains("the damaged chunk index was rebuilt"), "{log}");
+    cluster.nodes[1].wait_for_log("the damaged chunk index was rebuilt").await;
 }

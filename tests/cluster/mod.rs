@@ -428,6 +428,12 @@ impl Node {
         self.child = Some(command.spawn().expect("the node starts"));
     }
 
+    /// Waits until the log contains `text`. A line may be written after its event has taken effect.
+    async fn wait_for_log(&self, text: &str) {
+        let log = || String::from_utf8_lossy(&std::fs::read(self.log_path()).unwrap_or_default()).into_owned();
+        eventually(text, Duration::from_secs(60), async || log().contains(text)).await;
+    }
+
     fn log_path(&self) -> PathBuf {
         self.directory.with_extension("log")
     }

@@ -79,11 +79,7 @@ async fn restore(running: bool) {
     // A restart does not make the stale disk acceptable, but an empty directory joins as a new disk.
     cluster.kill(2);
     cluster.restart(2);
-    eventually("it does not start", Duration::from_secs(60), async || {
-        let log = String::from_utf8_lossy(&fs::read(cluster.nodes[2].log_path()).unwrap_or_default()).into_owned();
-        log.contains("none of the directories can be used")
-    })
-    .await;
+    cluster.nodes[2].wait_for_log("none of the directories can be used").await;
     cluster.kill(2);
     fs::remove_dir_all(&disk).expect("the disk is wiped");
     fs::create_dir(&disk).expect("an empty directory");

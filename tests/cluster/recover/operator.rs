@@ -60,8 +60,7 @@ async fn a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_b
     cluster.nodes[0].spawn(&[]);
     let status = status_with(&url, &["is unavailable", "separate cluster", "`--join "]).await;
     eventually("it is not ready", WAIT_TIMEOUT, async || !is_ready(&url).await).await;
-    let log = fs::read_to_string(cluster.nodes[0].log_path()).expect("a log");
-    assert!(log.contains("this node is in the wrong cluster"), "{log}");
+    cluster.nodes[0].wait_for_log("this node is in the wrong cluster").await;
     status_with(&cluster.url(), &["a node of another cluster has its address", text(&disk), "`--join "]).await;
 
     cluster.kill(0);
