@@ -359,8 +359,7 @@ fn build_gateway(
         pool_bytes: memory::limit(Part::Uploads),
         read_pool_bytes: memory::limit(Part::Responses),
         recent_bytes: memory::limit(Part::ChunkCache),
-        // A disk that lags further behind the quorum misses the commits, each of which then queues a repair.
-        background_bytes: (memory::limit(Part::Uploads) / 4).clamp(8 << 20, DataSettings::default().background_bytes),
+        background_bytes: crate::memory::background_write_limit(memory::limit(Part::Uploads)),
         // The HTTP server enforces shorter timeouts.
         idle: settings.limits.bounds.body_timeout.max(DataSettings::default().idle),
         ..DataSettings::default()

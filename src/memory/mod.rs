@@ -29,7 +29,7 @@ use cairn_storage::memory::{self, Part};
 use metrics::gauge;
 
 use self::host::Host;
-pub use self::plan::{DefaultBudget, MemorySettings, Process};
+pub use self::plan::{DefaultBudget, MemorySettings, Process, background_write_limit};
 
 const MAX_DEFAULT_CONNECTIONS: usize = 16_384;
 

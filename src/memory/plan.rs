@@ -128,6 +128,14 @@ impl MemorySettings {
     }
 }
 
+/// Returns how much of the `uploads` part may hold chunks that are durable, and wait only for their last copy or shards.
+///
+/// The upper bound does not grow with the budget: a disk that lags further behind the quorum misses the commits, each of
+/// which then queues a repair.
+pub fn background_write_limit(uploads: usize) -> usize {
+    (uploads / 4).clamp(8 * MIB, 64 * MIB)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -161,6 +169,16 @@ mod tests {
             let budget = settings.plan(SERVER, DefaultBudget::uniform(256 * MIB)).unwrap();
             assert!(budget.total >= pool && budget.limit(Part::Uploads) == pool / 2);
         }
+    }
+
+    #[test]
+    fn background_writes_fit_a_small_budget_and_stop_growing_in_a_large_one() {
+        let limit_mib = |settings: MemorySettings| {
+            let budget = settings.plan(SERVER, DefaultBudget::uniform(4096 * MIB)).unwrap();
+            background_write_limit(budget.limit(Part::Uploads)) / MIB
+        };
+        assert_eq!([256, 4096, 256 << 10].map(explicit).map(limit_mib), [8, 64, 64]);
+        assert_eq!(limit_mib(MemorySettings { body_pool: Some(8192 * MIB), ..MemorySettings::default() }), 64);
     }
 
     proptest! {
