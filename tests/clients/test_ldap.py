@@ -180,6 +180,20 @@ def test_who_signs_in_has_the_policies_that_groups_name(store):
         client.remove_object("shared", "a")
 
 
+def test_withheld_forms_from_one_address_block_no_login_from_another(store):
+    head = b"POST /?Action=AssumeRoleWithLDAPIdentity HTTP/1.1\r\nHost: localhost\r\n"
+    head += b"Content-Length: 1000\r\nExpect: 100-continue\r\n\r\n"
+    with contextlib.ExitStack() as stack:
+        statuses = []
+        for _ in range(300):
+            connection = socket.create_connection(("127.0.0.1", store.service.port), 60, ("127.0.0.2", 0))
+            stack.enter_context(connection).sendall(head)
+            statuses.append(connection.recv(4096).split()[1])
+        assert "<Credentials>" in ask(store, "anna", "annas password").text
+    # STS reports throttling with 400.
+    assert set(statuses) == {b"100", b"400"}
+
+
 @pytest.mark.parametrize(
     "name, password",
     [("anna", "berts password"), ("anna", ""), ("nobody", "x"), ("*", "annas password"), ("anna)(uid=*", "x"), ("bert", "berts password")],

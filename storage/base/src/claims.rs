@@ -51,6 +51,12 @@ impl<Owner: Ord + Copy> ClaimPool<Owner> {
     pub fn claim(self: &Arc<Self>, owner: Owner, max: usize) -> Claim<Owner> {
         Claim { pool: self.clone(), owner, held: 0, max }
     }
+
+    /// Takes `units` at once, if they are free and within the owner's share.
+    pub fn try_take(self: &Arc<Self>, owner: Owner, units: usize) -> Option<Claim<Owner>> {
+        let mut claim = self.claim(owner, units);
+        claim.try_grow_to(units).then_some(claim)
+    }
 }
 
 impl<Owner: Ord + Copy> Claim<Owner> {

@@ -3,6 +3,7 @@
 //! Nobody can use up the rate limit of somebody else's access key.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -144,18 +145,21 @@ pub(super) fn count(
     (caller, access_key): (&Caller, &str),
     head: &request::Parts,
 ) -> Result<(), S3Error> {
-    let holder = || match head.extensions.get::<Peer>() {
-        Some(peer) if caller.is_anonymous() => {
-            let origin = Origin::of(*peer, &head.headers, &gateway.settings().trusted_proxies);
-            Holder::Address(origin::holder(origin.address))
-        }
+    let holder = || match caller.is_anonymous().then(|| client_address(gateway, head)).flatten() {
+        Some(address) => Holder::Address(address),
         // An access key can create any number of temporary sessions, so they all share that key's limit.
-        _ => Holder::Key(caller.session().map_or(access_key, |session| &session.by).to_owned()),
+        None => Holder::Key(caller.session().map_or(access_key, |session| &session.by).to_owned()),
     };
     gateway.rates().take(Instant::now(), holder).map_err(|wait| {
         let seconds = HeaderValue::from(wait.as_secs() + 1);
         S3Error::new(Code::SlowDown).header(header::RETRY_AFTER, seconds)
     })
+}
+
+/// Returns the address to which the limits of an anonymous client apply, if the request came over a connection.
+pub(super) fn client_address(gateway: &Gateway, head: &request::Parts) -> Option<IpAddr> {
+    let origin = Origin::of(*head.extensions.get::<Peer>()?, &head.headers, &gateway.settings().trusted_proxies);
+    Some(origin::holder(origin.address))
 }
 
 /// Returns one component of the credential scope in the `Authorization` header, counted from the end: 1 is the service,

@@ -10,6 +10,8 @@
 //! An unsupported parameter is refused.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -22,10 +24,10 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{Target, Version, parse_query};
 use cairn_gateway_protocol::origin::Peer;
 use cairn_gateway_protocol::params::Params;
+use cairn_storage_base::claims::ClaimPool;
 use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderValue, Method, header, request};
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::render::Form;
@@ -37,8 +39,8 @@ const MAX_FORM_LEN: usize = 128 << 10;
 /// Maximum size of an unsigned form in bytes: the largest web identity token, a policy and the parameter names.
 const MAX_UNSIGNED_FORM_LEN: usize = 32 << 10;
 
-/// How many unsigned forms may be read concurrently, and the timeout for reading one.
-static UNSIGNED_FORM_PERMITS: Semaphore = Semaphore::const_new(128);
+/// The slots for reading unsigned forms. One address gets only a share, so that its slow senders block no other's login.
+static UNSIGNED_FORM_SLOTS: LazyLock<Arc<ClaimPool<Option<IpAddr>>>> = LazyLock::new(|| ClaimPool::with_share(256, 32));
 const UNSIGNED_FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether a request uses the Query protocol.
@@ -115,7 +117,8 @@ pub(super) async fn respond(
         _ if !has_body => None,
         Some(_) => Some(request.read_document(gateway).await?),
         None => {
-            let _permit = UNSIGNED_FORM_PERMITS.try_acquire().map_err(|_| Code::SlowDown)?;
+            let address = authenticate::client_address(gateway, &head);
+            let _slot = UNSIGNED_FORM_SLOTS.try_take(address, 1).ok_or(Code::SlowDown)?;
             let read = timeout(UNSIGNED_FORM_TIMEOUT, request.read_document(gateway)).await;
             Some(read.map_err(|_| Code::RequestTimeout)??)
         }

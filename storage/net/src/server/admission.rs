@@ -11,7 +11,6 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use cairn_storage_base::claims::{Claim, ClaimPool};
 use cairn_storage_base::types::now_ms;
 use http::{StatusCode, header};
 
@@ -59,18 +58,13 @@ pub(super) async fn chunk(State(state): State<Arc<super::State>>, request: Reque
     let claims = prove(&state, &request).map_err(auth_refusal)?;
     claims.check(SignedBody::Chunk).map_err(auth_refusal)?;
     admit(&state, &claims, &request)?;
-    let address = request.extensions().get::<ConnectionPeer>().and_then(ConnectionPeer::address);
-    let _slot = upload_slot(&state.chunks, address).ok_or_else(Refusal::busy)?;
+    let _slot = state.chunks.try_take(peer_address(&request), 1).ok_or_else(Refusal::busy)?;
     Ok(next.run(request).await)
 }
 
-/// Takes a slot for a chunk upload from `address`, if one is free.
-pub(super) fn upload_slot(
-    slots: &Arc<ClaimPool<Option<IpAddr>>>,
-    address: Option<IpAddr>,
-) -> Option<Claim<Option<IpAddr>>> {
-    let mut slot = slots.claim(address, 1);
-    slot.try_grow_to(1).then_some(slot)
+/// Returns the address from which a request arrived, if known.
+pub(super) fn peer_address(request: &Request) -> Option<IpAddr> {
+    request.extensions().get::<ConnectionPeer>().and_then(ConnectionPeer::address)
 }
 
 /// Restricts connections without TLS to the health check. Used when the operator provides certificates.

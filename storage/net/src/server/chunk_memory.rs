@@ -4,6 +4,7 @@
 //! peer keeps its reservation only until another request waits for memory.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -26,8 +27,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A transfer is slow if it moves fewer bytes than this in one [`PROGRESS_INTERVAL`], which is 2.5 MiB/s.
 const MIN_PROGRESS: usize = 256 << 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The memory for chunks from slow senders, in bytes, before scaling. It counts towards [`Part::Queues`].
+/// The memory for chunks from slow senders, in bytes, before scaling. It counts towards [`Part::Queues`]. No address may
+/// take all of it, because a fast sender also lands there after one lost packet.
 const SLOW_SENDER_BYTES: usize = 128 << 20;
+
+/// The address from which a chunk arrives, if known.
+pub(super) type Sender = Option<IpAddr>;
 
 pub(super) struct ChunkMemory {
     units: usize,
@@ -36,7 +41,7 @@ pub(super) struct ChunkMemory {
     disks: Mutex<HashMap<DiskId, Arc<Permits>>>,
     /// The number of requests that wait for a reservation.
     waiters: AtomicUsize,
-    slow_senders: Arc<ClaimPool>,
+    slow_senders: Arc<ClaimPool<Sender>>,
 }
 
 /// Memory from the pool and from a disk's share of it, held until dropped.
@@ -69,9 +74,9 @@ impl Drop for Waiter<'_> {
 
 impl ChunkMemory {
     pub fn new(bytes: usize) -> Self {
-        let for_other_disks = (bytes / 4).max(MAX_RESERVATION);
-        let units_per_disk = bytes.saturating_sub(for_other_disks).max(MAX_RESERVATION) / UNIT;
-        let slow_senders = ClaimPool::new(memory::scaled(SLOW_SENDER_BYTES, MAX_RESERVATION));
+        let units_per_disk = share_of(bytes) / UNIT;
+        let slow_bytes = memory::scaled(SLOW_SENDER_BYTES, 2 * MAX_RESERVATION);
+        let slow_senders = ClaimPool::with_share(slow_bytes, share_of(slow_bytes));
         memory::meter(Part::Queues, &slow_senders, ClaimPool::used);
         Self {
             units: bytes / UNIT,
@@ -112,15 +117,20 @@ impl ChunkMemory {
     }
 
     /// Claims `used` of eventually `max` bytes in the pool for slow senders, or returns `None` after a timeout.
-    pub async fn claim_for_slow_sender(&self, used: usize, max: usize) -> Option<Claim> {
-        let mut claim = self.slow_senders.claim((), max);
+    pub async fn claim_for_slow_sender(&self, sender: Sender, used: usize, max: usize) -> Option<Claim<Sender>> {
+        let mut claim = self.slow_senders.claim(sender, max);
         timeout(TIMEOUT, grow_slow_claim(&mut claim, used)).await.ok()?;
         Some(claim)
     }
 }
 
+/// Returns how many of a pool's `bytes` one disk or sender may hold. The rest fits at least one chunk.
+fn share_of(bytes: usize) -> usize {
+    bytes.saturating_sub((bytes / 4).max(MAX_RESERVATION)).max(MAX_RESERVATION)
+}
+
 /// Grows a slow sender's claim to `bytes`, and records any wait.
-pub(super) async fn grow_slow_claim(claim: &mut Claim, bytes: usize) {
+pub(super) async fn grow_slow_claim(claim: &mut Claim<Sender>, bytes: usize) {
     if !claim.try_grow_to(bytes) {
         let _wait = Wait::begin(Part::Queues);
         claim.grow_to(bytes).await;

@@ -17,7 +17,7 @@ use cairn_storage_base::types::{ChunkId, DiskId};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
-use super::chunk_memory::{ChunkMemory, Reservation, grow_slow_claim};
+use super::chunk_memory::{ChunkMemory, Reservation, Sender, grow_slow_claim};
 use super::reply::Refusal;
 
 /// Timeout for receiving the whole body of a chunk.
@@ -28,23 +28,25 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The memory that an uploaded chunk occupies, held until dropped.
 pub(super) enum UploadMemory {
     Reserved(Reservation),
-    Slow(Claim),
+    Slow(Claim<Sender>),
 }
 
 /// Reads the body, and returns it if it is `len` bytes long and has the hash of `chunk`.
 pub(super) async fn receive(
     memory: &ChunkMemory,
+    sender: Sender,
     (disk, chunk): (DiskId, ChunkId),
     body: Body,
     len: usize,
 ) -> Result<(Vec<Bytes>, UploadMemory), Refusal> {
     let reservation = memory.reserve(disk, Gathered::memory(len)).await.ok_or_else(Refusal::busy)?;
-    let collected = timeout(BODY_TIMEOUT, collect(memory, reservation, chunk, body, len)).await;
+    let collected = timeout(BODY_TIMEOUT, collect(memory, sender, reservation, chunk, body, len)).await;
     collected.map_err(|_| Refusal::late("timed out receiving the chunk"))?
 }
 
 async fn collect(
     memory: &ChunkMemory,
+    sender: Sender,
     reservation: Reservation,
     chunk: ChunkId,
     mut body: Body,
@@ -63,7 +65,7 @@ async fn collect(
                 () = &mut delays_others => {
                     let used = occupied(len, received.load(Relaxed));
                     reservation.shrink_to(used);
-                    let claim = memory.claim_for_slow_sender(used, Gathered::memory(len)).await;
+                    let claim = memory.claim_for_slow_sender(sender, used, Gathered::memory(len)).await;
                     held = UploadMemory::Slow(claim.ok_or_else(Refusal::busy)?);
                     continue;
                 }

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, State};
+use axum::body::Bytes;
+use axum::extract::{Path, Query, Request, State};
 use axum::response::Response;
 use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_base::types::{ChunkId, DiskId, MAX_CHUNK_LEN};
@@ -14,8 +14,8 @@ use serde::Deserialize;
 
 use super::chunk_download::StoredChunk;
 use super::chunk_memory::Reservation;
-use super::chunk_upload;
 use super::reply::{Refusal, decode, encode_response};
+use super::{admission, chunk_upload};
 use crate::wire::message;
 
 /// Timeout of a disk operation.
@@ -29,15 +29,15 @@ type Reply = Result<Response, Refusal>;
 pub(super) async fn store(
     State(state): Shared,
     Path((disk, chunk)): Path<(String, String)>,
-    headers: http::HeaderMap,
-    body: Body,
+    request: Request,
 ) -> Result<StatusCode, Refusal> {
     let (id, disk, chunk) = (disk_id(&disk)?, find(&state, &disk)?, chunk_id(&chunk)?);
-    let len = headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    let len = request.headers().get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let len = len
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| Refusal::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
-    let (data, _memory) = chunk_upload::receive(&state.chunk_memory, (id, chunk), body, len).await?;
+    let (sender, body) = (admission::peer_address(&request), request.into_body());
+    let (data, _memory) = chunk_upload::receive(&state.chunk_memory, sender, (id, chunk), body, len).await?;
     with_disk_timeout(disk.put(chunk, data)).await?;
     Ok(StatusCode::OK)
 }

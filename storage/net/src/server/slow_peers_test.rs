@@ -62,7 +62,8 @@ fn stored(max_reads: usize) -> (StoredChunk, Arc<Disk>) {
 
 /// Returns whether the chunk arrived intact.
 async fn upload(chunk: StoredChunk, data: Bytes, pause: Duration) -> bool {
-    let received = chunk_upload::receive(&chunk.memory, (chunk.disk_id, chunk.id), paced(&data, pause), data.len());
+    let received =
+        chunk_upload::receive(&chunk.memory, None, (chunk.disk_id, chunk.id), paced(&data, pause), data.len());
     received.await.is_ok_and(|(pieces, _)| pieces.concat() == data)
 }
 
@@ -142,16 +143,22 @@ async fn slow_bodies_in_a_lane_are_overtaken_and_all_finish() {
 #[test]
 fn the_uploads_of_one_address_leave_slots_for_others() {
     let slots = ClaimPool::with_share(CHUNKS, CHUNKS_PER_ADDRESS);
-    let fill = |host: u8| -> Vec<_> {
-        std::iter::from_fn(|| admission::upload_slot(&slots, Some([127, 0, 0, host].into()))).collect()
-    };
+    let fill = |host: u8| -> Vec<_> { std::iter::from_fn(|| slots.try_take(host, 1)).collect() };
     assert_eq!([1, 2, 3].map(fill).map(|held| held.len()), [1024, 256, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_slow_chunks_of_one_address_leave_memory_for_those_of_another() {
+    let memory = ChunkMemory::new(POOL);
+    let claim = |host: u8| memory.claim_for_slow_sender(Some([127, 0, 0, host].into()), MAX_CHUNK_LEN, MAX_CHUNK_LEN);
+    let held: Vec<_> = std::iter::from_fn(|| claim(1).now_or_never()).collect();
+    assert!(held.len() > 1 && claim(2).now_or_never().flatten().is_some());
 }
 
 #[tokio::test]
 async fn a_slow_sender_that_waits_for_memory_is_reported() {
     let memory = ChunkMemory::new(POOL);
-    let claim = || Box::pin(memory.claim_for_slow_sender(MAX_CHUNK_LEN, MAX_CHUNK_LEN));
+    let claim = || Box::pin(memory.claim_for_slow_sender(None, MAX_CHUNK_LEN, MAX_CHUNK_LEN));
     let held: Vec<_> = std::iter::from_fn(|| claim().now_or_never()).collect();
     let mut waiting = claim();
     assert!((&mut waiting).now_or_never().is_none());
