@@ -63,9 +63,10 @@ impl Slots {
         if self.per_address == 0 { self.total } else { self.total.min(self.per_address) }
     }
 
-    /// Returns whether more than an eighth of the slots are taken.
+    /// Returns whether more than an eighth of the slots are taken, not counting those that idle connections would give up.
     pub(super) fn is_crowded(&self) -> bool {
-        self.taken.lock().total > self.total.div_ceil(8)
+        let taken = self.taken.lock();
+        taken.total.saturating_sub(taken.idle.len()) > self.total.div_ceil(8)
     }
 
     /// Takes a permit for one connection. Returns `None` if the total limit or this address's limit has been reached.
@@ -196,6 +197,15 @@ mod tests {
         let _third = slots.take_or_evict(address(2)).await.unwrap();
         assert!(slots.take_or_evict(address(2)).await.is_none());
         assert_eq!(closed(), [false, true, true, true]);
+    }
+
+    #[tokio::test]
+    async fn idle_connections_are_no_crowd() {
+        let slots = Slots::new(16, 0);
+        let taken: Vec<_> = (0..3).map(|_| slots.take(IpAddr::from([10, 0, 0, 1]))).collect();
+        assert!(slots.is_crowded());
+        let mut idle = Box::pin(evicted(taken[0].as_ref(), Instant::now()));
+        assert!(futures::poll!(&mut idle).is_pending() && !slots.is_crowded());
     }
 
     #[test]
