@@ -57,8 +57,8 @@ use self::intake::{BodySpec, Source};
 use self::pool::Pool;
 use self::read::{ChunkStream, Reader};
 pub use self::read_plan::ReadPlan;
-use self::response_budget::ResponseBudget;
 pub use self::response_budget::ResponseReservation;
+use self::response_budget::{Class, ResponseBudget};
 pub use self::settings::DataSettings;
 use self::settings::PlacementFn;
 use self::shared::Shared;
@@ -173,7 +173,12 @@ impl DataPath {
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.room.whole(len, self.0.settings.pool_wait).await
+        self.0.room.whole(len, Class::of_len(len), self.0.settings.pool_wait).await
+    }
+
+    /// Like [`Self::reserve_response`], for a backup's data. A slow backup then delays no other response.
+    pub async fn reserve_backup_response(&self, len: u64) -> Option<ResponseReservation> {
+        self.0.room.whole(len, Class::Backup, self.0.settings.pool_wait).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with

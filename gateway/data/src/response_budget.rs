@@ -20,9 +20,9 @@ use cairn_storage_base::memory_wait::Wait;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Maximum number of in-memory responses of one size class that wait for budget.
+/// Maximum number of in-memory responses of one class that wait for budget.
 const MAX_BUFFERED_WAITERS: usize = 16;
-/// In-memory responses of at least this many bytes, such as the chunks of a backup, queue apart from the others.
+/// In-memory responses of at least this many bytes queue apart from the others.
 const LARGE_RESPONSE: u64 = 2 << 20;
 /// The length of a short frame in the largest crowd, in bytes.
 const MIN_FRAME: usize = 4 << 10;
@@ -36,6 +36,21 @@ pub(crate) enum Pace {
     /// The consumer has kept up, but a socket's buffers could hold all that it has taken.
     Unknown,
     Fast,
+}
+
+/// The classes of in-memory responses. A slow consumer delays only the responses of its own class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    Small,
+    Large,
+    /// The chunks and metadata of a backup, which keeps several in flight for hours.
+    Backup,
+}
+
+impl Class {
+    pub(super) fn of_len(len: u64) -> Self {
+        if len < LARGE_RESPONSE { Self::Small } else { Self::Large }
+    }
 }
 
 /// A number of bytes, granted in FIFO order.
@@ -79,19 +94,19 @@ pub(crate) struct ResponseBudget {
     held: Limit,
     long_frames: Limit,
     degraded: Limit,
-    /// The memory and the waiters of small and large in-memory responses that cannot borrow from `shared`.
-    buffered: [(Limit, Semaphore); 2],
+    /// The memory and the waiters of the in-memory responses that cannot borrow from `shared`, by [`Class`].
+    buffered: [(Limit, Semaphore); 3],
 }
 
 impl ResponseBudget {
     /// Creates a budget of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.min(Semaphore::MAX_PERMITS);
-        let [shared, long_frames, degraded, small, large] =
-            [22, 4, 3, 1, 2].map(|parts| Limit::metered(capacity / 32 * parts));
+        let [shared, long_frames, degraded, small, large, backup] =
+            [22, 4, 3, 1, 1, 1].map(|parts| Limit::metered(capacity / 32 * parts));
         let total = shared.total / 4 * 3;
         let held = Limit { permits: Arc::new(Semaphore::new(total)), total };
-        let buffered = [small, large].map(|limit| (limit, Semaphore::new(MAX_BUFFERED_WAITERS)));
+        let buffered = [small, large, backup].map(|limit| (limit, Semaphore::new(MAX_BUFFERED_WAITERS)));
         Arc::new(Self { shared, held, long_frames, degraded, buffered })
     }
 
@@ -166,14 +181,14 @@ impl ResponseBudget {
     }
 
     /// Reserves `len` bytes for a response that is already in memory. Returns `None` on timeout, or if too many wait.
-    pub(super) async fn whole(&self, len: u64, max_wait: Duration) -> Option<ResponseReservation> {
-        let (bytes, is_large) = (usize::try_from(len).unwrap_or(usize::MAX), len >= LARGE_RESPONSE);
-        if let Some(allowance) = self.held.try_take(bytes, self.held.total / if is_large { 2 } else { 4 })
+    pub(super) async fn whole(&self, len: u64, class: Class, max_wait: Duration) -> Option<ResponseReservation> {
+        let bytes = usize::try_from(len).unwrap_or(usize::MAX);
+        if let Some(allowance) = self.held.try_take(bytes, self.held.total / if class == Class::Small { 4 } else { 2 })
             && let Some(memory) = self.shared.try_take(bytes, 0)
         {
             return Some(ResponseReservation::new(memory, Some(allowance)));
         }
-        let (limit, waiters) = &self.buffered[usize::from(is_large)];
+        let (limit, waiters) = &self.buffered[class as usize];
         let _waiting = waiters.try_acquire().ok()?;
         Some(ResponseReservation::new(limit.take(bytes, max_wait).await?, None))
     }
@@ -226,14 +241,14 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
-    fn exhaust(budget: &ResponseBudget, len: u64) -> Vec<ResponseReservation> {
-        std::iter::from_fn(|| budget.whole(len, LONG).now_or_never().flatten()).collect()
+    fn exhaust(budget: &ResponseBudget, len: u64, class: Class) -> Vec<ResponseReservation> {
+        std::iter::from_fn(|| budget.whole(len, class, LONG).now_or_never().flatten()).collect()
     }
 
     #[tokio::test]
     async fn a_reservation_is_released_with_the_last_reference() {
         let budget = ResponseBudget::new(16 << 20);
-        let rest = budget.whole(1_000, LONG).await.unwrap().hold(Bytes::from_static(b"def")).slice(2..);
+        let rest = budget.whole(1_000, Class::Small, LONG).await.unwrap().hold(Bytes::from_static(b"def")).slice(2..);
         assert_eq!((budget.used(), &rest[..]), (1_000, &b"f"[..]));
         drop(rest);
         assert_eq!(budget.used(), 0);
@@ -242,9 +257,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unread_backup_chunks_leave_memory_for_listings_and_objects() {
         let budget = ResponseBudget::new(64 << 20);
-        let chunks = exhaust(&budget, 8 << 20);
-        let listings = exhaust(&budget, 300_000);
-        assert!(chunks.len() > 1 && listings.len() > 20);
+        let chunks = exhaust(&budget, 8 << 20, Class::Backup);
+        let long_listings = exhaust(&budget, 3 << 20, Class::Large);
+        let listings = exhaust(&budget, 300_000, Class::Small);
+        assert!(chunks.len() > 1 && !long_listings.is_empty() && listings.len() > 20);
         assert!(budget.try_read(1 << 20, Pace::Unknown, false).is_some());
         assert!(budget.allow_short_frame(Pace::Slow, 1, LONG).await.is_some());
     }
@@ -252,11 +268,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn few_buffered_responses_wait_and_the_rest_are_rejected_immediately() {
         let budget = ResponseBudget::new(32 << 20);
-        let held = exhaust(&budget, 100_000);
-        let waiting = (0..MAX_BUFFERED_WAITERS).map(async |_| budget.whole(100_000, LONG).await.is_some());
+        let held = exhaust(&budget, 100_000, Class::Small);
+        let waiting =
+            (0..MAX_BUFFERED_WAITERS).map(async |_| budget.whole(100_000, Class::Small, LONG).await.is_some());
         let mut waiting = futures::future::join_all(waiting);
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(budget.whole(100_000, LONG).now_or_never().unwrap().is_none());
+        assert!(budget.whole(100_000, Class::Small, LONG).now_or_never().unwrap().is_none());
         drop(held);
         assert_eq!(waiting.await, [true; MAX_BUFFERED_WAITERS]);
     }

@@ -28,7 +28,7 @@ pub(super) async fn respond(gateway: &Gateway, client: &Client, chunk: ChunkId, 
         return Err(invalid("chunk length"));
     }
     let encrypted_len = u32::try_from(sealed_len(len as usize)).map_err(|_| invalid("chunk length"))?;
-    let reservation = gateway.data().reserve_response(encrypted_len.into()).await.ok_or(Code::SlowDown)?;
+    let reservation = gateway.data().reserve_backup_response(encrypted_len.into()).await.ok_or(Code::SlowDown)?;
     let mut read = read_assigned(client, chunk).await;
     for stored_len in [len, encrypted_len] {
         if read.is_none() {

@@ -142,7 +142,7 @@ async fn frame(gateway: &Gateway, client: &Client, id: u64, source: (GroupId, So
     let Some(frame) = backup::frame(client, id, source, number).await.map_err(refusal)? else {
         return Ok(no_content());
     };
-    let reservation = gateway.data().reserve_response(frame.len() as u64).await.ok_or(Code::SlowDown)?;
+    let reservation = gateway.data().reserve_backup_response(frame.len() as u64).await.ok_or(Code::SlowDown)?;
     Ok(binary_response(Body::from(reservation.hold(frame))))
 }
 
