@@ -19,6 +19,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkEntry;
+use cairn_storage_base::queue::{Permits, Size};
 use cairn_storage_base::shard::payload_len;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId, now_ms};
 use parking_lot::Mutex;
@@ -37,6 +38,10 @@ use crate::settings::{DataSettings, PlacementFn};
 use crate::since::Since;
 use crate::slow_disks::SlowDisks;
 
+/// The most bytes of chunks that are written at once, apart from background writes. The upload pool can hold far more,
+/// but a node refuses a chunk that has waited a few seconds for its memory, so the rest queues here.
+const MAX_IN_FLIGHT: usize = 256 << 20;
+
 /// Sends chunks to disks.
 #[derive(Clone)]
 pub(crate) struct Writer {
@@ -49,6 +54,9 @@ pub(crate) struct Writer {
     slow: Arc<SlowDisks>,
     /// The disks whose lack of space made a write give up its shards, and that have accepted none since.
     full: Arc<Mutex<HashSet<DiskId>>>,
+    /// One permit per byte of [`MAX_IN_FLIGHT`], and how long a chunk may wait for its permits.
+    in_flight: Arc<Permits>,
+    queue_timeout: Duration,
     /// The memory budget for pieces that are written in the background, as one permit per byte.
     background: Arc<Semaphore>,
     /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
@@ -149,6 +157,8 @@ impl Writer {
             late_after: settings.hedge_after,
             slow: Arc::default(),
             full: Arc::default(),
+            in_flight: Permits::new(MAX_IN_FLIGHT),
+            queue_timeout: settings.pool_wait,
             background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
             max_wait: settings.third_copy_patience,
             stragglers: Arc::new(Mutex::new(Stragglers::new(settings.hedge_after))),
@@ -175,8 +185,10 @@ impl Writer {
         len: u32,
         parity: Option<Reservation>,
     ) -> Result<Written, S3Error> {
-        let (began, mut map) = (Since::now(), self.client.map());
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
+        let queued = self.in_flight.acquire(stored_len, Size::of(stored_len.into()), stored_len as usize);
+        let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
+        let (began, mut map) = (Since::now(), self.client.map());
         let started = Instant::now();
         let mut coded = None;
         if let (Form::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {

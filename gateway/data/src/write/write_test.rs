@@ -125,6 +125,30 @@ async fn past_the_budget_a_third_copy_that_takes_long_is_left_to_repair() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_them() {
+    const CHUNKS: u8 = 100;
+    let fake = Fake::new(3);
+    for disk in 0..3 {
+        fake.faults(disk, |faults| {
+            (faults.put_delay, faults.put_error) = (Duration::from_secs(5), Some(DiskError::Full))
+        });
+    }
+    let (writer, block) = (fake.path(settings()).0.writer.clone(), Bytes::from(vec![0; BLOCK]));
+    let write = |number: u8, blocks: usize| {
+        let (writer, data, id) = (writer.clone(), vec![block.clone(); blocks], ChunkId::of(GROUP, &[number]));
+        tokio::spawn(async move { writer.write(id, data, (blocks * BLOCK) as u32, None).await.err().map(|it| it.code) })
+    };
+    let large: Vec<_> = (0..CHUNKS).map(|number| write(number, 8)).collect();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(fake.disks[0].puts.load(Ordering::Relaxed), MAX_IN_FLIGHT / (8 * BLOCK));
+    write(CHUNKS, 1).await.unwrap();
+    assert!(!large[usize::from(CHUNKS) - 1].is_finished());
+    for write in large {
+        assert_eq!(write.await.unwrap(), Some(Code::StorageFull), "every chunk reaches the disks");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_disk_is_retried() {
     let fake = Fake::new(1);
     fake.faults(0, |faults| faults.busy_puts = 2);
