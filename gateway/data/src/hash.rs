@@ -309,7 +309,7 @@ mod tests {
 
     async fn batch(mut bytes: Bytes) -> Vec<Block> {
         let len = bytes.len();
-        let mut chunk = Pool::new(len, 0, Duration::ZERO).open(len, 0, Form::Copies).await.unwrap();
+        let mut chunk = Pool::new(len, 0, Duration::ZERO).open(len, 0, Form::Copies);
         let mut block = chunk.next_block(len, false).await.unwrap();
         assert_eq!(block.fill(&mut bytes, len), len);
         vec![block]

@@ -23,7 +23,7 @@ pub(crate) async fn restore_chunk(
     let stored_len = stored_len
         .ok_or_else(|| S3Error::with(Code::InvalidArgument, format!("A chunk has 1 to {MAX_CHUNK_LEN} bytes.")))?;
     let form = shared.client.map().layout.form_for(stored_len);
-    let mut memory = shared.pool.open(len, len, form).await.ok_or(Code::SlowDown)?;
+    let mut memory = shared.pool.open(len, len, form);
     let pieces = read(shared, &mut memory, len, bytes).await?;
     let parity = memory.close();
     let hashing = tokio::task::spawn_blocking(move || {

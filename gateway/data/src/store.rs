@@ -315,7 +315,7 @@ impl Chunker {
         let min_len = min_len.next_multiple_of(self.short_block).min(len);
         self.writes.drain_while_borrowing().await?;
         let form = self.shared.client.map().layout.form_for(u32::try_from(len).map_err(|_| Code::InternalError)?);
-        let memory = self.shared.pool.open(len, min_len, form).await.ok_or(Code::SlowDown)?;
+        let memory = self.shared.pool.open(len, min_len, form);
         Ok(OpenChunk { memory, block: None, filled: 0, goal, boundaries })
     }
 
@@ -323,7 +323,10 @@ impl Chunker {
     async fn end_chunk(&mut self) -> Result<(), S3Error> {
         let Some(OpenChunk { block, memory, filled, .. }) = self.open.take() else { return Ok(()) };
         let parity = memory.close();
-        self.unhashed.extend(block);
+        if let Some(mut block) = block {
+            block.truncate(block.as_ref().len());
+            self.unhashed.push(block);
+        }
         self.chunks += 1;
         if self.writes.is_backed_up()? {
             // The disks are the bottleneck, so hashing can wait. The first upload that can continue wakes all the

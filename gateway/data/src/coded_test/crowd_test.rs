@@ -6,6 +6,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
+use crate::fake::FOREVER;
+use crate::intake::{BodySpec, Source};
+use crate::store;
 
 const MIB: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
@@ -111,4 +114,34 @@ async fn a_body_without_chunks_to_spare_ends_none_below_its_minimum() {
     sleep(30 * SECOND).await;
     let lens: Vec<usize> = rig.fake.disks[0].chunks.lock().values().map(|chunk| chunk.len()).collect();
     assert!(lens.len() > 3 && lens.iter().all(|len| *len >= MIN_LEN), "{lens:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_chunks_that_have_barely_begun_delay_no_other() {
+    let rig = Rig::new("copies");
+    let stalled = |_| {
+        let (path, id) = (rig.path.clone(), ChunkId::of(GROUP, b"another chunk"));
+        let body = futures::stream::iter([Ok("begun".into())]).chain(futures::stream::pending());
+        AbortOnDropHandle::new(tokio::spawn(async move { path.restore_chunk(id, MAX_CHUNK_LEN, body).await }))
+    };
+    let crowd: Vec<_> = (0..24).map(stalled).collect();
+    sleep(SECOND).await;
+    let (began, data) = (Instant::now(), Bytes::from(bytes(MIB)));
+    rig.path.restore_chunk(ChunkId::of(GROUP, &data), MIB, futures::stream::iter([Ok(data)])).await.unwrap();
+    assert!(began.elapsed() < SECOND && crowd.iter().all(|restore| !restore.is_finished()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_body_of_unknown_length_holds_only_its_bytes_while_a_disk_hangs() {
+    for key in [None, DataKey::random(true)] {
+        let (rig, data) = (Rig::new("copies"), Bytes::from(bytes(20_000)));
+        rig.fake.faults(2, |faults| faults.put_delay = FOREVER);
+        let (sha256, md5, checksum) = (None, None, RequestedChecksum::default());
+        let spec =
+            BodySpec { length: 5 << 30, is_exact: false, sha256, md5, checksum, may_inline: true, key: key.clone() };
+        let source = Source::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
+        let stored = store::store(&rig.path.0, GROUP, source, spec, StorageRule::default()).await.unwrap();
+        assert!((20_000..20_100).contains(&rig.path.0.pool.in_use()), "{}", rig.path.0.pool.in_use());
+        assert!(rig.read_with(&stored.body, 0..data.len(), key).await.unwrap() == data);
+    }
 }

@@ -41,7 +41,7 @@ impl Reservation {
         let bytes = BlockMemory::new(if is_aligned { capacity + PAGE } else { capacity });
         let start = if is_aligned { (PAGE + self.place - bytes.as_ptr().addr() % PAGE) % PAGE } else { 0 };
         let limit = if is_to_be_sealed { plaintext_len(capacity) } else { capacity };
-        Some(Block { bytes, start, end: start, limit, capacity, permit })
+        Some(Block { bytes, start, end: start, limit, capacity, is_to_be_sealed, permit })
     }
 }
 
@@ -56,6 +56,7 @@ pub(crate) struct Block {
     /// Offset in `bytes` at which it ends. Later bytes may belong to an earlier upload.
     end: usize,
     capacity: usize,
+    is_to_be_sealed: bool,
     permit: OwnedSemaphorePermit,
 }
 
@@ -84,11 +85,12 @@ impl Block {
     pub(crate) fn truncate(&mut self, len: usize) {
         self.end = self.end.min(self.start + len);
         let len = self.as_ref().len();
-        if len < self.capacity / 2 {
-            let mut exact = BlockMemory::new(len);
-            exact.copy_from_slice(self.as_ref());
-            drop(self.permit.split(self.capacity - len));
-            (self.bytes, self.start, self.end, self.capacity) = (exact, 0, len, len);
+        let needed = if self.is_to_be_sealed { sealed_len(len) } else { len };
+        if needed < self.capacity / 2 {
+            let mut exact = BlockMemory::new(needed);
+            exact[..len].copy_from_slice(self.as_ref());
+            drop(self.permit.split(self.capacity - needed));
+            (self.bytes, self.start, self.end, self.capacity) = (exact, 0, len, needed);
         }
         self.limit = len;
     }

@@ -7,8 +7,8 @@
 //! The headroom exceeds any one request, and an evicted chunk ends without more memory. So an upload that waits for the
 //! pool waits for disks, not for another client, and half-filled chunks cannot deadlock.
 //!
-//! A chunk that must reach a minimum length is *pinned* until it has. Pinned chunks queue for a quota of their own
-//! before they take any memory, so they delay only each other.
+//! A chunk that must reach a minimum length is *pinned* until it has. Pinned chunks also charge each block to a quota
+//! of their own, in an order that lets them finish, so they delay only each other.
 
 mod block;
 mod open_chunks;
@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_storage_api::client::place_in_page;
+use cairn_storage_base::claims::{Claim, ClaimPool};
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::memory_wait::Wait;
 use cairn_storage_base::queue::{Permits, Size};
@@ -46,8 +47,8 @@ pub(crate) struct Pool {
     /// The most bytes that open chunks may hold.
     open_limit: usize,
     open: Mutex<OpenChunks>,
-    /// The quota of pinned chunks, as one permit per byte.
-    pins: Arc<Permits>,
+    /// The quota of pinned chunks, in bytes.
+    pins: Arc<ClaimPool>,
     pin_quota: usize,
     max_wait: Duration,
     waiting: AtomicUsize,
@@ -66,7 +67,7 @@ impl Pool {
             own,
             open_limit,
             open: Mutex::default(),
-            pins: Permits::new(pin_quota),
+            pins: ClaimPool::new(pin_quota),
             pin_quota,
             max_wait,
             waiting: AtomicUsize::new(0),
@@ -76,28 +77,33 @@ impl Pool {
     }
 
     /// Opens a chunk of up to `len` stored bytes, without taking memory. It is pinned until it has `min_len` bytes.
-    /// Returns `None` if the wait for the quota of pinned chunks times out.
-    pub(crate) async fn open(self: &Arc<Self>, len: usize, min_len: usize, form: Form) -> Option<ChunkMemory> {
+    pub(crate) fn open(self: &Arc<Self>, len: usize, min_len: usize, form: Form) -> ChunkMemory {
         let scheme = match form {
             // A pool that is too small for the parity stores copies.
             Form::Shards(scheme) if with_parity(Some(scheme), len) <= self.capacity => Some(scheme),
             _ => None,
         };
-        let pin = match with_parity(scheme, min_len).min(self.pin_quota) {
-            0 => None,
-            bytes => Some(self.acquire(&self.pins, bytes, Size::of(min_len as u64)).await?),
-        };
+        let pin = (min_len > 0).then(|| self.pins.claim((), with_parity(scheme, min_len).min(self.pin_quota)));
         let opened = Instant::now();
         let (id, eviction) = self.open.lock().insert(opened);
         let pool = self.clone();
-        Some(ChunkMemory { pool, id, eviction, opened, len, min_len, pin, allocated: 0, scheme, parity: None })
+        ChunkMemory { pool, id, eviction, opened, len, min_len, pin, allocated: 0, scheme, parity: None }
     }
 
-    /// Takes `bytes` of `permits`, waiting in the queue of `size`. Returns `None` on timeout.
-    async fn acquire(&self, permits: &Arc<Permits>, bytes: usize, size: Size) -> Option<OwnedSemaphorePermit> {
+    /// Grows a pinned chunk's part of the quota to `bytes`. Returns `None` on timeout.
+    async fn grow_pin(&self, pin: &mut Claim, bytes: usize) -> Option<()> {
+        if pin.try_grow_to(bytes) {
+            return Some(());
+        }
+        let _waiting = (WaiterGuard::new(self), Wait::begin(Part::Uploads));
+        timeout(self.max_wait, pin.grow_to(bytes)).await.ok()
+    }
+
+    /// Takes `bytes` of the pool, waiting in the queue of `size`. Returns `None` on timeout.
+    async fn acquire(&self, bytes: usize, size: Size) -> Option<OwnedSemaphorePermit> {
         let count = u32::try_from(bytes).ok()?;
         if !self.must_drain()
-            && let Some(permit) = permits.try_acquire(count)
+            && let Some(permit) = self.permits.try_acquire(count)
         {
             return Some(permit);
         }
@@ -106,7 +112,7 @@ impl Pool {
             while self.must_drain() {
                 sleep(PRESSURE_POLL).await;
             }
-            permits.acquire(count, size, bytes).await
+            self.permits.acquire(count, size, bytes).await
         };
         timeout(self.max_wait, acquired).await.ok()?
     }
@@ -166,7 +172,7 @@ pub(crate) struct ChunkMemory {
     opened: Instant,
     len: usize,
     min_len: usize,
-    pin: Option<OwnedSemaphorePermit>,
+    pin: Option<Claim>,
     /// The total length of the chunk's blocks.
     allocated: usize,
     scheme: Option<Scheme>,
@@ -183,10 +189,13 @@ impl ChunkMemory {
         let max_len = max_len.min(max_block_len(self.scheme));
         let end = (self.allocated + max_len).min(if self.pin.is_some() { self.min_len } else { self.len });
         let bytes = with_parity(self.scheme, end) - with_parity(self.scheme, self.allocated);
+        if let Some(pin) = &mut self.pin {
+            self.pool.grow_pin(pin, with_parity(self.scheme, end)).await.ok_or(NoBlock::TimedOut)?;
+        }
         let permit = tokio::select! {
             biased;
             () = self.eviction.cancelled() => return Err(NoBlock::Evicted),
-            permit = self.pool.acquire(&self.pool.permits, bytes, Size::of(self.len as u64)) => permit,
+            permit = self.pool.acquire(bytes, Size::of(self.len as u64)) => permit,
         };
         // Shards begin at multiples of a page, so one offset suits them all.
         let piece_len = self.scheme.map_or(self.len, |scheme| shard_len(scheme, self.len as u32) as usize);
