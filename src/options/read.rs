@@ -30,6 +30,9 @@ impl Settings {
                 ensure!(size >> 20 >= min_mib, "{name} is {size} bytes; it must be at least {min_mib}MiB");
             }
         }
+        if let Some(size) = self.memory.body_pool {
+            ensure!(size as u64 <= 2 << 40, "body_pool is {size} bytes; it must be at most 2TiB");
+        }
         ensure!(
             !self.gc_grace.is_some_and(|grace| grace.is_zero()),
             "gc_grace must be greater than 0, because it protects uploads in progress"

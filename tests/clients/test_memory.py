@@ -34,6 +34,12 @@ def test_a_mixed_load_stays_within_the_budget(arguments):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_too_large_a_body_pool_is_refused_by_its_name(cluster):
+    command = [BINARY, "gateway", "--join", f"127.0.0.1:{cluster.rpc}", "--listen", "127.0.0.1:0", "--body-pool=3TiB"]
+    done = subprocess.run(command, env=cluster.environment, capture_output=True, text=True, timeout=30)
+    assert done.returncode == 1 and "body_pool is" in done.stderr, done.stderr
+
+
 def test_too_small_a_budget_is_refused_with_a_minimum_that_works(gateway, cluster, bucket):
     def minimum(*flags):
         command = [BINARY, "gateway", "--join", f"127.0.0.1:{cluster.rpc}", "--listen", "127.0.0.1:0", *flags]
