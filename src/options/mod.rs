@@ -321,8 +321,8 @@ pub struct SettingArgs {
 
     /// Maximum concurrent connections to the S3 port, at least 1 [default: as many as --memory allows, up to 16384]
     ///
-    /// HTTP/2 streams count as connections. At the limit, idle connections close, oldest first; then all requests but
-    /// health checks get `SlowDown`. A low open file limit (`ulimit -n`) lowers the value.
+    /// HTTP/2 streams count as connections. At the limit, those idle for over a second close, oldest first; then all
+    /// requests but health checks get `SlowDown`. A low open file limit (`ulimit -n`) lowers the value.
     #[arg(long, env = "CAIRN_CONNECTIONS", value_name = "N", help_heading = section::LIMITS)]
     pub connections: Option<usize>,
 

@@ -11,10 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from conftest import BINARY
 from ports import free_port
-from server_process import Server, servers
+from server_process import VARIABLES, Server, servers
 from test_host_limits import counter, soft_limit
-from tools import eventually
+from tools import eventually, run, wait_for_log
 
 with_and_without_tls = pytest.mark.parametrize("site", ["http", "https"], indirect=True)
 
@@ -124,6 +125,15 @@ def test_the_oldest_idle_connection_yields_its_slot(site: Site) -> None:
     assert response(site.request("DELETE", connection=newer)).status == 204
     busy.sendall(b"x")
     assert response(busy).status == 200
+
+
+def test_the_status_command_and_the_log_name_the_connection_limit(site: Site) -> None:
+    site.start("--connections", "1")
+    site.begin_upload(1)
+    status = run(BINARY, "status", "--endpoint", site.server.url, env=os.environ | VARIABLES, ok=False)
+    assert "Too many connections" in status.stderr
+    assert not site.admits_another()
+    assert wait_for_log(site.server.log, "raise --connections").count("raise --connections") == 1
 
 
 def test_idle_connections_yield_their_descriptors(site: Site) -> None:

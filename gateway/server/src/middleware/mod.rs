@@ -219,6 +219,9 @@ impl Service {
                 progress.trail.forget();
                 return Ok(health);
             }
+            if target.bucket == reserved_paths::PATH_SEGMENT && !target.virtual_host {
+                progress.form = Form::Json;
+            }
             Err(busy)
         })
         .await

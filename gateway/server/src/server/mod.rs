@@ -24,7 +24,7 @@ use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::lifetime::Lifetime;
@@ -44,6 +44,9 @@ pub const LATENCY_BUCKETS: &[f64] =
 
 /// How many connections the kernel queues for a port. Beyond Tokio's 128, clients in a burst would retry after a second.
 const BACKLOG: i32 = 4096;
+
+/// The shortest time between two warnings about refused connections.
+const REFUSAL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The listening sockets. They share the connection limits and certificates.
 pub struct Ports {
@@ -108,6 +111,7 @@ async fn accept_connections(
     let close_idle = || shared.slots.evict(None);
     let mut lane = OverflowTasks::default();
     let mut connections = JoinSet::new();
+    let mut last_warning: Option<Instant> = None;
     loop {
         let at_console = async {
             let (listener, service) = console.as_ref()?;
@@ -129,6 +133,15 @@ async fn accept_connections(
             }
             None => {
                 metrics::counter!("cairn_s3_connections_refused_total").increment(1);
+                if last_warning.is_none_or(|at| at.elapsed() >= REFUSAL_WARNING_INTERVAL) {
+                    last_warning = Some(Instant::now());
+                    tracing::warn!(
+                        address = %peer.ip(),
+                        connections = limits.connections,
+                        connections_per_address = shared.slots.max_per_address(),
+                        "refusing connections at the limit; raise --connections or --connections-per-address"
+                    );
+                }
                 let served = connection(stream, peer, shared, None);
                 let served = async move { drop(timeout(limits.lane_time, served).await) };
                 lane.push(connections.spawn(served), limits.lane).await;
