@@ -255,16 +255,24 @@ async fn past_the_bound_of_connections_only_health_is_served() {
         assert!(read_response(&mut health).await.unwrap().starts_with("HTTP/1.1 200"));
         assert!(is_closed(&mut health).await);
         // Includes requests that only resemble health checks: object keys, writes and other internal paths.
-        for request in [
-            "GET /_cairn/healthy HTTP/1.1\r\nhost: localhost",
-            "GET /_cairn/health/other HTTP/1.1\r\nhost: localhost",
-            "GET /_cairn/health/live HTTP/1.1\r\nhost: bucket.localhost",
-            "PUT /_cairn/health/live HTTP/1.1\r\nhost: bucket.localhost\r\ncontent-length: 0",
-            "POST /_cairn/health/live HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0",
+        for (request, is_s3) in [
+            ("GET /_cairn/healthy HTTP/1.1\r\nhost: localhost", false),
+            ("GET /_cairn/health/other HTTP/1.1\r\nhost: localhost", false),
+            ("GET /_cairn/health/live HTTP/1.1\r\nhost: bucket.localhost", true),
+            ("PUT /_cairn/health/live HTTP/1.1\r\nhost: bucket.localhost\r\ncontent-length: 0", true),
+            ("POST /_cairn/health/live HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0", false),
         ] {
             let mut other = TcpStream::connect(server.address).await.unwrap();
             other.write_all(format!("{request}\r\n\r\n").as_bytes()).await.unwrap();
-            is_refused(&mut other, "503", "SlowDown").await;
+            if is_s3 {
+                is_refused(&mut other, "503", "SlowDown").await;
+            } else {
+                let response = read_response(&mut other).await.unwrap();
+                assert!(
+                    response.starts_with("HTTP/1.1 503") && response.contains(r#""code":"SlowDown""#),
+                    "{response}"
+                );
+            }
             assert!(is_closed(&mut other).await);
         }
         // Both held connections still work, and closing one frees a slot.
