@@ -12,6 +12,7 @@ use cairn_cli_admin::identities::{Group, Key, Policy, User};
 use cairn_cli_admin::redundancy::Confirmation;
 use cairn_cli_admin::replication::Replication;
 use cairn_cli_admin::storage_rules::Bucket;
+use cairn_cli_admin::trace::Trace;
 use cairn_cli_admin::upgrade::Upgrade;
 use cairn_cli_common::endpoint::{ConnectOptions, Endpoint};
 use cairn_cli_tools::bench::Bench;
@@ -106,6 +107,13 @@ pub enum Command {
     /// List, drain and remove disks.
     #[command(subcommand)]
     Disk(Member),
+    /// Show a gateway's requests as they end, with where their time went and why they were refused.
+    ///
+    /// A line has the time, request id, address, user, status, operation, path and duration. Then follow the waits, the
+    /// longest first: for the client, for memory, for the commit or a lookup of metadata, and for chunks.
+    ///
+    /// Each gateway has its own trace. The caller needs the right `admin:ServerTrace`.
+    Trace(Trace),
     /// Show where an object is stored and whether each copy or shard is intact, or explain an access decision.
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Explain {

@@ -1,16 +1,15 @@
 //! Logging setup: human-readable lines or JSON, always on standard error. Logging never blocks or fails.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, IsTerminal};
 use std::panic::PanicHookInfo;
 
 use anyhow::{Context, Result};
-use cairn_cli_common::{errln, log_output};
+use cairn_cli_common::{errln, log_output, log_subscriber};
 use tracing_subscriber::EnvFilter;
 
 use crate::options::LogFormat;
 
-/// Log targets of release 0.2.0 and the modules that now log in their place. `RUST_LOG` accepts both.
+/// Log targets of earlier releases, and the modules that now log in their place. `RUST_LOG` accepts both.
 const MOVED_TARGETS: &[(&str, &str)] = &[
     ("cairn::ending", "cairn_cli_common::shutdown"),
     ("cairn_gateway::access_log", "cairn_gateway_server::access_log"),
@@ -27,6 +26,7 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("cairn_gateway::iam", "cairn_gateway_admin::iam"),
     ("cairn_gateway::inventory", "cairn_gateway_ops::inventory"),
     ("cairn_gateway::middleware", "cairn_gateway_server::middleware"),
+    ("cairn_gateway::middleware", "cairn_gateway_server::api"),
     ("cairn_gateway::minio", "cairn_gateway_admin::minio"),
     ("cairn_gateway::ops", "cairn_gateway_ops"),
     ("cairn_gateway::request", "cairn_gateway_core::request"),
@@ -38,6 +38,8 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("cairn_gateway::tags", "cairn_gateway_protocol::tags"),
     ("cairn_gateway::users", "cairn_gateway_core::users"),
     ("cairn_gateway::website", "cairn_gateway_protocol::website"),
+    ("cairn_gateway_server::middleware", "cairn_gateway_server::api"),
+    ("cairn_gateway_server::middleware", "cairn_gateway_server::cors"),
     ("cairn_storage::ballast", "cairn_storage_base::ballast"),
     ("cairn_storage::chunk", "cairn_storage_chunk"),
     ("cairn_storage::client", "cairn_storage_api::client"),
@@ -86,11 +88,7 @@ fn start_with(format: LogFormat, default: &str) {
     // credentials.
     let clients = ["async_nats=off", "rskafka=off", "rumqttc=off", "tokio_postgres=off"];
     let filter = clients.into_iter().flat_map(str::parse).fold(filter, EnvFilter::add_directive);
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter);
-    match format {
-        LogFormat::Human => log.with_ansi(std::io::stderr().is_terminal()).init(),
-        LogFormat::Json => log.json().flatten_event(true).init(),
-    }
+    log_subscriber::install(filter, matches!(format, LogFormat::Json));
 }
 
 /// Prints a server's message on standard output, after the lines logged so far. Waits only briefly for a blocked stream.
@@ -115,21 +113,6 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
     }
     // The panic may end the process.
     log_output::flush();
-}
-
-/// Takes each formatted event in one write. It reports no errors, because the subscriber would pass them to
-/// `eprintln!`, which panics.
-struct LogWriter;
-
-impl io::Write for LogWriter {
-    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        log_output::to_stderr(event);
-        Ok(event.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 #[cfg(test)]

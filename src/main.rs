@@ -35,7 +35,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, upgrade};
+use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, trace, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{errln, outln, shutdown};
 use cairn_cli_tools::{bench, import};
@@ -119,6 +119,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Fsck { verify, repair, endpoint } => {
             Box::pin(async move { Ok(check::fsck(verify, repair, &endpoint).await) })
         }
+        Command::Trace(command) => erase(trace::run(command)),
         Command::Scrub(scrub) => erase(check::scrub(scrub)),
         Command::Gc(command) => erase(gc::gc(command)),
         Command::Replication(command) => erase(cairn_cli_admin::replication::replication(command)),

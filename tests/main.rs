@@ -17,4 +17,5 @@ mod recovery;
 mod signals;
 mod space;
 mod tidy;
+mod trace;
 mod upgrade;

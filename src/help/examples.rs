@@ -92,6 +92,8 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Commit the next write and lose its response", "cairn fault add --operation PutObject --drop-response --count 1"),
     ("Show the health of the local server", "cairn status"),
     ("Show the health of a remote cluster as JSON", "cairn status --endpoint https://s3.example.com --json"),
+    ("Show why requests to a bucket are refused", "cairn trace --errors --bucket photos"),
+    ("Show where slow requests spend their time", "cairn trace --min-duration 500ms"),
     ("Validate a configuration file", "cairn config check --config /etc/cairn/cairn.toml"),
     ("Reclaim the space of deleted data within 12 hours", "cairn config set gc-grace 12h"),
     ("Allow rewinds of up to a day in every bucket", "cairn config set history-window 1d"),

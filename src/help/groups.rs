@@ -15,7 +15,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Cluster commands", &["status", "health", "node", "disk", "config", "upgrade", "gc", "clock"]),
     (
         "Diagnostic and repair commands",
-        &["explain", "fsck", "scrub", "bench", "rebuild-index", "move-metadata", "recover"],
+        &["trace", "explain", "fsck", "scrub", "bench", "rebuild-index", "move-metadata", "recover"],
     ),
     ("Other commands", &["alias", "completions", "man", "version", "help"]),
 ];

@@ -69,10 +69,8 @@ def test_the_figures_are_true(tmp_path):
 def test_unsupported_commands_say_so_and_exit(cluster, service, tmp_path):
     mc = Mc(service, cluster.root, tmp_path / "mc")
     for command, expected in [
-        ("admin trace c", "Cairn does not implement tracing. Use the audit log."),
-        ("admin trace c --json", "Cairn does not implement tracing"),
-        ("admin trace c --all --verbose", "Cairn does not implement tracing"),
-        ("admin scanner trace c", "Cairn does not implement tracing"),
+        ("admin trace c --call storage", "Cairn traces only requests"),
+        ("admin scanner trace c", "Cairn traces only requests"),
         ("admin logs c", "standard error"),
         ("admin heal c", "cairn fsck"),
         ("admin config get c api", "cairn config"),

@@ -47,7 +47,13 @@ class Api:
         request = botocore.awsrequest.AWSRequest(method, url, data=data)
         credentials = botocore.credentials.Credentials(self.cluster.root.access_key, self.cluster.root.secret_key)
         botocore.auth.S3SigV4Auth(credentials, "s3", REGION).add_auth(request)
-        response = requests.request(method, url, data=data, headers=dict(request.headers), timeout=60)
+        is_trace = operation == "trace"
+        response = requests.request(method, url, data=data, headers=dict(request.headers), timeout=60, stream=is_trace)
+        if is_trace:
+            with response:
+                self("status")
+                line = next(filter(None, response.iter_lines(chunk_size=None)))
+            return self.responses.append((operation, body, response.status_code, json.loads(line)))
         assert response.ok != (operation in REFUSED), f"{operation}: {response.status_code} {response.text}"
         is_json = response.headers.get("content-type") == "application/json"
         self.responses.append((operation, body, response.status_code, response.json() if is_json else None))
@@ -185,6 +191,7 @@ def call_with_target(directory, target):
         voters = json.dumps(status["groups"])
         disk = min((disk["id"] for disk in status["disks"]), key=voters.count)
         call_settings(api)
+        api("trace")
         call_identities(api)
         call_chunks_and_backup(api, disk)
         call_history(api, s3)

@@ -35,6 +35,18 @@ pub struct Route {
     pub action: &'static str,
 }
 
+impl Route {
+    /// Returns the route's paths: one for each value of a parameter that has a fixed set of values.
+    pub fn paths(&self) -> Vec<String> {
+        let choices =
+            [("{kind}", ["nodes", "disks"]), ("{holders}", ["users", "groups"]), ("{switch}", ["enable", "disable"])];
+        match choices.into_iter().find(|(parameter, _)| self.path.contains(parameter)) {
+            Some((parameter, values)) => values.map(|value| self.path.replace(parameter, value)).into(),
+            None => vec![self.path.to_owned()],
+        }
+    }
+}
+
 impl Request {
     pub(crate) fn new(route: &'static Route, parameters: &[&str], body: Vec<u8>) -> Self {
         let mut parameters = parameters.iter().copied();

@@ -50,3 +50,4 @@ pub mod routes;
 pub mod settings;
 pub mod site;
 pub mod status;
+pub mod trace;

@@ -1,9 +1,10 @@
-//! The table of routes. Each row is a function that builds a [`Call`], and an operation of the OpenAPI document.
+//! The table of routes. Each row is a function that builds a [`Call`], a field of [`ROUTES`] to which the server binds a
+//! handler, and an operation of the OpenAPI document.
 
 use crate::call::{Call, Empty, Payload, Raw, Request, Route};
 use crate::deleted_buckets::{DeletedBuckets, PurgeDeleted, Undelete, Undeleted};
 use crate::status::Status;
-use crate::{backup, chunks, faults, history, identities as iam, replication, settings, site};
+use crate::{backup, chunks, faults, history, identities as iam, replication, settings, site, trace};
 
 /// Each row is `function(path parameters) [query parameters] body -> response = METHOD path, action;`.
 macro_rules! routes {
@@ -12,14 +13,19 @@ macro_rules! routes {
         $(
             $(#[doc = $doc])+
             pub fn $name($($parameter: &str,)* $(body: &$body)?) -> Call<$response> {
-                const ROUTE: &Route = &routes!(@route $method $path [$($($query),*)?] $($action)?);
                 let bytes: Option<Vec<u8>> = None$(.or(Some(<$body as Payload>::to_bytes(body))))?;
-                Request::new(ROUTE, &[$($parameter),*], bytes.unwrap_or_default()).into()
+                Request::new(&ROUTES.$name, &[$($parameter),*], bytes.unwrap_or_default()).into()
             }
         )*
 
-        /// All routes.
-        pub const ALL: &[Route] = &[$(routes!(@route $method $path [$($($query),*)?] $($action)?)),*];
+        /// The type of [`ROUTES`].
+        pub struct RouteNames { $(pub $name: Route),* }
+
+        /// All routes, by name.
+        pub const ROUTES: RouteNames = RouteNames { $($name: routes!(@route $method $path [$($($query),*)?] $($action)?)),* };
+
+        /// All routes, in order.
+        pub const ALL: &[Route] = &[$(ROUTES.$name),*];
 
         #[cfg(test)]
         pub(crate) fn describe(document: &mut crate::openapi_test::Document) {
@@ -57,6 +63,9 @@ routes! {
     upgrade() => settings::Upgrade = GET "admin/v1/upgrade", "ServerInfo";
     /// Raise the cluster to the newest level.
     finish_upgrade() => settings::Upgrade = POST "admin/v1/upgrade/finish";
+    /// Stream the requests that begin on this gateway from now on, as each ends: one JSON object per line, and an empty
+    /// line every few seconds. The parameters select requests, and `errors` has no value.
+    trace() ["bucket", "errors", "min-duration-us", "user"] => trace::TraceLine = GET "admin/v1/trace", "ServerTrace";
     /// Show this gateway's replication targets, and the backlog of each replicated bucket.
     replication() => backup::Replication = GET "admin/v1/replication", "ServerInfo";
     /// Compare one page of a bucket with a destination. The last page records the result, except with `dry-run`.

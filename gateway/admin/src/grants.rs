@@ -3,9 +3,11 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use cairn_gateway_admin_types::identities::{self as shown, NewGrant};
+use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::audit::Subject;
 use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::bucket::grants::{Grant, Grants, Of, Right};
@@ -13,6 +15,8 @@ use cairn_gateway_core::gate::{self, Access, VisibleBuckets};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::gateway::document::Reservation;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::extract::routable;
+use cairn_gateway_core::routing::{Router, Routes};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
 use cairn_gateway_protocol::xml::iso_8601;
@@ -21,7 +25,6 @@ use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::record::{DirectoryEntry, MAX_SETTING_LEN, Setting};
 use cairn_storage_base::types::{UserId, now_ms};
 use futures::future::BoxFuture;
-use http::Method;
 use rand::Rng;
 
 use crate::identities::parse_expiry;
@@ -38,55 +41,51 @@ const GRANT_JSON_LEN: usize = 1_024;
 /// The maximum number of attempts to change a bucket's grants when concurrent changes conflict.
 const MAX_TRIES: usize = 10;
 
+/// Each handler authorizes its request, and takes the bucket from it.
+static ROUTER: LazyLock<Router> = LazyLock::new(|| {
+    Routes::default()
+        .bind(ROUTES.all_grants, list_all)
+        .bind(ROUTES.grants, list)
+        .bind(ROUTES.grant, grant)
+        .bind(ROUTES.revoke, revoke)
+        .build()
+});
+
 /// Handles a grants request for one bucket, or for all buckets if the request names none.
 #[inline(never)]
 pub fn handle(gateway: &Gateway, request: Request) -> BoxFuture<'_, Reply> {
-    Box::pin(handle_unboxed(gateway, request))
+    ROUTER.call(if request.bucket.is_empty() { "grants" } else { "grants/BUCKET" }, routable(gateway, None, request))
 }
 
-async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
-    if request.bucket.is_empty() {
-        return match request.method {
-            Method::GET => list_all(gateway, &request).await,
-            _ => Err(Code::MethodNotAllowed.into()),
-        };
-    }
-    let access = match request.method {
-        Method::GET | Method::PUT | Method::DELETE => gate::admit_to_grants(gateway, &request, &request.bucket).await?,
-        _ => return Err(Code::MethodNotAllowed.into()),
+async fn list(gateway: Gateway, request: Request) -> Reply {
+    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
+    let (grants, _reservation) = ListFilter::of(&gateway, &request).await?.list(&gateway, &access).await?;
+    Ok(json_response(shown::Grants { grants, next: None }))
+}
+
+async fn grant(gateway: Gateway, mut request: Request) -> Reply {
+    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
+    let problem = "The body must be JSON: {\"user\", \"key\", \"right\": \"read\" or \"write\", \"until\"}.";
+    let wanted: NewGrant = serde_json::from_slice(&request.read_document(&gateway).await?)
+        .map_err(|_| S3Error::with(Code::InvalidArgument, problem))?;
+    request.trail.subject(Subject::User, &wanted.user);
+    let right = if wanted.right == shown::Right::Write { Right::Write } else { Right::Read };
+    let grant = Grant { right, until_ms: parse_expiry(wanted.until.as_deref())? };
+    let user = find_user(&gateway, &wanted.user, false).await?;
+    change(&gateway, &access, (user, &wanted.key), Some(grant)).await?;
+    Ok(json_response(render(access.bucket(), (user, Of::named(&wanted.key), grant), Some(&wanted.user))))
+}
+
+async fn revoke(gateway: Gateway, request: Request) -> Reply {
+    let access = gate::admit_to_grants(&gateway, &request, &request.bucket).await?;
+    let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
+    let (Some(user), Some(key)) = (parameter("user"), parameter("key")) else {
+        return Err(S3Error::with(Code::InvalidArgument, "The user and key parameters are required."));
     };
-    match request.method {
-        Method::GET => {
-            let (grants, _reservation) = ListFilter::of(gateway, &request).await?.list(gateway, &access).await?;
-            Ok(json_response(shown::Grants { grants, next: None }))
-        }
-        Method::PUT => {
-            let wanted: NewGrant = {
-                let document = request.read_document(gateway).await?;
-                serde_json::from_slice(&document).map_err(|_| {
-                    let form =
-                        "The body must be JSON: {\"user\", \"key\", \"right\": \"read\" or \"write\", \"until\"}.";
-                    S3Error::with(Code::InvalidArgument, form)
-                })?
-            };
-            request.trail.subject(Subject::User, &wanted.user);
-            let right = if wanted.right == shown::Right::Write { Right::Write } else { Right::Read };
-            let grant = Grant { right, until_ms: parse_expiry(wanted.until.as_deref())? };
-            let user = find_user(gateway, &wanted.user, false).await?;
-            change(gateway, &access, (user, &wanted.key), Some(grant)).await?;
-            Ok(json_response(render(access.bucket(), (user, Of::named(&wanted.key), grant), Some(&wanted.user))))
-        }
-        _ => {
-            let of = |name| request.query.get(name).filter(|value| !value.is_empty());
-            let (Some(user), Some(key)) = (of("user"), of("key")) else {
-                return Err(S3Error::with(Code::InvalidArgument, "The user and key parameters are required."));
-            };
-            request.trail.subject(Subject::User, user);
-            let user = find_user(gateway, user, true).await?;
-            change(gateway, &access, (user, key), None).await?;
-            Ok(no_content())
-        }
-    }
+    request.trail.subject(Subject::User, user);
+    let user = find_user(&gateway, user, true).await?;
+    change(&gateway, &access, (user, key), None).await?;
+    Ok(no_content())
 }
 
 /// Resolves a user name, bypassing the cache. With `may_be_id`, also accepts an id, even that of a deleted user.
@@ -194,7 +193,8 @@ fn render(bucket: &str, (user, of, grant): (UserId, Of<'_>, Grant), name: Option
 
 /// Lists one page of grants across the caller's buckets, or across all buckets if the caller may list them all. Buckets
 /// whose policy the caller may not read are skipped.
-async fn list_all(gateway: &Gateway, request: &Request) -> Reply {
+async fn list_all(gateway: Gateway, request: Request) -> Reply {
+    let (gateway, request) = (&gateway, &request);
     let pass = gate::admit_to_buckets(gateway, request)?;
     let filter = ListFilter::of(gateway, request).await?;
     let sees_all = matches!(VisibleBuckets::of(gateway, request)?, VisibleBuckets::All);

@@ -1,5 +1,6 @@
 //! Reads, validates and changes users, groups, roles and policies, for all APIs that manage them.
 
+use axum::extract::FromRequestParts;
 use cairn_gateway_core::gate::{Pass, is_key, is_key_of_trust};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_policy::{Kind, Policy, builtin};
@@ -9,6 +10,7 @@ use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, Entity, MAX_PATH_LEN};
 use cairn_storage_api::meta::{Command, Outcome, Rejection, RootCommand, queries};
 use cairn_storage_base::types::{ROOT_GROUP, UnixMillis};
+use http::request::Parts;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -194,6 +196,18 @@ pub(crate) fn validate_policy(text: &[u8], kind: Kind) -> Result<String, S3Error
     let known = if kind == Kind::Trust { is_key_of_trust } else { is_key };
     policy.check_keys(known).map_err(malformed)?;
     Ok(policy.text().to_owned())
+}
+
+/// Extracts the user table as the root group has it now, for an authorized handler that needs little else.
+pub(crate) struct CurrentUsers(pub UserTable);
+
+impl FromRequestParts<()> for CurrentUsers {
+    type Rejection = S3Error;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self, S3Error> {
+        let pass = Pass::from_request_parts(parts, &()).await?;
+        table(&Gateway::from_request_parts(parts, &()).await?, pass).await.map(Self)
+    }
 }
 
 /// Reads the user table: all users and everything that determines their permissions.

@@ -11,3 +11,4 @@ pub mod minio;
 pub mod new_user;
 mod response;
 pub mod sts;
+mod trace;

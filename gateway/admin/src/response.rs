@@ -1,15 +1,26 @@
 //! The responses of Cairn's own APIs.
 
-use axum::body::Body;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use cairn_gateway_admin_types::call::encode;
-use http::{Response, StatusCode, header};
+use cairn_gateway_protocol::error::S3Error;
+use http::{StatusCode, header};
 use serde::Serialize;
 
-pub(crate) fn json_response(body: impl Serialize) -> Response<Body> {
+/// A JSON response. Unlike axum's, it has its fields sorted by name.
+pub(crate) struct Json<T>(pub T);
+
+pub(crate) type JsonReply<T> = Result<Json<T>, S3Error>;
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        json_response(self.0)
+    }
+}
+
+pub(crate) fn json_response(body: impl Serialize) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], encode(&body)).into_response()
 }
 
-pub(crate) fn no_content() -> Response<Body> {
+pub(crate) fn no_content() -> Response {
     StatusCode::NO_CONTENT.into_response()
 }

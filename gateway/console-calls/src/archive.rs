@@ -59,17 +59,13 @@ pub struct Contents<'a> {
 /// The errors of ListObjectsV2 and of the first GetObject; `NoSuchKey` if one of the keys does not exist;
 /// `InvalidRequest` with the message `too_many` if there are too many objects; `SlowDown`.
 #[inline(never)]
-pub fn respond<'a>(
-    visit: &'a ConsoleRequest<'_>,
-    contents: Contents<'a>,
-    too_many: &'static str,
-) -> BoxFuture<'a, Reply> {
+pub fn respond<'a>(visit: &'a ConsoleRequest, contents: Contents<'a>, too_many: &'static str) -> BoxFuture<'a, Reply> {
     Box::pin(respond_unboxed(visit, contents, too_many))
 }
 
-async fn respond_unboxed(visit: &ConsoleRequest<'_>, contents: Contents<'_>, too_many: &'static str) -> Reply {
+async fn respond_unboxed(visit: &ConsoleRequest, contents: Contents<'_>, too_many: &'static str) -> Reply {
     let Contents { bucket, folder, prefixes, keys } = contents;
-    let mut room = MEMORY_BUDGET.try_acquire().map_err(|_| Code::SlowDown)?;
+    let mut reservation = MEMORY_BUDGET.try_acquire().map_err(|_| Code::SlowDown)?;
     let mut share = take_share(visit.caller.arn(), 1)?;
     let (mut entries, mut next) = (Vec::new(), String::new());
     let mut position = 0;
@@ -81,11 +77,11 @@ async fn respond_unboxed(visit: &ConsoleRequest<'_>, contents: Contents<'_>, too
             return Err(S3Error::new(Code::NoSuchKey).detail("Key", name.as_str()));
         }
         let len: usize = listed.objects.iter().map(|entry| ENTRY_LEN + 5 * entry.key.len()).sum();
-        if room.num_permits() + len > *USER_MEMORY_BUDGET {
+        if reservation.num_permits() + len > *USER_MEMORY_BUDGET {
             return Err(S3Error::with(Code::InvalidRequest, too_many));
         }
         share.merge(take_share(visit.caller.arn(), len as u32)?);
-        room.merge(MEMORY_BUDGET.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
+        reservation.merge(MEMORY_BUDGET.try_acquire_many(len as u32).map_err(|_| Code::SlowDown)?);
         entries.extend(listed.objects);
         next = if is_key { String::new() } else { listed.next };
         if next.is_empty() {
@@ -109,7 +105,7 @@ async fn respond_unboxed(visit: &ConsoleRequest<'_>, contents: Contents<'_>, too
         object: Body::empty().into_data_stream(),
         writer: Some(ZipWriter::new_stream(sink.clone())),
         sink,
-        _room: (room, share),
+        _reservation: (reservation, share),
     };
     let pieces = futures::stream::try_unfold(archive, |mut archive| async move {
         let piece = archive.next().await.inspect_err(|error| tracing::info!(%error, "aborted a zip download"))?;
@@ -143,7 +139,7 @@ struct Archive {
     /// The zip encoder, or `None` once the archive is finished.
     writer: Option<ZipWriter<StreamWriter<Sink>>>,
     sink: Sink,
-    _room: (SemaphorePermit<'static>, OwnedSemaphorePermit),
+    _reservation: (SemaphorePermit<'static>, OwnedSemaphorePermit),
 }
 
 impl Archive {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::extract::FromRequestParts;
 use cairn_gateway_admin::sts::Login;
 use cairn_gateway_admin::{api, grants, history, iam};
 use cairn_gateway_admin_types::call as types;
@@ -15,6 +16,7 @@ use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::request::{Content, Reply, Request, SignatureFacts, Unread};
+use cairn_gateway_core::routing::extract::Once;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_ops::deferred::final_reply;
 use cairn_gateway_ops::dispatch::dispatch;
@@ -25,7 +27,7 @@ use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Target, Version, parse_quer
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::router;
-use cairn_gateway_protocol::table::Row;
+use cairn_gateway_protocol::table::OperationSpec;
 use cairn_gateway_protocol::xml::Element;
 use cairn_storage_base::types::now_ms;
 use futures::FutureExt;
@@ -56,8 +58,8 @@ const MAX_FIELDS: usize = 8_192;
 const SMALL: u64 = 16 << 10;
 
 /// A console request from a logged-in user: a page view or a form post.
-pub struct ConsoleRequest<'a> {
-    pub gateway: &'a Gateway,
+pub struct ConsoleRequest {
+    pub gateway: Gateway,
     pub login: Login,
     pub caller: Caller,
     id: Arc<str>,
@@ -66,15 +68,17 @@ pub struct ConsoleRequest<'a> {
     headers: HeaderMap,
     /// The scheme and host at which the browser reaches S3. May be empty except in POST requests.
     pub origin: String,
+    /// The decoded path below `/_cairn/console/`.
+    pub path: String,
     pub query: Params,
     /// The posted form fields.
     pub form: Params,
     /// The error, if the posted action failed.
     pub problem: Option<S3Error>,
     /// The S3 or IAM operation that this request's audit entry reports, and whether it is a change.
-    audited: Mutex<(&'static str, bool)>,
+    audited: Arc<Mutex<(&'static str, bool)>>,
     /// The memory reservation for the last large response document that was read.
-    room: Mutex<Option<ResponseReservation>>,
+    reservation: Mutex<Option<ResponseReservation>>,
 }
 
 /// An S3 request that the console makes.
@@ -141,13 +145,22 @@ fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R, S3Error> {
     })
 }
 
-impl<'a> ConsoleRequest<'a> {
+/// Only the layer that checks the login and the CSRF token supplies this, so no page can be reached without them.
+impl FromRequestParts<()> for ConsoleRequest {
+    type Rejection = S3Error;
+
+    async fn from_request_parts(parts: &mut request::Parts, (): &()) -> Result<Self, S3Error> {
+        Once::take(&parts.extensions)
+    }
+}
+
+impl ConsoleRequest {
     pub fn new(
-        gateway: &'a Gateway,
+        gateway: Gateway,
         (login, caller, origin): (Login, Caller, String),
         (id, trail): (Arc<str>, Trail),
         head: &request::Parts,
-        query: Params,
+        (path, query): (String, Params),
     ) -> Self {
         let mut headers = HeaderMap::new();
         for name in &FORWARDED_HEADERS {
@@ -156,17 +169,34 @@ impl<'a> ConsoleRequest<'a> {
             }
         }
         let peer = head.extensions.get::<Peer>().copied();
-        let (form, audited, room) = (Params::default(), Mutex::new(("Console", false)), Mutex::default());
-        Self { gateway, login, caller, id, trail, peer, headers, origin, query, form, problem: None, audited, room }
+        let (form, audited, reservation) =
+            (Params::default(), Arc::new(Mutex::new(("Console", false))), Mutex::default());
+        Self {
+            gateway,
+            login,
+            caller,
+            id,
+            trail,
+            peer,
+            headers,
+            origin,
+            path,
+            query,
+            form,
+            problem: None,
+            audited,
+            reservation,
+        }
     }
 
     pub fn trail(&self) -> &Trail {
         &self.trail
     }
 
-    /// Returns the operation name under which this request is logged.
-    pub fn operation(&self) -> &'static str {
-        self.audited.lock().0
+    /// Returns a function that gives the operation name under which this request is logged, even after its end.
+    pub fn operation(&self) -> impl Fn() -> &'static str + use<> {
+        let audited = self.audited.clone();
+        move || audited.lock().0
     }
 
     /// Returns a query parameter, or an empty string if it is absent.
@@ -215,7 +245,7 @@ impl<'a> ConsoleRequest<'a> {
     /// The errors of the operation, including `AccessDenied`.
     pub async fn call(&self, call: Call) -> Reply {
         let row = route(&call.method, &call.target, &call.headers)?;
-        let answer = |request| dispatch(self.gateway, row, Request { document_len: row.document_len, ..request });
+        let answer = |request| dispatch(&self.gateway, row, Request { document_len: row.document_len, ..request });
         self.recorded(row.operation.as_str(), call, answer).await
     }
 
@@ -226,7 +256,7 @@ impl<'a> ConsoleRequest<'a> {
     pub async fn access(&self, call: Call) -> Result<gate::Access, S3Error> {
         let row = route(&call.method, &call.target, &call.headers)?;
         let request = Request { trail: Trail::default(), ..self.request(call) };
-        Box::pin(gate::admit(self.gateway, row, &request, &Version::Current)).await
+        Box::pin(gate::admit(&self.gateway, row, &request, &Version::Current)).await
     }
 
     /// Returns a request for permission checks that decide which controls a page shows. The audit log does not record
@@ -285,7 +315,7 @@ impl<'a> ConsoleRequest<'a> {
     pub async fn read_unrecorded(&self, call: Call) -> Result<Element, S3Error> {
         let row = route(&call.method, &call.target, &call.headers)?;
         let request = Request { trail: Trail::default(), ..self.request(call) };
-        let reply = dispatch(self.gateway, row, request).boxed().await;
+        let reply = dispatch(&self.gateway, row, request).boxed().await;
         self.document(reply).await
     }
 
@@ -312,8 +342,8 @@ impl<'a> ConsoleRequest<'a> {
         let is_change = !["Get", "List"].iter().any(|start| action.starts_with(start));
         let (trail, is_further) = self.note(call.name(), is_change);
         let request = Request { trail: trail.clone(), ..self.request(Call::new(Method::POST, "", "")) };
-        let signer = self.login.signer(self.gateway)?;
-        let reply = Box::pin(iam::respond(self.gateway, &call, &request, Some(&signer))).await;
+        let signer = self.login.signer(&self.gateway)?;
+        let reply = Box::pin(iam::respond(&self.gateway, &call, &request, Some(&signer))).await;
         if is_further {
             end(&trail, call.name(), &reply);
         }
@@ -342,25 +372,25 @@ impl<'a> ConsoleRequest<'a> {
             let call = query.into_iter().fold(call, |call, (name, value)| call.with(name, value));
             let call = if body.is_empty() { call } else { call.send(String::from_utf8_lossy(&body).into_owned()) };
             if route.path.starts_with("grants") {
-                return grants::handle(self.gateway, self.own_request("Grants", path, call)).await;
+                return grants::handle(&self.gateway, self.own_request("Grants", path, call)).await;
             }
             if route.path.starts_with("history") {
                 let name = history::operation(&call.method, &key);
                 let request = self.own_request(name, path, call);
                 request.trail.operation(name);
-                return history::handle(self.gateway, request).await;
+                return history::handle(&self.gateway, request).await;
             }
-            let caller = self.caller.with_signer(Some(self.login.signer(self.gateway)?));
+            let caller = self.caller.with_signer(Some(self.login.signer(&self.gateway)?));
             let request = Request { key: path.clone(), caller, ..self.own_request("Admin", path, call) };
-            let pass = gate::admit_to_admin_action(self.gateway, &request, gate::admin_action(&request))?;
-            api::handle(self.gateway, pass, request).await
+            let pass = gate::admit_to_admin_action(&self.gateway, &request, gate::admin_action(&request))?;
+            api::handle(&self.gateway, pass, request).await
         })
     }
 
     /// Reads a bucket's history overview to annotate a page. It is authorized as usual, but not recorded.
     pub async fn history_unrecorded(&self, bucket: &str) -> Result<Overview, S3Error> {
         let request = Request { trail: Trail::default(), ..self.request(Call::get(bucket, "")) };
-        decode(&self.read_body(history::handle(self.gateway, request).await).await?)
+        decode(&self.read_body(history::handle(&self.gateway, request).await).await?)
     }
 
     fn own_request(&self, name: &'static str, key: String, call: Call) -> Request {
@@ -380,9 +410,9 @@ impl<'a> ConsoleRequest<'a> {
         let body = reply?.into_body();
         let len = body.size_hint().exact().unwrap_or(MAX_DOCUMENT_LEN as u64);
         if len > SMALL {
-            *self.room.lock() = None;
-            let room = self.gateway.data().reserve_response(3 * len).await.ok_or(Code::SlowDown)?;
-            *self.room.lock() = Some(room);
+            *self.reservation.lock() = None;
+            let reservation = self.gateway.data().reserve_response(3 * len).await.ok_or(Code::SlowDown)?;
+            *self.reservation.lock() = Some(reservation);
         }
         let body = axum::body::to_bytes(body, MAX_DOCUMENT_LEN).await.map_err(|error| {
             tracing::error!(%error, "failed to read a response for a console page");
@@ -459,7 +489,7 @@ impl Detached {
 }
 
 /// Finds the operation of a call. Its target was not parsed from a URL, so this repeats the parser's checks.
-fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static Row, S3Error> {
+fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
     if target.bucket.is_empty() && !target.key.is_empty() {
         return Err(Code::InvalidBucketName.into());
     }

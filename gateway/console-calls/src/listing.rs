@@ -31,7 +31,7 @@ pub struct Entry {
 /// Lists one page. Keys are grouped into folders at the next slash unless `deep` is set.
 #[inline(never)]
 pub fn list<'a>(
-    visit: &'a ConsoleRequest<'_>,
+    visit: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
     page: (&'a str, usize, bool),
@@ -40,7 +40,7 @@ pub fn list<'a>(
 }
 
 async fn list_unboxed(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
     (after, most, deep): (&str, usize, bool),
@@ -95,7 +95,7 @@ pub struct Versions {
 /// Lists one page of versions, like [`list`].
 #[inline(never)]
 pub fn versions<'a>(
-    visit: &'a ConsoleRequest<'_>,
+    visit: &'a ConsoleRequest,
     bucket: &'a str,
     prefix: &'a str,
     page: ((&'a str, &'a str), usize, bool),
@@ -104,7 +104,7 @@ pub fn versions<'a>(
 }
 
 async fn versions_unboxed(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     bucket: &str,
     prefix: &str,
     (after, most, deep): ((&str, &str), usize, bool),

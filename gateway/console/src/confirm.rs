@@ -7,12 +7,12 @@ use crate::language::t;
 use crate::{ConsoleRequest, Done, Page};
 
 /// Returns whether the form was posted from the page of [`ask`].
-pub(crate) fn is_given(visit: &ConsoleRequest<'_>) -> bool {
+pub(crate) fn is_given(visit: &ConsoleRequest) -> bool {
     visit.form.has("confirmed")
 }
 
 /// Shows the `consequences` of the posted form, with a button labelled `action` that posts it to `url` again.
-pub(crate) fn ask(visit: &ConsoleRequest<'_>, url: &str, action: &str, consequences: &Markup) -> Done {
+pub(crate) fn ask(visit: &ConsoleRequest, url: &str, action: &str, consequences: &Markup) -> Done {
     let content = html! {
         section.card.narrow {
             h1 { (action) "?" }

@@ -13,7 +13,7 @@ use super::language::{t, tf};
 use super::selection::{BATCH_DURATION, MAX_SELECTED, Selection};
 use super::{ConsoleRequest, Done, Page, form, link, recovery};
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let mut choice = Selection::posted(visit)?;
     if visit.field("do") != "delete" {
         return confirmation_page(visit, &choice).await.map(Done::Show);
@@ -38,7 +38,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
     Ok(Done::Next(choice.back("removed")))
 }
 
-async fn confirmation_page(visit: &ConsoleRequest<'_>, choice: &Selection) -> Result<Page, S3Error> {
+async fn confirmation_page(visit: &ConsoleRequest, choice: &Selection) -> Result<Page, S3Error> {
     let (number, list) = choice.count(visit).await?;
     let outlook = recovery::outlook(visit, &choice.bucket).await;
     let title = tf("Delete {what}", &[("what", &number)]);
@@ -61,7 +61,7 @@ async fn confirmation_page(visit: &ConsoleRequest<'_>, choice: &Selection) -> Re
 ///
 /// # Errors
 /// The first error that S3 reports.
-async fn delete_keys(visit: &ConsoleRequest<'_>, bucket: &str, keys: &[String]) -> Result<usize, S3Error> {
+async fn delete_keys(visit: &ConsoleRequest, bucket: &str, keys: &[String]) -> Result<usize, S3Error> {
     // Keys that XML cannot represent would turn into other keys, so they are deleted one by one.
     let (plain, others): (Vec<&str>, Vec<&str>) = keys.iter().map(String::as_str).partition(|key| can_carry(key));
     for key in others {

@@ -348,7 +348,7 @@ pub(crate) fn seen(form: &Params, stored: &str) -> Markup {
 ///
 /// # Errors
 /// `OperationAborted` if the stored document no longer matches the hash from [`seen`].
-pub(crate) fn check_unchanged(visit: &ConsoleRequest<'_>, stored: &str) -> Result<(), S3Error> {
+pub(crate) fn check_unchanged(visit: &ConsoleRequest, stored: &str) -> Result<(), S3Error> {
     let problem = t(
         "Nothing was saved because the stored configuration differs from what this form showed. Open the page again.",
     );

@@ -21,7 +21,7 @@ pub(crate) enum Exposure {
 }
 
 /// Reads a bucket's subresource. Returns an empty element if it is not configured, and `None` if it cannot be read.
-pub(crate) async fn setting(visit: &ConsoleRequest<'_>, bucket: &str, name: &str) -> Option<Element> {
+pub(crate) async fn setting(visit: &ConsoleRequest, bucket: &str, name: &str) -> Option<Element> {
     match visit.read_unrecorded(Call::get(bucket, "").with(name, "")).await {
         Ok(found) => Some(found),
         Err(error) if error.code.status() == StatusCode::NOT_FOUND && error.code != Code::NoSuchBucket => {
@@ -35,7 +35,7 @@ pub(crate) async fn setting(visit: &ConsoleRequest<'_>, bucket: &str, name: &str
 ///
 /// The policy status covers the policy, the ACL and `IgnorePublicAcls`, but not `RestrictPublicBuckets`. That setting
 /// applies only to a public policy, so a bucket counts as blocked only if the ACL is known not to be the cause.
-pub(crate) async fn exposure(visit: &ConsoleRequest<'_>, bucket: &str) -> Option<Exposure> {
+pub(crate) async fn exposure(visit: &ConsoleRequest, bucket: &str) -> Option<Exposure> {
     if setting(visit, bucket, "policyStatus").await?.get("IsPublic") == "false" {
         return Some(Exposure::NotPublic);
     }
@@ -63,7 +63,7 @@ pub(crate) fn exposure_badge(exposure: Option<Exposure>) -> Markup {
 }
 
 /// Renders a warning for the object pages of a bucket that is known to be public.
-pub(crate) async fn public_notice(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup {
+pub(crate) async fn public_notice(visit: &ConsoleRequest, bucket: &str) -> Markup {
     let is_public = !is_past(bucket) && Box::pin(exposure(visit, bucket)).await == Some(Exposure::Public);
     html! {
         @if is_public {

@@ -68,7 +68,7 @@ fn done(name: &str) -> Option<&'static str> {
 }
 
 /// Renders a page, or its error, for a logged-in user.
-pub(crate) fn page(visit: &ConsoleRequest<'_>, menu: Markup, shown: Result<Page, S3Error>) -> Response<Body> {
+pub(crate) fn page(visit: &ConsoleRequest, menu: Markup, shown: Result<Page, S3Error>) -> Response<Body> {
     let Page { title, content } = shown.unwrap_or_else(|error| Page {
         title: t("Request failed").to_owned(),
         content: html! { h1 { (t("Request failed")) } (error_notice(&error)) },

@@ -11,7 +11,7 @@ use crate::selection::Selection;
 use crate::{ConsoleRequest, link, recovery};
 
 /// Returns JSON: `keys` has the posted keys that exist, and `outlook` has HTML on whether they could be restored.
-pub(crate) async fn existing(visit: &ConsoleRequest<'_>) -> Reply {
+pub(crate) async fn existing(visit: &ConsoleRequest) -> Reply {
     let selection = Selection { prefixes: Vec::new(), ..Selection::posted(visit)? };
     let mut keys = Vec::new();
     if !selection.scan(visit, &mut |object| keys.push(object.key)).await? {

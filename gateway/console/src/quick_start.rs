@@ -11,19 +11,19 @@ use crate::language::t;
 
 /// Renders the commands, if the user may create a bucket. The prompt has a block of its own, because it would consume
 /// any lines pasted after it.
-pub(crate) fn show(visit: &ConsoleRequest<'_>) -> Markup {
+pub(crate) fn show(visit: &ConsoleRequest) -> Markup {
     // All users share one namespace of buckets.
     let bucket = match visit.caller.is_root() {
         true => "my-bucket".to_owned(),
         false => format!("my-bucket-{:06x}", rand::random::<u32>() >> 8),
     };
     let request = Request { bucket: bucket.clone(), method: Method::PUT, ..visit.unrecorded() };
-    if admit_to_new_bucket(visit.gateway, &request, &Tags::default()).is_err() {
+    if admit_to_new_bucket(&visit.gateway, &request, &Tags::default()).is_err() {
         return html! {};
     }
     let prompt = |label: &str, flags: &str, name: &str| format!("printf '{label}: '; read {flags} {name}");
     // The temporary key of an identity provider's login is of no use outside the console.
-    let access_key = match visit.login.signer(visit.gateway).ok().filter(|signer| signer.token.is_none()) {
+    let access_key = match visit.login.signer(&visit.gateway).ok().filter(|signer| signer.token.is_none()) {
         Some(signer) => format!("AWS_ACCESS_KEY_ID={}", quoted(&signer.access_key)),
         None => prompt("Access key", "-r", "AWS_ACCESS_KEY_ID"),
     };

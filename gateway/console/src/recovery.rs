@@ -10,7 +10,7 @@ use crate::formatting::{duration, size, time};
 use crate::language::{t, tf};
 
 /// Renders a paragraph about the bucket's versioning, history window or newest snapshot.
-pub(crate) async fn outlook(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup {
+pub(crate) async fn outlook(visit: &ConsoleRequest, bucket: &str) -> Markup {
     let versioning = Box::pin(visit.read_unrecorded(Call::get(bucket, "").with("versioning", ""))).await;
     if versioning.as_ref().is_ok_and(|found| found.get("Status") == "Enabled") {
         return html! { p.hint { (t("The bucket keeps earlier versions, so these objects can be restored.")) } };
@@ -37,7 +37,7 @@ pub(crate) async fn outlook(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup 
 }
 
 /// Returns a sentence on whether the bucket itself could be undeleted.
-pub(crate) async fn of_bucket(visit: &ConsoleRequest<'_>, bucket: &str) -> String {
+pub(crate) async fn of_bucket(visit: &ConsoleRequest, bucket: &str) -> String {
     let Ok(history) = Box::pin(visit.history_unrecorded(bucket)).await else {
         return t("This may be permanent: the bucket's versioning or history could not be read.").to_owned();
     };

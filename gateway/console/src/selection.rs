@@ -41,7 +41,7 @@ impl Selection {
     ///
     /// # Errors
     /// `InvalidArgument` if the bucket or a name is empty, or if nothing or too much is selected.
-    pub fn posted(visit: &ConsoleRequest<'_>) -> Result<Self, S3Error> {
+    pub fn posted(visit: &ConsoleRequest) -> Result<Self, S3Error> {
         let [keys, prefixes] = ["key", "prefix"].map(|name| values(&visit.form, name).map(decoded).collect());
         let [bucket, view] = ["bucket", "view"].map(|name| visit.field(name).to_owned());
         let choice = Self { bucket, folder: decoded(visit.field("folder")), keys, prefixes, view };
@@ -77,11 +77,7 @@ impl Selection {
 
     /// Calls `each` with the selected objects that exist. Returns whether those were all: the scan ends after about
     /// [`MAX_COUNTED`] objects, and skips single keys that the user may not list.
-    pub async fn scan(
-        &self,
-        visit: &ConsoleRequest<'_>,
-        each: &mut (dyn FnMut(Entry) + Send),
-    ) -> Result<bool, S3Error> {
+    pub async fn scan(&self, visit: &ConsoleRequest, each: &mut (dyn FnMut(Entry) + Send)) -> Result<bool, S3Error> {
         let (mut objects, mut is_all) = (self.keys.len(), true);
         for key in &self.keys {
             // A key sorts before all longer keys with that prefix.
@@ -117,7 +113,7 @@ impl Selection {
     ///
     /// # Errors
     /// `AccessDenied`, with the number of denied objects and the first of them.
-    pub async fn check_deletable(&self, visit: &ConsoleRequest<'_>, is_conditional: bool) -> Result<(), S3Error> {
+    pub async fn check_deletable(&self, visit: &ConsoleRequest, is_conditional: bool) -> Result<(), S3Error> {
         let access = visit.access(Call::new(Method::POST, &self.bucket, "").with("delete", "")).await?;
         access.settings().await?;
         let (mut denied, mut first) = (0, None);
@@ -141,7 +137,7 @@ impl Selection {
     }
 
     /// Returns the number of objects as text, and a rendered list of the selection with its total size.
-    pub async fn count(&self, visit: &ConsoleRequest<'_>) -> Result<(String, Markup), S3Error> {
+    pub async fn count(&self, visit: &ConsoleRequest) -> Result<(String, Markup), S3Error> {
         let (mut objects, mut bytes) = (self.keys.len(), 0_u64);
         let mut add = |object: Entry| {
             objects += usize::from(!self.keys.contains(&object.key));
@@ -163,7 +159,7 @@ impl Selection {
 
     /// Renders the progress page, which posts the selection to `action` again. `done` is the number of objects that
     /// this request processed, which is added to the total.
-    pub fn progress_page(&self, visit: &ConsoleRequest<'_>, action: &str, done: usize, more: Markup) -> Done {
+    pub fn progress_page(&self, visit: &ConsoleRequest, action: &str, done: usize, more: Markup) -> Done {
         let done = visit.field("count").parse().unwrap_or(0_u64).saturating_add(done as u64);
         let title = t("Working…");
         let content = html! {

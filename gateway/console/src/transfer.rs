@@ -85,7 +85,7 @@ fn found(content_type: &str, key: &str) -> Option<(&'static str, Kind)> {
 }
 
 /// Serves the object as an attachment.
-pub(crate) async fn download(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
+pub(crate) async fn download(visit: &ConsoleRequest, headers: &HeaderMap) -> Reply {
     let key = visit.param("key");
     let name = key.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("object");
     let disposition = format!("attachment; filename*=UTF-8''{}", uri_encode(name));
@@ -101,7 +101,7 @@ pub(crate) async fn download(visit: &ConsoleRequest<'_>, headers: &HeaderMap) ->
 /// # Errors
 /// `UnexpectedContent` for any other type. With the query parameter `thumbnail`, also for an object with a content
 /// encoding: the grid limits images by their stored size, and a browser could inflate such an object a thousandfold.
-pub(crate) async fn preview(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
+pub(crate) async fn preview(visit: &ConsoleRequest, headers: &HeaderMap) -> Reply {
     let mut response = bytes(visit, headers).await?;
     let is_encoded =
         response.headers().get(CONTENT_ENCODING).is_some_and(|name| !name.is_empty() && name != "identity");
@@ -128,7 +128,7 @@ struct DeclaredType(String);
 
 /// Fetches the object, keeping only the headers that a browser needs to assemble the bytes. The query parameter
 /// `etag` makes the read conditional.
-async fn bytes(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
+async fn bytes(visit: &ConsoleRequest, headers: &HeaderMap) -> Reply {
     let mut call = Call::get(visit.param("bucket"), visit.param("key")).of_version(visit.param("version"));
     if visit.param("bucket").is_empty() || visit.param("key").is_empty() {
         return Err(Code::NoSuchKey.into());
@@ -155,7 +155,7 @@ async fn bytes(visit: &ConsoleRequest<'_>, headers: &HeaderMap) -> Reply {
 }
 
 /// Forwards one S3 upload request. The query has `bucket`, `key` and the operation's S3 parameters.
-pub(crate) async fn upload(visit: &ConsoleRequest<'_>, head: &request::Parts, body: Body) -> Reply {
+pub(crate) async fn upload(visit: &ConsoleRequest, head: &request::Parts, body: Body) -> Reply {
     let (bucket, key) = (visit.param("bucket").to_owned(), visit.param("key").to_owned());
     let rest = visit.query.0.iter().filter(|(name, _)| !["bucket", "key"].contains(&name.as_str())).cloned();
     let target = Target { bucket, key, query: Params(rest.collect()), virtual_host: false };
@@ -176,18 +176,18 @@ pub(crate) async fn upload(visit: &ConsoleRequest<'_>, head: &request::Parts, bo
 }
 
 /// Streams the requested folder as a zip archive.
-pub(crate) async fn zip_folder(visit: &ConsoleRequest<'_>) -> Reply {
+pub(crate) async fn zip_folder(visit: &ConsoleRequest) -> Reply {
     let folder = visit.param("folder");
     zip(visit, Contents { bucket: visit.bucket()?, folder, prefixes: &[folder.to_owned()], keys: &[] }).await
 }
 
 /// Streams the posted selection as a zip archive.
-pub(crate) async fn zip_selection(visit: &ConsoleRequest<'_>) -> Reply {
+pub(crate) async fn zip_selection(visit: &ConsoleRequest) -> Reply {
     let Selection { bucket, folder, keys, prefixes, .. } = &Selection::posted(visit)?;
     zip(visit, Contents { bucket, folder, prefixes, keys }).await
 }
 
-async fn zip(visit: &ConsoleRequest<'_>, contents: Contents<'_>) -> Reply {
+async fn zip(visit: &ConsoleRequest, contents: Contents<'_>) -> Reply {
     let too_many = t("There are too many objects for one archive. Download the subfolders one by one.");
     archive::respond(visit, contents, too_many).await
 }

@@ -17,7 +17,7 @@ use crate::language::grouped;
 /// How many pages of 1,000 versions one request lists.
 const PAGES: usize = 20;
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let bucket = visit.bucket()?;
     let mut sums = [0_u64; 5];
     for (sum, posted) in sums.iter_mut().zip(values(&visit.form, "sum")) {

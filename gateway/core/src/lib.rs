@@ -17,9 +17,11 @@ mod providers;
 pub mod rates;
 pub mod replication;
 pub mod request;
+pub mod routing;
 pub mod settings;
 pub mod shares;
 pub mod storage_class;
+pub mod trace;
 pub mod traffic;
 pub mod users;
 

@@ -77,13 +77,13 @@ impl DataPath {
     }
 
     fn with_placement(client: Client, settings: DataSettings, place: PlacementFn) -> Self {
-        let room = ResponseBudget::new(settings.read_pool_bytes);
+        let budget = ResponseBudget::new(settings.read_pool_bytes);
         let shared = Arc::new(Shared {
             client: client.clone(),
             pool: Pool::new(settings.pool_bytes, memory::lendable(), settings.pool_wait),
             writer: Writer::new(client.clone(), place, &settings),
-            reader: Arc::new(Reader::new(client, place, settings.clone(), room.clone())),
-            room,
+            reader: Arc::new(Reader::new(client, place, settings.clone(), budget.clone())),
+            budget,
             turns: HashPermits::new(),
             hash_now: Notify::new(),
             settings,
@@ -173,12 +173,12 @@ impl DataPath {
     /// Reserves memory budget for a response of `len` bytes that is already in memory. Returns `None` if too many
     /// responses are waiting for their clients.
     pub async fn reserve_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.room.whole(len, Class::of_len(len), self.0.settings.pool_wait).await
+        self.0.budget.whole(len, Class::of_len(len), self.0.settings.pool_wait).await
     }
 
     /// Like [`Self::reserve_response`], for a backup's data. A slow backup then delays no other response.
     pub async fn reserve_backup_response(&self, len: u64) -> Option<ResponseReservation> {
-        self.0.room.whole(len, Class::Backup, self.0.settings.pool_wait).await
+        self.0.budget.whole(len, Class::Backup, self.0.settings.pool_wait).await
     }
 
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with

@@ -18,7 +18,7 @@ pub(crate) struct Shared {
     pub(crate) pool: Arc<Pool>,
     pub(crate) writer: Writer,
     pub(crate) reader: Arc<Reader>,
-    pub(crate) room: Arc<ResponseBudget>,
+    pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) turns: HashPermits,
     /// Wakes the uploads that have put off hashing a chunk while they wait for their earlier chunks to be written.
     pub(crate) hash_now: Notify,

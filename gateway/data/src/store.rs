@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_base::queue::Size;
+use cairn_storage_base::request_context::inherit;
 use cairn_storage_base::types::{
     ChunkId, Compression, Dedup, GroupId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, ManifestId, StorageRule, now_ms,
 };
@@ -394,7 +395,7 @@ impl Writes {
         }
         let (shared, group, place) = (self.shared.clone(), self.group, self.started);
         self.started += 1;
-        self.tasks.spawn(async move {
+        self.tasks.spawn(inherit(async move {
             let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
             let id = ChunkId { group, hash };
             if !shared.pool.is_contended() {
@@ -402,7 +403,7 @@ impl Writes {
             }
             let written = shared.writer.write(id, pieces, length, parity).await?;
             Ok((place, if is_compressed { written.compressed() } else { written }))
-        });
+        }));
         Ok(())
     }
 

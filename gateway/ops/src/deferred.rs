@@ -12,6 +12,7 @@ use bytes::Bytes;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml;
+use cairn_storage_base::request_context::inherit;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Response, header};
@@ -64,7 +65,7 @@ impl Deferred {
     pub fn into_body(self, render: impl Fn(&S3Error) -> xml::Document + Send + Sync + 'static) -> Option<Body> {
         let work = self.0.lock().take()?;
         // Spawn a task: the body is not polled while the client is not reading, and stalled work would hold resources.
-        let work: BoxFuture<'static, Reply> = AbortOnDropHandle::new(tokio::spawn(work))
+        let work: BoxFuture<'static, Reply> = AbortOnDropHandle::new(tokio::spawn(inherit(work)))
             .map(|result| {
                 result.unwrap_or_else(|error| {
                     tracing::error!(%error, "request task panicked or was cancelled");

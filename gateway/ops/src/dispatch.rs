@@ -5,7 +5,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::Operation;
-use cairn_gateway_protocol::table::Row;
+use cairn_gateway_protocol::table::OperationSpec;
 
 use crate::configurations::{ANALYTICS, INVENTORY, METRICS};
 use crate::deferred::defer_if_slow;
@@ -13,7 +13,7 @@ use crate::object::{self, annotation};
 use crate::{bucket, multipart};
 
 /// Authorizes a request and runs its operation's handler.
-pub fn dispatch(gateway: &Gateway, row: &'static Row, request: Request) -> impl Future<Output = Reply> {
+pub fn dispatch(gateway: &Gateway, row: &'static OperationSpec, request: Request) -> impl Future<Output = Reply> {
     gate::run(gateway, row, handler(row.operation), request)
 }
 

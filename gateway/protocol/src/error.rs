@@ -269,6 +269,14 @@ impl From<Code> for S3Error {
     }
 }
 
+/// The response has no body yet. It carries the error as an extension, which the server renders in the format of the
+/// API that was called.
+impl axum::response::IntoResponse for S3Error {
+    fn into_response(self) -> axum::response::Response {
+        (self.code.status(), axum::Extension(self)).into_response()
+    }
+}
+
 impl From<ServiceError> for S3Error {
     /// Converts the error of a failed call to a Raft group into an S3 error. Whether a failed command took effect is
     /// unknown.

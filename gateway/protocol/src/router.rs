@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use crate::error::{Code, S3Error};
 use crate::operation::{Level, Target};
 use crate::params::Params;
-use crate::table::{Mark, ROWS, Row};
+use crate::table::{Mark, OperationSpec, ROWS};
 
 /// Parameters that may be empty in a write without selecting a different operation.
 const MAY_BE_EMPTY: &[&str] = &["versionId", "partNumber", "x-id"];
@@ -17,13 +17,14 @@ const MAY_BE_EMPTY: &[&str] = &["versionId", "partNumber", "x-id"];
 ///
 /// Reads ignore unknown parameters. Writes reject an unknown parameter without a value: it could be a future
 /// subresource, and running the plain operation instead would be wrong.
-pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static Row, S3Error> {
+pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'static OperationSpec, S3Error> {
     let query = &target.query;
     check_once(query)?;
     let level = target.level();
     // The only HEAD operations are HeadBucket and HeadObject.
     let subresource = if *method == Method::HEAD { "" } else { subresource(query, level)? };
-    let fits = |row: &&Row| row.level == level && row.subresource == subresource && row.method == method.as_str();
+    let fits =
+        |row: &&OperationSpec| row.level == level && row.subresource == subresource && row.method == method.as_str();
     let mut rows = ROWS.iter().filter(fits);
     let row = rows.find(|row| row.mark.is_in(query, headers)).ok_or_else(|| not_allowed(method, level))?;
     if let Some(parameter) = row.required.filter(|parameter| !query.has(parameter)) {
@@ -41,7 +42,7 @@ pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> Result<&'
 }
 
 /// Returns the error for an unimplemented operation.
-pub fn is_not_built(row: &Row) -> S3Error {
+pub fn is_not_built(row: &OperationSpec) -> S3Error {
     not_built(if let Mark::Parameter(name) = row.mark { name } else { row.subresource })
 }
 

@@ -9,7 +9,7 @@ fn ask(line: &str) -> Result<Operation, Code> {
     if row.is_built() { Ok(row.operation) } else { Err(is_not_built(row).code) }
 }
 
-fn row(line: &str) -> Result<&'static Row, Code> {
+fn row(line: &str) -> Result<&'static OperationSpec, Code> {
     let mut words = line.split(' ');
     let method: Method = words.next().unwrap().parse().unwrap();
     let uri = words.next().unwrap();

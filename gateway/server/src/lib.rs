@@ -1,14 +1,21 @@
-//! The HTTP server: accepts connections, authenticates requests and passes them to the API that they address.
+//! The HTTP server. [`server`] accepts connections, [`middleware`] has the layers that every request passes, and `api`
+//! lists the APIs behind them.
 //!
 //! Malicious input, such as an XML bomb, is refused, changes nothing, and delays no other client.
 
 mod accept;
 pub mod access_log;
+mod api;
 pub mod auxiliary;
 mod buffers;
+mod cors;
+mod exchange;
 pub mod middleware;
 pub mod options;
 mod pace;
+mod ready;
 pub mod server;
 mod socket;
+mod state;
 pub mod tls;
+mod warnings;

@@ -16,7 +16,7 @@ use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::Target;
 use cairn_gateway_protocol::router::route;
-use cairn_gateway_protocol::table::Row;
+use cairn_gateway_protocol::table::OperationSpec;
 use cairn_storage_api::client::{
     Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
 };
@@ -121,7 +121,7 @@ impl Cluster {
         target: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Result<(&'static Row, Request), S3Error> {
+    ) -> Result<(&'static OperationSpec, Request), S3Error> {
         let method: Method = method.parse().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let host = headers.iter().find(|(name, _)| *name == "host").map_or("localhost", |(_, host)| *host);

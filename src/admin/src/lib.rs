@@ -14,4 +14,5 @@ pub mod redundancy;
 pub mod replication;
 mod report;
 pub mod storage_rules;
+pub mod trace;
 pub mod upgrade;

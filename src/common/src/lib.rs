@@ -8,6 +8,7 @@ pub mod endpoint;
 pub mod error;
 pub mod json;
 pub mod log_output;
+pub mod log_subscriber;
 pub mod minio_root;
 pub mod period;
 pub mod scope;

@@ -15,6 +15,7 @@ pub mod memory_wait;
 pub mod placement;
 pub mod probe;
 pub mod queue;
+pub mod request_context;
 pub mod shard;
 pub mod text_file;
 pub mod timer;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::memory::Part;
+use crate::request_context::{Phase, Timer};
 
 /// The length from which a wait is reported.
 pub const LONG_WAIT: Duration = Duration::from_secs(2);
@@ -22,12 +23,13 @@ static WAITS: [Mutex<Waits>; Part::ALL.len()] = [const { Mutex::new(Waits::new()
 pub struct Wait {
     part: Part,
     id: u64,
+    _timer: Timer,
 }
 
 impl Wait {
     /// Takes a process-wide lock, so a hot path should first try to get its memory without waiting.
     pub fn begin(part: Part) -> Self {
-        Self { part, id: WAITS[part as usize].lock().begin(Instant::now()) }
+        Self { part, id: WAITS[part as usize].lock().begin(Instant::now()), _timer: Timer::start(Phase::Memory) }
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError, MAX_PIECES};
 use cairn_storage_api::status::PieceInfo;
+use cairn_storage_base::request_context::Timer;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, Scheme};
 use futures::StreamExt;
@@ -106,7 +107,7 @@ async fn lookup(
     pieces: &[(usize, ChunkId)],
 ) -> Result<Vec<Option<PieceInfo>>, DiskError> {
     let service = client.repair_disk(disk).filter(|_| client.is_up(disk)).ok_or_else(down)?;
-    let mut found = Vec::with_capacity(pieces.len());
+    let (mut found, _timer) = (Vec::with_capacity(pieces.len()), Timer::disk(disk));
     for batch in pieces.chunks(MAX_PIECES) {
         found.extend(service.ranges()?.lookup(batch.iter().map(|(_, id)| *id).collect()).await?);
     }

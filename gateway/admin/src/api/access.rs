@@ -7,15 +7,15 @@ use cairn_gateway_admin_types::identities::Decision;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Identity;
-use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument};
+use cairn_gateway_protocol::params::Params;
 
 /// Evaluates the action that the query describes, and returns the decision with its reason.
 ///
 /// # Errors
 /// `NoSuchUser`, `NoSuchBucket`, `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn explain(gateway: &Gateway, request: &Request) -> Result<Decision, S3Error> {
-    let parameter = |name| request.query.get(name).filter(|value| !value.is_empty());
+pub async fn explain(gateway: &Gateway, query: &Params) -> Result<Decision, S3Error> {
+    let parameter = |name| query.get(name).filter(|value| !value.is_empty());
     let (Some(user), Some(action), Some(resource)) = (parameter("user"), parameter("action"), parameter("resource"))
     else {
         return Err(invalid_argument("The user, action and resource parameters are required."));

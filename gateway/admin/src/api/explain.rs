@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::chunks::{self, Chunk, NodeLoss, Placement};
-use cairn_gateway_core::request::Request;
 use cairn_gateway_data::sealed_len;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries::Lookup;
@@ -24,11 +24,11 @@ const CHUNKS: u32 = 32;
 /// # Errors
 /// `NoSuchBucket`, `NoSuchKey`, `InvalidArgument`, or the error of a Raft group that does not respond. An unreachable
 /// disk is reported in the response instead.
-pub async fn explain(client: &Client, request: &Request) -> Result<Placement, S3Error> {
-    let (Some(bucket), Some(key)) = (request.query.get("bucket"), request.query.get("key")) else {
+pub async fn explain(client: &Client, query: &Params) -> Result<Placement, S3Error> {
+    let (Some(bucket), Some(key)) = (query.get("bucket"), query.get("key")) else {
         return Err(S3Error::with(Code::InvalidArgument, "The bucket and key parameters are required."));
     };
-    let offset = match request.query.get("offset").map(str::parse::<u64>) {
+    let offset = match query.get("offset").map(str::parse::<u64>) {
         None => 0,
         Some(Ok(offset)) => offset,
         Some(Err(_)) => return Err(S3Error::with(Code::InvalidArgument, "The offset must be a number of bytes.")),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::chunks::{Check, Finding, FindingKind, PieceState};
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument, unexpected_rejection};
+use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{Listed, MetadataCheck};
@@ -25,6 +26,12 @@ const RECHECK_DELAY: Duration = Duration::from_secs(3);
 pub struct CheckOptions {
     pub verify: bool,
     pub repair: bool,
+}
+
+impl CheckOptions {
+    pub fn of(query: &Params) -> Self {
+        Self { verify: query.has("verify"), repair: query.has("repair") }
+    }
 }
 
 /// Checks, for one page of the chunks that a Raft group refers to, whether they are on their assigned disks.

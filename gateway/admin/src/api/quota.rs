@@ -3,23 +3,39 @@
 use cairn_gateway_admin_types::settings::{self, BucketQuota, UserQuota};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::request::Request;
+use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
 use cairn_gateway_core::shares;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
+use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::Overview;
 use cairn_storage_api::meta::record::{Amount, DirectoryEntry, DirectoryState, Quota, Usage};
 use cairn_storage_api::meta::{Command, Rejection, queries};
-use cairn_storage_base::types::{Level, ROOT_GROUP};
+use cairn_storage_base::types::{Level, ROOT_GROUP, UserId};
 
-/// Sets or removes a bucket's quota if the request asks for that, and returns the quota and usage.
-///
-/// # Errors
-/// `NoSuchBucket`, `InvalidArgument`, or the error of a Raft group that does not respond.
-pub async fn handle(client: &Client, request: &Request, bucket: &str) -> Result<BucketQuota, S3Error> {
-    if let Some(quota) = requested_quota(request)? {
-        set(client, bucket, quota).await?;
-    }
+use crate::response::{Json, JsonReply};
+
+pub(super) async fn of_bucket(Cluster(client): Cluster, Path([bucket]): Path<1>) -> JsonReply<BucketQuota> {
+    bucket_report(&client, &bucket).await.map(Json)
+}
+
+pub(super) async fn set_of_bucket(
+    Cluster(client): Cluster,
+    Path([bucket]): Path<1>,
+    Query(query): Query,
+) -> JsonReply<BucketQuota> {
+    set(&client, &bucket, Some(parse_quota(&query)?)).await?;
+    bucket_report(&client, &bucket).await.map(Json)
+}
+
+pub(super) async fn remove_of_bucket(Cluster(client): Cluster, Path([bucket]): Path<1>) -> JsonReply<BucketQuota> {
+    set(&client, &bucket, None).await?;
+    bucket_report(&client, &bucket).await.map(Json)
+}
+
+async fn bucket_report(client: &Client, bucket: &str) -> Result<BucketQuota, S3Error> {
     let usage = usage(client, bucket).await?;
     let history = history(client, bucket).await?;
     let quota = render(usage.map(|usage| (usage.counts_from.is_none(), usage)));
@@ -45,23 +61,50 @@ async fn history(client: &Client, bucket: &str) -> Result<Option<Overview>, S3Er
     overview.map(Some).ok_or_else(|| no_such_bucket(bucket))
 }
 
-/// Sets or removes a user's quota if the request asks for that, and returns the quota and usage.
-///
-/// # Errors
-/// `NoSuchEntity`, `InvalidArgument`, `AccessDenied` if another user changes root's quota, or the error of a Raft group
-/// that does not respond.
-pub async fn of_user(gateway: &Gateway, pass: Pass, request: &Request, name: &str) -> Result<UserQuota, S3Error> {
+pub(super) async fn of_user(gateway: Gateway, pass: Pass, Path([name]): Path<1>) -> JsonReply<UserQuota> {
+    user_report(gateway.client(pass), find_user(&gateway, &name).await?.id, &name).await.map(Json)
+}
+
+pub(super) async fn set_of_user(
+    gateway: Gateway,
+    pass: Pass,
+    Path([name]): Path<1>,
+    request: Request,
+) -> JsonReply<UserQuota> {
+    let owner = find_user(&gateway, &name).await?;
+    change_of_user(gateway.client(pass), &request.caller, &owner, Some(parse_quota(&request.query)?)).await
+}
+
+pub(super) async fn remove_of_user(
+    gateway: Gateway,
+    pass: Pass,
+    Path([name]): Path<1>,
+    request: Request,
+) -> JsonReply<UserQuota> {
+    change_of_user(gateway.client(pass), &request.caller, &find_user(&gateway, &name).await?, None).await
+}
+
+async fn find_user(gateway: &Gateway, name: &str) -> Result<Caller, S3Error> {
     gateway.refresh_users().await;
     let unknown = || S3Error::with(Code::NoSuchEntity, format!("There is no user {name}."));
-    let (owner, _) = gateway.user_by_name(name).await?.ok_or_else(unknown)?;
-    let (client, user) = (gateway.client(pass), owner.id);
-    if let Some(quota) = requested_quota(request)? {
-        if owner.is_root() && !request.caller.is_root() {
-            return Err(S3Error::with(Code::AccessDenied, "Only root can change the quota of the root user."));
-        }
-        shares::set(client, user, quota).await?;
-        tracing::info!(user = name, quota = describe(quota), "the quota of a user was changed");
+    Ok(gateway.user_by_name(name).await?.ok_or_else(unknown)?.0)
+}
+
+async fn change_of_user(
+    client: &Client,
+    caller: &Caller,
+    owner: &Caller,
+    quota: Option<Quota>,
+) -> JsonReply<UserQuota> {
+    if owner.is_root() && !caller.is_root() {
+        return Err(S3Error::with(Code::AccessDenied, "Only root can change the quota of the root user."));
     }
+    shares::set(client, owner.id, quota).await?;
+    tracing::info!(user = owner.name, quota = describe(quota), "the quota of a user was changed");
+    user_report(client, owner.id, &owner.name).await.map(Json)
+}
+
+async fn user_report(client: &Client, user: UserId, name: &str) -> Result<UserQuota, S3Error> {
     let all = shares::all(client, user).await?;
     let (quota, Amount { objects, bytes }) = (all.iter().flatten().next().map(|share| share.quota), shares::held(&all));
     let usage =
@@ -69,23 +112,16 @@ pub async fn of_user(gateway: &Gateway, pass: Pass, request: &Request, name: &st
     Ok(UserQuota { user: name.to_owned(), quota: render(usage) })
 }
 
-/// Parses the requested quota: `None` for a read, `Some(None)` for a removal.
-fn requested_quota(request: &Request) -> Result<Option<Option<Quota>>, S3Error> {
-    let number = |name: &str| match request.query.get(name).map(str::parse::<u64>) {
-        None => Ok(None),
-        Some(Ok(number)) => Ok(Some(number)),
-        Some(Err(_)) => Err(S3Error::with(Code::InvalidArgument, format!("The parameter {name} must be a number."))),
+fn parse_quota(query: &Params) -> Result<Quota, S3Error> {
+    let number = |name: &str| {
+        let invalid = |_| S3Error::with(Code::InvalidArgument, format!("The parameter {name} must be a number."));
+        query.get(name).map(str::parse::<u64>).transpose().map_err(invalid)
     };
-    match request.method.as_str() {
-        "GET" => Ok(None),
-        "POST" => match (number("bytes")?, number("objects")?) {
-            (None, None) => {
-                Err(S3Error::with(Code::InvalidArgument, "A quota needs a limit on bytes, on objects, or on both."))
-            }
-            (bytes, objects) => Ok(Some(Some(Quota { bytes, objects }))),
-        },
-        "DELETE" => Ok(Some(None)),
-        _ => Err(Code::MethodNotAllowed.into()),
+    match (number("bytes")?, number("objects")?) {
+        (None, None) => {
+            Err(S3Error::with(Code::InvalidArgument, "A quota needs a limit on bytes, on objects, or on both."))
+        }
+        (bytes, objects) => Ok(Quota { bytes, objects }),
     }
 }
 

@@ -11,6 +11,7 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::{Mode, TargetState, Targets, approval_remedy};
 use cairn_gateway_core::request::Request;
+use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
@@ -22,6 +23,7 @@ use metrics::gauge;
 use tokio::time::timeout;
 
 use super::quota::entry;
+use crate::response::{Json, JsonReply};
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,26 +33,41 @@ const PROBE_SPACING: Duration = Duration::from_millis(20);
 /// How long the metrics reuse a probe's result. A target may charge for each request.
 pub(super) const METRICS_PROBE_AGE: Duration = Duration::from_secs(5 * 60);
 
-pub async fn status(client: &Client, targets: &Targets) -> Replication {
+pub(super) async fn status(gateway: Gateway, pass: Pass) -> Json<Replication> {
+    let (client, targets) = (gateway.client(pass), &gateway.settings().replication);
     let (buckets, complete) = backlogs(client, targets, Duration::ZERO).await;
     let targets = targets.all().iter().cloned();
     let targets = targets.map(|own| Target { name: own.name, endpoint: own.endpoint, buckets: own.buckets }).collect();
-    Replication { targets, buckets, complete }
+    Json(Replication { targets, buckets, complete })
 }
 
-/// Handles `verify/BUCKET` and `resync/BUCKET`.
-pub(super) async fn compare(
+pub(super) async fn verify(
+    gateway: Gateway,
+    pass: Pass,
+    Path([bucket]): Path<1>,
+    request: Request,
+) -> JsonReply<ComparisonPage> {
+    compare(&gateway, pass, request, &bucket, Mode::Verify).await.map(Json)
+}
+
+pub(super) async fn resync(
+    gateway: Gateway,
+    pass: Pass,
+    Path([bucket]): Path<1>,
+    request: Request,
+) -> JsonReply<ComparisonPage> {
+    let mode = Mode::Resync { overwrite: request.query.has("force") };
+    compare(&gateway, pass, request, &bucket, mode).await.map(Json)
+}
+
+async fn compare(
     gateway: &Gateway,
     pass: Pass,
     mut request: Request,
-    path: &str,
+    bucket: &str,
+    mode: Mode,
 ) -> Result<ComparisonPage, S3Error> {
-    let (mode, bucket) = match path.split_once('/') {
-        Some(("verify" | "resync", bucket)) if request.query.has("dry-run") => (Mode::DryRun, bucket),
-        Some(("verify", bucket)) => (Mode::Verify, bucket),
-        Some(("resync", bucket)) => (Mode::Resync { overwrite: request.query.has("force") }, bucket),
-        _ => return Err(Code::MethodNotAllowed.into()),
-    };
+    let mode = if request.query.has("dry-run") { Mode::DryRun } else { mode };
     let available = gateway.level().require(Level::V5, "Verifying replication");
     available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
     let step = serde_json::from_slice(&request.read_document(gateway).await?)

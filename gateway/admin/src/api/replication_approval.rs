@@ -4,6 +4,7 @@ use cairn_gateway_admin_types::replication::DestinationApproval;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_gateway_protocol::limits::check_setting;
 use cairn_storage_api::meta::record::{DirectoryEntry, Setting};
@@ -14,10 +15,12 @@ use cairn_storage_base::types::{Level, OperationId};
 use super::quota::entry;
 use crate::response::no_content;
 
-pub(super) async fn approve(gateway: &Gateway, pass: Pass, mut request: Request, name: &str) -> Reply {
+pub(super) async fn approve(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
+    let name = name.as_str();
     request.trail.place(name, "");
-    let DestinationApproval { target, destination } = serde_json::from_slice(&request.read_document(gateway).await?)
-        .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
+    let DestinationApproval { target, destination } =
+        serde_json::from_slice(&request.read_document(&gateway).await?)
+            .map_err(|error| S3Error::with(Code::InvalidArgument, format!("The request is not valid: {error}")))?;
     let invalid = |problem: String| S3Error::with(Code::InvalidRequest, problem);
     let available = gateway.level().require(Level::V5, "Storing an approval");
     available.map_err(|error| invalid(format!("{error}. Until then, add {target}={name} to --replication-allow.")))?;

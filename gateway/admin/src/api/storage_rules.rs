@@ -5,32 +5,32 @@ use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
+use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{BucketRules, InvalidRule, Level, StorageRule};
 
 use super::quota::entry;
+use crate::response::{Json, JsonReply};
 
 /// The cluster-wide settings that make up the default rule.
 pub(super) const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];
 
-pub(super) async fn handle(
-    gateway: &Gateway,
+pub(super) async fn show(gateway: Gateway, pass: Pass, Path([bucket]): Path<1>) -> JsonReply<StorageRules> {
+    get(&gateway, pass, &bucket).await.map(Json)
+}
+
+pub(super) async fn replace(
+    gateway: Gateway,
     pass: Pass,
+    Path([bucket]): Path<1>,
     mut request: Request,
-    bucket: &str,
-) -> Result<StorageRules, S3Error> {
-    match request.method.as_str() {
-        "GET" => {}
-        "PUT" => {
-            let change = serde_json::from_slice::<NewRules>(&request.read_document(gateway).await?);
-            let invalid = |error| S3Error::with(Code::InvalidArgument, format!("The rules are not valid: {error}"));
-            set(gateway, pass, bucket, &change.map_err(invalid)?.rules).await?;
-        }
-        _ => return Err(Code::MethodNotAllowed.into()),
-    }
-    get(gateway, pass, bucket).await
+) -> JsonReply<StorageRules> {
+    let change = serde_json::from_slice::<NewRules>(&request.read_document(&gateway).await?);
+    let invalid = |error| S3Error::with(Code::InvalidArgument, format!("The rules are not valid: {error}"));
+    set(&gateway, pass, &bucket, &change.map_err(invalid)?.rules).await?;
+    get(&gateway, pass, &bucket).await.map(Json)
 }
 
 /// Reads a bucket's rules.

@@ -14,115 +14,104 @@ mod restore;
 mod snapshots;
 mod step;
 
+use std::sync::LazyLock;
+
+use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::gate::history::check_available;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::extract::{Path, routable};
+use cairn_gateway_core::routing::{Router, Routes};
 use cairn_gateway_protocol::error::Code;
 use futures::future::BoxFuture;
 use http::Method;
 
-use crate::response::json_response;
+use crate::response::Json;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Route<'a> {
-    Overview,
-    CreateSnapshot,
-    DeleteSnapshot(&'a str),
-    PutWindow,
-    PutSchedule(&'a str),
-    DeleteSchedule(&'a str),
-    Diff,
-    Activity,
-    DeletedKeys,
-    Previous,
-    Restore,
-    Fork,
-    AbortFork,
-    Purge,
-    Undelete,
-    PurgeDeleted,
-}
+static ROUTER: LazyLock<Router> = LazyLock::new(|| routes().build());
 
-impl<'a> Route<'a> {
-    fn of(method: &Method, path: &'a str) -> Option<Self> {
-        Some(match (method.as_str(), path.split_once('/').unwrap_or((path, ""))) {
-            ("GET", ("", "")) => Self::Overview,
-            ("POST", ("snapshots", "")) => Self::CreateSnapshot,
-            ("DELETE", ("snapshots", name)) => Self::DeleteSnapshot(name),
-            ("PUT", ("window", "")) => Self::PutWindow,
-            ("PUT", ("schedules", name)) => Self::PutSchedule(name),
-            ("DELETE", ("schedules", name)) => Self::DeleteSchedule(name),
-            ("GET", ("diff", "")) => Self::Diff,
-            ("GET", ("activity", "")) => Self::Activity,
-            ("GET", ("deleted-keys", "")) => Self::DeletedKeys,
-            ("GET", ("previous", "")) => Self::Previous,
-            ("POST", ("restore", "")) => Self::Restore,
-            ("POST", ("fork", "")) => Self::Fork,
-            ("DELETE", ("fork", "")) => Self::AbortFork,
-            ("POST", ("purge", "")) => Self::Purge,
-            ("POST", ("undelete", "")) => Self::Undelete,
-            ("POST", ("purge-deleted", "")) => Self::PurgeDeleted,
-            _ => return None,
-        })
+/// Each handler authorizes its request.
+fn routes() -> Routes {
+    /// Adapts a function of the gateway, the request and perhaps a name from the path.
+    macro_rules! json {
+        ($function:path) => {
+            async |gateway: Gateway, request: Request| Box::pin($function(&gateway, request)).await.map(Json)
+        };
+        ($function:path, name) => {
+            async |gateway: Gateway, Path([_bucket, name]): Path<2>, request: Request| {
+                Box::pin($function(&gateway, request, &name)).await.map(Json)
+            }
+        };
     }
+    Routes::default()
+        .min_segments(4)
+        .bind(ROUTES.overview, json!(overview::get))
+        .bind(ROUTES.set_window, json!(overview::put_window))
+        .bind_with_rest(ROUTES.put_schedule, json!(overview::put_schedule, name))
+        .bind_with_rest(ROUTES.remove_schedule, json!(overview::delete_schedule, name))
+        .bind(ROUTES.add_snapshot, json!(snapshots::create))
+        .bind_with_rest(ROUTES.remove_snapshot, json!(snapshots::delete, name))
+        .bind(ROUTES.diff, json!(diff::get))
+        .bind(ROUTES.activity, json!(changes::activity))
+        .bind(ROUTES.deleted_keys, json!(changes::deleted_keys))
+        .bind(ROUTES.previous, json!(changes::previous))
+        .bind(ROUTES.restore, json!(restore::step))
+        .bind(ROUTES.fork, json!(fork::step))
+        .bind(ROUTES.abort_fork, json!(fork::abort))
+        .bind(ROUTES.purge, json!(purge::step))
+        .bind(ROUTES.deleted_buckets, json!(deleted_buckets::list))
+        .bind(ROUTES.undelete_bucket, json!(deleted_buckets::undelete))
+        .bind(ROUTES.purge_deleted_bucket, json!(deleted_buckets::purge))
 }
 
-/// Returns the operation's name in the audit log and in metrics. `path` is the part of the path after the bucket.
+/// Returns the operation's name in the audit log and in metrics, which also count the requests that are refused before
+/// they are routed. `path` is the part of the path after the bucket.
 pub fn operation(method: &Method, path: &str) -> &'static str {
-    match Route::of(method, path) {
-        Some(Route::Overview) => "ListSnapshots",
-        Some(Route::CreateSnapshot) => "CreateSnapshot",
-        Some(Route::DeleteSnapshot(_)) => "DeleteSnapshot",
-        Some(Route::PutWindow) => "PutHistoryWindow",
-        Some(Route::PutSchedule(_)) => "PutSnapshotSchedule",
-        Some(Route::DeleteSchedule(_)) => "DeleteSnapshotSchedule",
-        Some(Route::Diff) => "DiffBucket",
-        Some(Route::Activity) => "GetHistoryActivity",
-        Some(Route::DeletedKeys) => "ListDeletedKeys",
-        Some(Route::Previous) => "GetPreviousState",
-        Some(Route::Restore) => "RestoreBucket",
-        Some(Route::Fork) => "ForkBucket",
-        Some(Route::AbortFork) => "AbortFork",
-        Some(Route::Purge) => "PurgeHistory",
-        Some(Route::Undelete) => "UndeleteBucket",
-        Some(Route::PurgeDeleted) => "PurgeDeletedBucket",
-        None => "History",
+    match (method.as_str(), path.split_once('/').unwrap_or((path, ""))) {
+        ("GET", ("", "")) => "ListSnapshots",
+        ("POST", ("snapshots", "")) => "CreateSnapshot",
+        ("DELETE", ("snapshots", _)) => "DeleteSnapshot",
+        ("PUT", ("window", "")) => "PutHistoryWindow",
+        ("PUT", ("schedules", _)) => "PutSnapshotSchedule",
+        ("DELETE", ("schedules", _)) => "DeleteSnapshotSchedule",
+        ("GET", ("diff", "")) => "DiffBucket",
+        ("GET", ("activity", "")) => "GetHistoryActivity",
+        ("GET", ("deleted-keys", "")) => "ListDeletedKeys",
+        ("GET", ("previous", "")) => "GetPreviousState",
+        ("POST", ("restore", "")) => "RestoreBucket",
+        ("POST", ("fork", "")) => "ForkBucket",
+        ("DELETE", ("fork", "")) => "AbortFork",
+        ("POST", ("purge", "")) => "PurgeHistory",
+        ("POST", ("undelete", "")) => "UndeleteBucket",
+        ("POST", ("purge-deleted", "")) => "PurgeDeletedBucket",
+        _ => "History",
     }
 }
 
 /// Authorizes and handles a request. `request.bucket` is the bucket, and `request.key` the rest of the path.
 #[inline(never)]
-pub fn handle(gateway: &Gateway, request: Request) -> BoxFuture<'_, Reply> {
-    Box::pin(handle_unboxed(gateway, request))
+pub fn handle(gateway: &Gateway, mut request: Request) -> BoxFuture<'_, Reply> {
+    Box::pin(async move {
+        let rest = std::mem::take(&mut request.key);
+        request.trail.place(&request.bucket, "");
+        check_available(gateway, &request.caller)?;
+        // The handlers take the bucket from the request. Its name may contain slashes, which must not select a route.
+        let path = match (request.bucket.as_str(), rest.as_str()) {
+            ("", "" | "/") => "history".to_owned(),
+            ("", _) => return Err(Code::MethodNotAllowed.into()),
+            _ => format!("history/BUCKET/{rest}"),
+        };
+        ROUTER.call(&path, routable(gateway, None, request)).await
+    })
 }
 
-async fn handle_unboxed(gateway: &Gateway, mut request: Request) -> Reply {
-    let path = std::mem::take(&mut request.key);
-    request.trail.place(&request.bucket, "");
-    check_available(gateway, &request.caller)?;
-    if request.bucket.is_empty() && Route::of(&request.method, &path) == Some(Route::Overview) {
-        return Box::pin(deleted_buckets::list(gateway, request)).await.map(json_response);
-    }
-    let route = Route::of(&request.method, &path).filter(|_| !request.bucket.is_empty());
-    match route.ok_or(Code::MethodNotAllowed)? {
-        Route::Overview => Box::pin(overview::get(gateway, request)).await.map(json_response),
-        Route::CreateSnapshot => Box::pin(snapshots::create(gateway, request)).await.map(json_response),
-        Route::DeleteSnapshot(name) => Box::pin(snapshots::delete(gateway, request, name)).await.map(json_response),
-        Route::PutWindow => Box::pin(overview::put_window(gateway, request)).await.map(json_response),
-        Route::PutSchedule(name) => Box::pin(overview::put_schedule(gateway, request, name)).await.map(json_response),
-        Route::DeleteSchedule(name) => {
-            Box::pin(overview::delete_schedule(gateway, request, name)).await.map(json_response)
-        }
-        Route::Diff => Box::pin(diff::get(gateway, request)).await.map(json_response),
-        Route::Activity => Box::pin(changes::activity(gateway, request)).await.map(json_response),
-        Route::DeletedKeys => Box::pin(changes::deleted_keys(gateway, request)).await.map(json_response),
-        Route::Previous => Box::pin(changes::previous(gateway, request)).await.map(json_response),
-        Route::Restore => Box::pin(restore::step(gateway, request)).await.map(json_response),
-        Route::Fork => Box::pin(fork::step(gateway, request)).await.map(json_response),
-        Route::AbortFork => Box::pin(fork::abort(gateway, request)).await.map(json_response),
-        Route::Undelete => Box::pin(deleted_buckets::undelete(gateway, request)).await.map(json_response),
-        Route::PurgeDeleted => Box::pin(deleted_buckets::purge(gateway, request)).await.map(json_response),
-        Route::Purge => Box::pin(purge::step(gateway, request)).await.map(json_response),
+#[test]
+fn every_history_route_of_the_list_has_a_handler_and_a_name() {
+    let routes = routes();
+    for route in cairn_gateway_admin_types::routes::ALL.iter().filter(|route| route.path.starts_with("history")) {
+        assert!(routes.contains(route), "{route:?}");
+        let rest = route.path.splitn(3, '/').nth(2).unwrap_or_default();
+        assert_ne!(operation(&route.method.parse().unwrap(), rest), "History", "{route:?}");
     }
 }
 

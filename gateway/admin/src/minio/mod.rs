@@ -17,6 +17,7 @@ mod policies;
 mod quota;
 mod reads;
 mod table;
+mod trace;
 pub mod unsupported;
 mod users;
 mod versions;
@@ -31,7 +32,6 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::meta::RootCommand;
 use futures::future::BoxFuture;
-use http::Method;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -39,6 +39,7 @@ pub use self::error::error;
 use self::input::CallInput;
 pub use self::table::Payload;
 use self::table::{AdminRoute, Handle, ROUTES};
+pub use self::trace::trace;
 use crate::iam::{self, AdminCall};
 
 /// How long a request waits for [`SELF_SERVICE_PERMIT`].
@@ -73,7 +74,27 @@ struct Plan {
 pub struct Call(&'static AdminRoute);
 
 impl Call {
-    /// Returns the name used in logs and metrics.
+    /// Returns all supported calls.
+    pub fn all() -> impl Iterator<Item = Self> {
+        ROUTES.iter().map(Self)
+    }
+
+    pub fn method(self) -> &'static str {
+        self.0.method
+    }
+
+    /// # Errors
+    /// `NotImplemented` for an unsupported parameter.
+    pub fn check_parameters(self, params: &Params) -> Result<(), S3Error> {
+        match params.0.iter().find(|(name, _)| !self.0.takes.contains(&name.as_str())) {
+            Some((name, _)) => {
+                Err(not_implemented(&format!("the parameter {} of {}", input::start(name), self.0.path)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the path below `/minio/admin/v3/`, which is also the name in logs and metrics.
     pub fn name(self) -> &'static str {
         self.0.path
     }
@@ -110,20 +131,6 @@ impl Call {
             };
             request.trail.subject(subject, value);
         }
-    }
-}
-
-/// Finds the call for a path below `/minio/`.
-///
-/// # Errors
-/// `NotImplemented`, also for an unsupported parameter.
-pub fn find(method: &Method, path: &str, params: &Params) -> Result<Call, S3Error> {
-    let name = path.strip_prefix("admin/v3/").or_else(|| path.strip_prefix("admin/v4/"));
-    let row = name.and_then(|name| ROUTES.iter().find(|row| row.path == name && row.method == method.as_str()));
-    let row = row.ok_or_else(|| unsupported::error(method, path))?;
-    match params.0.iter().find(|(name, _)| !row.takes.contains(&name.as_str())) {
-        Some((name, _)) => Err(not_implemented(&format!("the parameter {} of {}", input::start(name), row.path))),
-        None => Ok(Call(row)),
     }
 }
 
@@ -165,7 +172,7 @@ async fn respond_unboxed(
         }
     };
     let Plan { commands, said } = {
-        let _room = iam::table_permit().await?;
+        let _permit = iam::table_permit().await?;
         let table = crate::identities::table(gateway, pass).await?;
         if let Some(named) = request.query.get("accessKey").filter(|_| call.is_about_key()) {
             request.trail.existing_key(&table, named);

@@ -1,15 +1,12 @@
 //! Responses to the calls of MinIO's admin API that Cairn does not implement.
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
 use http::Method;
-use serde_json::json;
 
 use super::input;
 
 /// Cairn's alternative to a call, by the first segment of the call's name.
 const ALTERNATIVES: &[(&[&str], &str)] = &[
-    (&["trace"], "Use the audit log"),
     (&["log"], "Read the server's standard error"),
     (&["heal", "background-heal"], "Repair is automatic; see `cairn status` and `cairn fsck`"),
     (&["config", "get-config-kv", "set-config-kv", "del-config-kv"], "Use the server's flags and `cairn config`"),
@@ -34,14 +31,4 @@ pub fn error(method: &Method, path: &str) -> S3Error {
         Code::NotImplemented,
         format!("Cairn does not implement this call of MinIO's admin API ({call}).{advice}"),
     )
-}
-
-/// Returns the body of a 200 response that makes `mc admin trace` fail with an explanation, if this is its request.
-///
-/// `mc` discards the body of an error response to this call. It does print a trace record's invalid time, and then
-/// exits with 1. Releases that do not send `scanner` would instead reconnect forever, so they get the usual error.
-pub fn trace_refusal(method: &Method, path: &str, params: &Params) -> Option<String> {
-    let is_trace = method == Method::GET && matches!(path, "admin/v3/trace" | "admin/v4/trace");
-    (is_trace && params.get("scanner").is_some())
-        .then(|| json!({ "time": "Cairn does not implement tracing. Use the audit log." }).to_string())
 }

@@ -36,7 +36,7 @@ const KINDS: [(&str, &str); 5] = [
 ];
 
 /// Builds the predicate on log entries from the query parameters.
-fn filter(visit: &ConsoleRequest<'_>) -> impl Fn(&Value) -> bool + use<> {
+fn filter(visit: &ConsoleRequest) -> impl Fn(&Value) -> bool + use<> {
     let texts = FILTERS.map(|(name, _, fields)| (visit.param(name).trim().to_lowercase(), fields));
     let [kind, since, until] = ["kind", "since", "until"].map(|name| visit.param(name).to_owned());
     move |line| {
@@ -60,7 +60,7 @@ fn filter(visit: &ConsoleRequest<'_>) -> impl Fn(&Value) -> bool + use<> {
     }
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (pass, audit, title) = (admit(visit, AUDIT_LOG)?, &visit.gateway.settings().audit, t("Audit log").to_owned());
     let Some(has_files) = audit.has_files() else {
         let content = html! {

@@ -15,24 +15,24 @@ use super::{DECOMMISSION, ROOT_ONLY, admit, crumbs, input};
 use crate::language::{t, tf, tn};
 use crate::{ConsoleRequest, Done, Page, form, link};
 
-fn named<'a>(visit: &ConsoleRequest<'_>, status: &'a Status) -> Result<Unit<'a>, S3Error> {
+fn named<'a>(visit: &ConsoleRequest, status: &'a Status) -> Result<Unit<'a>, S3Error> {
     let nodes = status.nodes.iter().map(|node| Unit::node(status, node));
     let mut units = nodes.chain(status.disks.iter().map(Unit::disk));
     let found = units.find(|unit| unit.kind == visit.param("kind") && unit.id == visit.param("id"));
     found.ok_or_else(|| S3Error::with(Code::InvalidArgument, t("The cluster has no such node or disk.")))
 }
 
-fn admit_to_change(visit: &ConsoleRequest<'_>) -> Result<Pass, S3Error> {
+fn admit_to_change(visit: &ConsoleRequest) -> Result<Pass, S3Error> {
     admit(visit, if matches!(visit.param("action"), "drain" | "undrain") { DECOMMISSION } else { ROOT_ONLY })
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (pass, action) = (admit_to_change(visit)?, visit.param("action"));
-    let status = api::status(visit.gateway, pass).await?;
+    let status = api::status(&visit.gateway, pass).await?;
     let unit = named(visit, &status)?;
     let preview = |force| {
-        let asked = api::cluster_change(unit.kind, &format!("{}/{action}", unit.id), force);
-        asked.map(|(target, change)| api::preview(visit.gateway, pass, target, change))
+        let asked = api::cluster_change(unit.kind, &unit.id, action, force);
+        asked.map(|(target, change)| api::preview(&visit.gateway, pass, target, change))
     };
     let mut after = preview(false)?.await;
     let is_forced = action == "remove" && !unit.is_up && after.is_err();
@@ -107,8 +107,8 @@ fn consequences(status: &Status, after: &ClusterMap) -> Markup {
     }
 }
 
-pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
-    let status = api::status(visit.gateway, admit_to_change(visit)?).await?;
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
+    let status = api::status(&visit.gateway, admit_to_change(visit)?).await?;
     let unit = named(visit, &status)?;
     let mut call = match visit.param("action") {
         "drain" => routes::drain(unit.kind, &unit.id),

@@ -27,14 +27,14 @@ struct Allowed {
     remove: bool,
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let pass = admit(visit, SERVER_INFO)?;
     let allowed = Allowed { drain: is_allowed(visit, DECOMMISSION), remove: is_allowed(visit, ROOT_ONLY) };
     // Do not log auto-refresh polls: an open tab would fill the audit log.
     if visit.param("poll") == "1" {
         visit.trail().forget();
     }
-    let status = tokio::time::timeout(TIMEOUT, api::status(visit.gateway, pass)).await;
+    let status = tokio::time::timeout(TIMEOUT, api::status(&visit.gateway, pass)).await;
     Ok(Page { title: t("Cluster").to_owned(), content: page(status.ok().and_then(Result::ok).as_ref(), allowed) })
 }
 

@@ -27,11 +27,11 @@ const STATES: [(PieceState, &str, &str); 4] = [
     (PieceState::Corrupt, "×", msg("corrupt")),
 ];
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let place = ["bucket", "key"].map(|name| (name, visit.param(name)));
     let call = routes::explain().with("bucket", place[0].1).with("key", place[1].1);
     let found = visit.api(call.with("offset", visit.query.get("after").unwrap_or("0"))).await?;
-    let status = api::status(visit.gateway, admit(visit, INSPECT_DATA)?).await?;
+    let status = api::status(&visit.gateway, admit(visit, INSPECT_DATA)?).await?;
     let (chunks, title) = (&found.chunks, t("Storage locations").to_owned());
     let is_coded = chunks.iter().any(|chunk| chunk.scheme().is_some());
     let (severity, verdict) =

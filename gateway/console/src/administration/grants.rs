@@ -15,7 +15,7 @@ use crate::{ConsoleRequest, Done, Page, form, frame, link};
 /// and one bucket may have 10,000 grants.
 const ROWS: usize = 200;
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let [bucket, user, after] = ["bucket", "user", "after"].map(|name| (name, visit.param(name).trim()));
     let call = if bucket.1.is_empty() { routes::all_grants().with("after", after.1) } else { routes::grants(bucket.1) };
     let found = visit.api(call.with("user", user.1)).await;
@@ -70,7 +70,7 @@ fn row(grant: &Grant) -> Markup {
     }
 }
 
-pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let bucket = visit.field("bucket").trim();
     let done = match visit.field("do") {
         "make" => {

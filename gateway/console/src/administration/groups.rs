@@ -9,7 +9,7 @@ use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, form, link};
 
-pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let found = paged(visit, "ListGroups", &[]).await?;
     let groups = members(&found, "Groups");
     let content = html! {
@@ -33,7 +33,7 @@ pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: t("Groups").to_owned(), content })
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let name = visit.param("name");
     let here = link("group", &[("name", name)]);
     let found = paged(visit, "GetGroup", &[("GroupName", name)]).await?;
@@ -60,7 +60,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: name.to_owned(), content })
 }
 
-pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let name = visit.query.get("name").unwrap_or(visit.field("name").trim());
     let group = ("GroupName", name);
     match visit.field("do") {

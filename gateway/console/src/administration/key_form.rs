@@ -39,7 +39,7 @@ const WRITE_ACTIONS: &[&str] = &[
 ];
 
 /// Renders the form, which posts to `here`. With `is_rejected`, it is open and keeps the posted values.
-pub(super) async fn show(visit: &ConsoleRequest<'_>, here: &str, is_rejected: bool) -> Markup {
+pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) -> Markup {
     let listing =
         visit.read_unrecorded(Call::get("", "").with("max-buckets", LISTED_BUCKETS)).await.unwrap_or_default();
     let buckets = listing.all("Buckets").flat_map(|list| list.all("Bucket")).map(|bucket| bucket.get("Name"));

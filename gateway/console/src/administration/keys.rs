@@ -14,7 +14,7 @@ use crate::{ConsoleRequest, Done, Page, link};
 /// The parameter with which `ListAccessKeys` includes names, expiry times and policies.
 pub(super) const DETAILS: (&str, &str) = ("Details", "true");
 
-pub(super) async fn show_own(visit: &ConsoleRequest<'_>, made: Option<&Element>) -> Result<Page, S3Error> {
+pub(crate) async fn show_own(visit: &ConsoleRequest, made: Option<&Element>) -> Result<Page, S3Error> {
     let found = match visit.iam("ListAccessKeys", &[DETAILS]).await {
         Err(error) if made.is_none() => return Err(error),
         found => found,
@@ -24,7 +24,7 @@ pub(super) async fn show_own(visit: &ConsoleRequest<'_>, made: Option<&Element>)
     Ok(Page { title: t("My keys").to_owned(), content })
 }
 
-pub(super) async fn act_on_own(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act_on_own(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     match act(visit, Vec::new()).await? {
         Some(made) => show_own(visit, Some(&made)).await.map(Done::Show),
         None => Ok(Done::Next(link("keys", &[("done", "saved")]))),
@@ -33,7 +33,7 @@ pub(super) async fn act_on_own(visit: &ConsoleRequest<'_>) -> Result<Done, S3Err
 
 /// Renders the access keys. A newly created key is shown with its secret, this one time only.
 pub(super) async fn cards(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     here: &str,
     found: &Result<Element, S3Error>,
     made: Option<&Element>,
@@ -100,7 +100,7 @@ fn decoded(key: &Element, field: &str) -> String {
 /// Performs the form's action for the user named in `params`, or for the caller. Returns the access key if one was
 /// created.
 pub(super) async fn act<'a>(
-    visit: &'a ConsoleRequest<'_>,
+    visit: &'a ConsoleRequest,
     params: Vec<(&'a str, &'a str)>,
 ) -> Result<Option<Element>, S3Error> {
     let key = ("AccessKeyId", visit.field("what"));

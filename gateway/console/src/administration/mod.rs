@@ -1,20 +1,20 @@
 //! Administration pages for the cluster and for access management, and their shared components.
 
-mod audit;
-mod change;
-mod cluster;
-mod explain;
-mod grants;
-mod groups;
+pub(crate) mod audit;
+pub(crate) mod change;
+pub(crate) mod cluster;
+pub(crate) mod explain;
+pub(crate) mod grants;
+pub(crate) mod groups;
 mod key_form;
-mod keys;
-mod overview;
+pub(crate) mod keys;
+pub(crate) mod overview;
 mod plots;
-mod policies;
+pub(crate) mod policies;
 mod policy_cards;
-mod protection;
+pub(crate) mod protection;
 mod summary;
-mod users;
+pub(crate) mod users;
 
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_core::audit::Trail;
@@ -27,7 +27,7 @@ use http::Method;
 use maud::{Markup, html};
 
 use super::language::t;
-use super::{ConsoleRequest, Done, Page, form, frame, link};
+use super::{ConsoleRequest, form, frame, link};
 
 /// The `admin:` actions that the pages require. A page that calls an admin API route requires that route's action.
 const SERVER_INFO: Option<&str> = Some("admin:ServerInfo");
@@ -37,43 +37,11 @@ const ENABLE_USER: Option<&str> = Some("admin:EnableUser");
 const AUDIT_LOG: Option<&str> = Some("admin:GetAuditLog");
 const ROOT_ONLY: Option<&str> = None;
 
-pub(crate) async fn page(visit: &ConsoleRequest<'_>, path: &str) -> Result<Page, S3Error> {
-    match path {
-        "overview" => Box::pin(overview::show(visit)).await,
-        "cluster" => cluster::show(visit).await,
-        "protection" => Box::pin(protection::show(visit)).await,
-        "change" => change::show(visit).await,
-        "explain" => explain::show(visit).await,
-        "audit" => audit::show(visit).await,
-        "users" => users::list(visit).await,
-        "user" => users::show(visit, None).await,
-        "keys" => keys::show_own(visit, None).await,
-        "groups" => groups::list(visit).await,
-        "group" => groups::show(visit).await,
-        "policies" => policies::list(visit).await,
-        "managed-policy" => policies::show(visit).await,
-        "grants" => grants::show(visit).await,
-        _ => Err(S3Error::with(Code::NoSuchKey, t("Page not found."))),
-    }
-}
-
-pub(crate) async fn act(visit: &ConsoleRequest<'_>, path: &str) -> Result<Done, S3Error> {
-    match path {
-        "change" => change::act(visit).await,
-        "users" | "user" => users::act(visit).await,
-        "keys" => keys::act_on_own(visit).await,
-        "groups" | "group" => groups::act(visit).await,
-        "policies" | "managed-policy" => policies::act(visit).await,
-        "grants" => grants::act(visit).await,
-        _ => Err(Code::MethodNotAllowed.into()),
-    }
-}
-
 /// Renders the main menu, with links to the pages that the logged-in user may open.
-pub(crate) fn menu(visit: &ConsoleRequest<'_>, path: &str) -> Markup {
+pub(crate) fn menu(visit: &ConsoleRequest, path: &str) -> Markup {
     let (caller, request) = (&visit.caller, unlogged(visit));
     let may = |action: &str, arn: &str| {
-        gate::admit_to_identities(visit.gateway, &request, caller, (action, arn), &[]).is_ok()
+        gate::admit_to_identities(&visit.gateway, &request, caller, (action, arn), &[]).is_ok()
     };
     let lists = |action: &str, kind: &str| may(action, &format!("arn:aws:iam::{ACCOUNT}:{kind}/"));
     let places: [(&[&str], &str, bool); 7] = [
@@ -98,31 +66,31 @@ pub(crate) fn menu(visit: &ConsoleRequest<'_>, path: &str) -> Markup {
 }
 
 /// Renders the link from an object's page to its storage locations, if the user may see them.
-pub(crate) fn explain_link(visit: &ConsoleRequest<'_>, bucket: &str, key: &str) -> Markup {
+pub(crate) fn explain_link(visit: &ConsoleRequest, bucket: &str, key: &str) -> Markup {
     html! { @if is_allowed(visit, INSPECT_DATA) { a.button href=(link("explain", &[("bucket", bucket), ("key", key)])) { (t("Storage locations")) } } }
 }
 
-fn admit(visit: &ConsoleRequest<'_>, action: Option<&str>) -> Result<Pass, S3Error> {
-    gate::admit_to_admin_action(visit.gateway, &visit.request(Call::get("", "")), action)
+fn admit(visit: &ConsoleRequest, action: Option<&str>) -> Result<Pass, S3Error> {
+    gate::admit_to_admin_action(&visit.gateway, &visit.request(Call::get("", "")), action)
 }
 
 /// Whether [`admit`] would succeed. The audit log does not record the check.
-fn is_allowed(visit: &ConsoleRequest<'_>, action: Option<&str>) -> bool {
-    gate::admit_to_admin_action(visit.gateway, &unlogged(visit), action).is_ok()
+fn is_allowed(visit: &ConsoleRequest, action: Option<&str>) -> bool {
+    gate::admit_to_admin_action(&visit.gateway, &unlogged(visit), action).is_ok()
 }
 
 /// Returns whether to show a button for an IAM action. It is shown if any policy allows the action on any resource.
-fn offers(visit: &ConsoleRequest<'_>, action: &str) -> bool {
-    gate::admit_to_table(visit.gateway, &unlogged(visit), &format!("iam:{action}"), "*").is_ok()
+fn offers(visit: &ConsoleRequest, action: &str) -> bool {
+    gate::admit_to_table(&visit.gateway, &unlogged(visit), &format!("iam:{action}"), "*").is_ok()
 }
 
 /// Returns a request to use for permission checks. The audit log does not record checks made with it.
-fn unlogged(visit: &ConsoleRequest<'_>) -> Request {
+fn unlogged(visit: &ConsoleRequest) -> Request {
     Request { trail: Trail::default(), ..visit.request(Call::new(Method::POST, "", "")) }
 }
 
 /// Fetches the page of an IAM listing that the `after` query parameter selects.
-async fn paged(visit: &ConsoleRequest<'_>, action: &str, params: &[(&str, &str)]) -> Result<Element, S3Error> {
+async fn paged(visit: &ConsoleRequest, action: &str, params: &[(&str, &str)]) -> Result<Element, S3Error> {
     let mut params = params.to_vec();
     params.extend(visit.query.get("after").map(|after| ("Marker", after)));
     visit.iam(action, &params).await
@@ -143,7 +111,7 @@ fn card(title: &str, found: &Result<Element, S3Error>, content: impl FnOnce(&Ele
 }
 
 /// Renders the heading of a list and, if `new` is set, the form that creates an item.
-fn heading(visit: &ConsoleRequest<'_>, (page, title): (&str, &str), new: Option<&str>, fields: Markup) -> Markup {
+fn heading(visit: &ConsoleRequest, (page, title): (&str, &str), new: Option<&str>, fields: Markup) -> Markup {
     html! {
         div.head {
             h1 { (title) }
@@ -162,7 +130,7 @@ fn crumbs(back: &str, list: &str, name: &str) -> Markup {
 }
 
 /// Renders a text field that keeps its value when the form is rejected.
-fn input(visit: &ConsoleRequest<'_>, label: &str, name: &str) -> Markup {
+fn input(visit: &ConsoleRequest, label: &str, name: &str) -> Markup {
     html! { label { (label) input name=(name) value=(visit.field(name)) required autocapitalize="none" spellcheck="false" autocomplete="off"; } }
 }
 

@@ -18,7 +18,7 @@ const MAX_DISKS: usize = 6;
 /// The number of buckets up to which a user's buckets are counted.
 const MAX_BUCKETS: &str = "1000";
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (is_administrator, is_poll) = (is_allowed(visit, SERVER_INFO), visit.param("poll") == "1");
     // Polls update only the administrator's figures. They are not logged: an open tab would fill the audit log.
     if is_poll {
@@ -33,7 +33,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
         }
     };
     let content = if is_administrator {
-        let status = tokio::time::timeout(cluster::TIMEOUT, api::status(visit.gateway, admit(visit, SERVER_INFO)?));
+        let status = tokio::time::timeout(cluster::TIMEOUT, api::status(&visit.gateway, admit(visit, SERVER_INFO)?));
         let status = status.await.ok().and_then(Result::ok);
         html! {
             (cluster::live_heading(t("Overview"), status.as_ref()))
@@ -59,7 +59,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 }
 
 /// Returns the number of buckets that the user can list, and whether there are more.
-async fn count_buckets(visit: &ConsoleRequest<'_>) -> Option<(u64, bool)> {
+async fn count_buckets(visit: &ConsoleRequest) -> Option<(u64, bool)> {
     let listing = Box::pin(visit.read_unrecorded(Call::get("", "").with("max-buckets", MAX_BUCKETS)));
     let list = tokio::time::timeout(cluster::TIMEOUT, listing).await.ok()?.ok()?;
     let count = list.find("Buckets").map_or(0, |buckets| buckets.children.len());

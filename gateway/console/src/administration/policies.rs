@@ -22,14 +22,14 @@ pub(super) const EXAMPLE: &str = r#"{
 }"#;
 
 /// Renders the editor for a policy document. A rejected document stays in the editor.
-pub(super) fn editor(visit: &ConsoleRequest<'_>, text: &str, is_writable: bool) -> Markup {
+pub(super) fn editor(visit: &ConsoleRequest, text: &str, is_writable: bool) -> Markup {
     let text = visit.form.get("document").unwrap_or(text);
     let rows = (text.lines().count() + 1).clamp(8, 30);
     html! { label { (t("Policy (JSON)")) textarea.code name="document" rows=(rows) spellcheck="false" required readonly[!is_writable] { (text) } } }
 }
 
 /// Returns the policy text posted from the editor, without the carriage returns that browsers add.
-pub(super) fn posted(visit: &ConsoleRequest<'_>) -> String {
+pub(super) fn posted(visit: &ConsoleRequest) -> String {
     visit.field("document").replace("\r\n", "\n")
 }
 
@@ -41,7 +41,7 @@ fn is_built_in(policy: &Element) -> bool {
     policy.get("Arn") == built_in_arn(policy.get("PolicyName"))
 }
 
-pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let found = paged(visit, "ListPolicies", &[]).await?;
     let content = html! {
         (heading(visit, ("policies", t("Policies")), offers(visit, "CreatePolicy").then_some(t("New policy")), html! {
@@ -64,7 +64,7 @@ pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: t("Policies").to_owned(), content })
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (arn, place) = (("PolicyArn", visit.param("arn")), ("arn", visit.param("arn")));
     let here = link("managed-policy", &[place]);
     let found = visit.iam("GetPolicy", &[arn]).await?;
@@ -115,7 +115,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: name.to_owned(), content })
 }
 
-pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (arn, version, text) = (("PolicyArn", visit.param("arn")), ("VersionId", visit.field("what")), posted(visit));
     let document = ("PolicyDocument", text.as_str());
     let answer = match visit.field("do") {

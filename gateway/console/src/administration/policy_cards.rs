@@ -23,12 +23,12 @@ impl<'a> Holder<'a> {
         Self { kind: "Group", param: ("GroupName", name) }
     }
 
-    pub async fn cards(&self, visit: &ConsoleRequest<'_>, here: &str) -> Markup {
+    pub async fn cards(&self, visit: &ConsoleRequest, here: &str) -> Markup {
         let (attached, inline) = (self.attached(visit, here).await, self.inline(visit, here).await);
         html! { (attached) (inline) }
     }
 
-    async fn attached(&self, visit: &ConsoleRequest<'_>, here: &str) -> Markup {
+    async fn attached(&self, visit: &ConsoleRequest, here: &str) -> Markup {
         let kind = self.kind;
         let all =
             visit.iam("ListPolicies", &[("MaxItems", "1000")]).await.ok().filter(|all| all.get("Marker").is_empty());
@@ -55,7 +55,7 @@ impl<'a> Holder<'a> {
     }
 
     /// Renders the inline policies. Only the one named by the `inline` query parameter is shown in full.
-    async fn inline(&self, visit: &ConsoleRequest<'_>, here: &str) -> Markup {
+    async fn inline(&self, visit: &ConsoleRequest, here: &str) -> Markup {
         let (kind, open) = (self.kind, visit.param("inline"));
         let names = visit.iam(&format!("List{kind}Policies"), &[self.param]).await;
         let at = |name: &str| format!("{here}&inline={}", cairn_gateway_protocol::auth::sign::uri_encode(name));
@@ -90,7 +90,7 @@ impl<'a> Holder<'a> {
     }
 
     /// Refuses a new inline policy whose name is taken, because IAM would replace the existing one.
-    async fn check_name_is_free(&self, visit: &ConsoleRequest<'_>) -> Result<(), S3Error> {
+    async fn check_name_is_free(&self, visit: &ConsoleRequest) -> Result<(), S3Error> {
         let names = visit.iam(&format!("List{}Policies", self.kind), &[self.param, ("MaxItems", "1000")]).await?;
         if members(&names, "PolicyNames").iter().any(|name| name.text.eq_ignore_ascii_case(visit.field("policy"))) {
             let problem =
@@ -100,7 +100,7 @@ impl<'a> Holder<'a> {
         Ok(())
     }
 
-    pub async fn act(&self, visit: &ConsoleRequest<'_>) -> Result<(), S3Error> {
+    pub async fn act(&self, visit: &ConsoleRequest) -> Result<(), S3Error> {
         if visit.field("do") == "put-inline" && visit.param("inline").is_empty() {
             Box::pin(self.check_name_is_free(visit)).await?;
         }

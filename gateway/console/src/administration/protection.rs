@@ -12,7 +12,7 @@ use crate::formatting::{duration, size, time};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Page, frame, link};
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     admit(visit, SERVER_INFO)?;
     let backup = visit.api(routes::backups()).await;
     let replication = visit.api(routes::replication()).await;

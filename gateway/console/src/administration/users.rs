@@ -15,7 +15,7 @@ use crate::formatting::time;
 use crate::language::t;
 use crate::{ConsoleRequest, Done, Page, link};
 
-pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let found = paged(visit, "ListUsers", &[]).await?;
     let users = members(&found, "Users");
     let content = html! {
@@ -44,7 +44,7 @@ pub(super) async fn list(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 }
 
 /// Shows one user, and the newly created access key if there is one.
-pub(super) async fn show(visit: &ConsoleRequest<'_>, made: Option<&Element>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest, made: Option<&Element>) -> Result<Page, S3Error> {
     let name = visit.param("name");
     let (here, user) = (link("user", &[("name", name)]), [("UserName", name)]);
     // A new secret must be shown even if other calls fail.
@@ -81,7 +81,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, made: Option<&Element>) -> 
     Ok(Page { title: name.to_owned(), content })
 }
 
-pub(super) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let name = visit.param("name");
     match visit.field("do") {
         "make" => {

@@ -12,7 +12,7 @@ use crate::{ConsoleRequest, Done, HOME, Page, link};
 
 const PAGE: &str = "deleted-buckets";
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let found = visit.api(routes::deleted_buckets().with_some("after", visit.query.get("after"))).await?;
     let title = t("Deleted buckets");
     let content = html! {
@@ -54,7 +54,7 @@ fn row(bucket: &DeletedBucket) -> Markup {
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (bucket, id) = (visit.bucket()?, visit.field("id").parse().map_err(|_| Code::InvalidArgument)?);
     match visit.field("do") {
         "undelete" => {

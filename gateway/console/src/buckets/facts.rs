@@ -44,7 +44,7 @@ pub(super) struct Facts {
 }
 
 /// Returns the facts about each of `buckets`, in the same order.
-pub(super) async fn collect(visit: &ConsoleRequest<'_>, buckets: &[&str]) -> Vec<Facts> {
+pub(super) async fn collect(visit: &ConsoleRequest, buckets: &[&str]) -> Vec<Facts> {
     let reads: Vec<_> = buckets.iter().map(|bucket| timeout(TIMEOUT, Box::pin(settings(visit, bucket)))).collect();
     let (mut all, mut pending) = (Vec::<Facts>::new(), Vec::<usize>::new());
     for (index, facts) in join_all(reads).await.into_iter().enumerate() {
@@ -67,7 +67,7 @@ pub(super) async fn collect(visit: &ConsoleRequest<'_>, buckets: &[&str]) -> Vec
 }
 
 /// Adds one page of a listing to `count`.
-async fn count_more(visit: &ConsoleRequest<'_>, bucket: &str, mut count: Count) -> Option<Count> {
+async fn count_more(visit: &ConsoleRequest, bucket: &str, mut count: Count) -> Option<Count> {
     let call = Call::get(bucket, "").with("list-type", "2").with("encoding-type", "url");
     let call = if count.is_partial() { call.with("continuation-token", count.next) } else { call };
     let listing = visit.read_unrecorded(call).await.ok()?;
@@ -79,7 +79,7 @@ async fn count_more(visit: &ConsoleRequest<'_>, bucket: &str, mut count: Count) 
     Some(count)
 }
 
-async fn settings(visit: &ConsoleRequest<'_>, bucket: &str) -> Facts {
+async fn settings(visit: &ConsoleRequest, bucket: &str) -> Facts {
     let acl = setting(visit, bucket, "acl").await;
     let owner = acl.as_ref().and_then(|acl| acl.find("Owner")).map(|owner| owner.get("DisplayName").to_owned());
     let has_default = |rule: &Element| rule.find("ApplyServerSideEncryptionByDefault").is_some();

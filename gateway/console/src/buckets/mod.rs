@@ -20,7 +20,7 @@ const LOCK: HeaderName = HeaderName::from_static("x-amz-bucket-object-lock-enabl
 /// The number of buckets that search and sorting cover: the limit of one ListBuckets request.
 const BUCKETS: &str = "10000";
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let call = Call::get("", "").with("max-buckets", BUCKETS);
     let after = visit.param("after");
     let list = visit.read(if after.is_empty() { call } else { call.with("continuation-token", after) }).await;
@@ -66,7 +66,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: t("Buckets").to_owned(), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     if visit.field("do") != "make" {
         return Err(Code::InvalidArgument.into());
     }

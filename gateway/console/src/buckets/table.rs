@@ -23,7 +23,7 @@ struct Order<'a> {
 }
 
 impl<'a> Order<'a> {
-    fn requested(visit: &'a ConsoleRequest<'_>) -> Self {
+    fn requested(visit: &'a ConsoleRequest) -> Self {
         let column = Some(visit.param("sort")).filter(|name| ["size", "objects", "owner", "created"].contains(name));
         Self { column: column.unwrap_or("name"), is_descending: visit.param("order") == "desc" }
     }
@@ -48,7 +48,7 @@ impl<'a> Order<'a> {
 }
 
 /// Renders one page of the buckets in `list`, a ListBuckets response.
-pub(super) async fn show(visit: &ConsoleRequest<'_>, list: Element) -> Markup {
+pub(super) async fn show(visit: &ConsoleRequest, list: Element) -> Markup {
     let next = &list.get("ContinuationToken").to_owned();
     let mut buckets: Vec<_> = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).collect();
     let (search, after, order) = (visit.param("search").trim(), visit.param("after"), Order::requested(visit));

@@ -26,7 +26,7 @@ use crate::{ConsoleRequest, Done, Page, link};
 const STEP: usize = 1;
 
 /// Shows the confirmation form with the object count. `action` is `copy` or `move`.
-pub(crate) async fn show(visit: &ConsoleRequest<'_>, action: &str) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest, action: &str) -> Result<Page, S3Error> {
     let choice = Selection::posted(visit)?;
     let warning = if action == "move" { history::loss_warning(visit, &choice.bucket).await } else { None };
     let (number, list) = choice.count(visit).await?;
@@ -59,7 +59,7 @@ fn stem(choice: &Selection) -> &str {
     if let [only] = choice.names()[..] { only } else { &choice.folder }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3Error> {
     if visit.field("do") != action {
         return show(visit, action).await.map(Done::Show);
     }
@@ -136,7 +136,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>, action: &str) -> Result<Done
 /// Checks, before the first change, that the destination is outside the selection and that no new name is taken. Names
 /// that [`Selection::scan`] does not reach are protected by the condition on each write.
 async fn check_destination(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     choice: &Selection,
     (into, to): (&str, &str),
     skips: bool,
@@ -193,7 +193,7 @@ fn stopped(error: S3Error, key: &str) -> S3Error {
 
 /// Copies or moves an object. If `upload` is set afterwards, the object is being copied in parts and more parts remain.
 async fn transfer(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     (bucket, key): (&str, &str),
     to: (&str, &str),
     is_move: bool,
@@ -276,7 +276,6 @@ mod tests {
     use cairn_gateway_admin::sts::Login;
     use cairn_gateway_core::audit::Trail;
     use cairn_gateway_protocol::operation::parse_query;
-    use cairn_gateway_protocol::params::Params;
     use cairn_gateway_testing::Cluster;
 
     use super::*;
@@ -288,8 +287,13 @@ mod tests {
         cluster.send("PUT", "/bucket/from", &[], "old").await.unwrap();
         let login = Login::begin(&cluster.gateway, "AK", "SK").await.unwrap();
         let (who, head) = ((login, cluster.caller.clone(), String::new()), http::Request::new(()).into_parts().0);
-        let mut visit =
-            ConsoleRequest::new(&cluster.gateway, who, ("id".into(), Trail::default()), &head, Params::default());
+        let mut visit = ConsoleRequest::new(
+            cluster.gateway.clone(),
+            who,
+            ("id".into(), Trail::default()),
+            &head,
+            Default::default(),
+        );
         visit.form.0.extend(parse_query("do=move&bucket=bucket&key=from&into=other&to=to&skip=on").unwrap().0);
 
         let copied = cluster.pause_next_command();

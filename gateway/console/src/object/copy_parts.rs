@@ -20,7 +20,7 @@ use crate::language::t;
 
 /// Returns the maximum bytes that one request copies. The form's `part-size` may lower this limit as far as S3's
 /// minimum part size.
-pub(super) fn part_len(visit: &ConsoleRequest<'_>) -> u64 {
+pub(super) fn part_len(visit: &ConsoleRequest) -> u64 {
     visit.field("part-size").parse::<u64>().unwrap_or(MAX_COPY_LEN).clamp(5 << 20, MAX_COPY_LEN)
 }
 
@@ -45,7 +45,7 @@ impl Upload {
     /// `PreconditionFailed` if the destination exists; `NotImplemented` if the source has annotations, which would be
     /// lost.
     pub async fn begin(
-        visit: &ConsoleRequest<'_>,
+        visit: &ConsoleRequest,
         (bucket, key): (&str, &str),
         to: (&str, &str),
         head: &HeaderMap,
@@ -95,7 +95,7 @@ impl Upload {
     /// been created meanwhile.
     pub async fn advance(
         &mut self,
-        visit: &ConsoleRequest<'_>,
+        visit: &ConsoleRequest,
         bucket: &str,
         to: (&str, &str),
         head: &HeaderMap,
@@ -121,7 +121,7 @@ impl Upload {
     }
 
     /// Aborts the upload, ignoring errors: the user should see the error that caused the abort.
-    pub async fn abort(&self, visit: &ConsoleRequest<'_>, to: (&str, &str)) {
+    pub async fn abort(&self, visit: &ConsoleRequest, to: (&str, &str)) {
         let _ = visit.read(self.call(Method::DELETE, to)).await;
     }
 

@@ -19,7 +19,7 @@ use crate::{ConsoleRequest, Page, link};
 const VERSIONS: usize = 100;
 
 /// Lists one page of an object's versions, starting after the version ID `after` unless that is empty.
-pub(super) async fn of(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, after: &str) -> Result<Versions, S3Error> {
+pub(super) async fn of(visit: &ConsoleRequest, bucket: &str, key: &str, after: &str) -> Result<Versions, S3Error> {
     // The key itself sorts before all longer keys with that prefix.
     let from = (if after.is_empty() { "" } else { key }, after);
     let mut found = versions(visit, bucket, key, (from, VERSIONS, true)).await?;
@@ -30,7 +30,7 @@ pub(super) async fn of(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, afte
 
 /// Returns the warning that a write or delete replaces the null version, if versioning is suspended or the user may not
 /// read its status.
-pub(super) async fn loss_warning(visit: &ConsoleRequest<'_>, bucket: &str) -> Option<&'static str> {
+pub(super) async fn loss_warning(visit: &ConsoleRequest, bucket: &str) -> Option<&'static str> {
     let found = Box::pin(visit.read(Call::get(bucket, "").with("versioning", ""))).await.ok();
     let warning = t(
         "While versioning is suspended, this destroys any version of the key that was written without versioning. It cannot be undone.",
@@ -85,12 +85,12 @@ pub(super) fn table(bucket: &str, key: &str, found: &Versions, warning: Option<&
 }
 
 /// Restores a version by copying it onto the same object key, which makes the copy the current version.
-pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, version: &str) -> Result<(), S3Error> {
+pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str, key: &str, version: &str) -> Result<(), S3Error> {
     copy_version(visit, Call::new(Method::PUT, bucket, key), (bucket, key, version)).await
 }
 
 async fn copy_version(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     put: Call,
     (bucket, key, version): (&str, &str, &str),
 ) -> Result<(), S3Error> {
@@ -99,7 +99,7 @@ async fn copy_version(
 }
 
 /// Undeletes an object by removing the delete markers that are newer than its newest version.
-pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str, key: &str) -> Result<(), S3Error> {
+pub(super) async fn undelete(visit: &ConsoleRequest, bucket: &str, key: &str) -> Result<(), S3Error> {
     let past = of(visit, bucket, key, "").await?.past;
     let newest = past.iter().position(|one| one.size.is_some()).ok_or(Code::NoSuchVersion)?;
     for marker in &past[..newest] {
@@ -113,7 +113,7 @@ pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str, key: &str
     Ok(())
 }
 
-pub(crate) async fn compare(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn compare(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (bucket, key) = (visit.bucket()?, visit.key()?);
     let a = Shown::read(visit, bucket, key, visit.param("a")).await?;
     let b = Shown::read(visit, bucket, key, visit.param("b")).await?;

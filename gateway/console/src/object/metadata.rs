@@ -62,7 +62,7 @@ fn readable(value: &HeaderValue) -> String {
     text.split(' ').map(word).collect::<Option<String>>().unwrap_or_else(|| text.to_string())
 }
 
-pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str, key: &str) -> Result<(), S3Error> {
+pub(super) async fn save(visit: &ConsoleRequest, bucket: &str, key: &str) -> Result<(), S3Error> {
     let head = visit.call(Call::new(Method::HEAD, bucket, key)).await?.into_parts().0.headers;
     editor::check_unchanged(visit, &xml(&document(&head)))?;
     let put = Call::new(Method::PUT, bucket, key).text("x-amz-metadata-directive", "REPLACE")?;

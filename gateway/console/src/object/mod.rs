@@ -46,7 +46,7 @@ pub(super) struct Shown<'a> {
 
 impl<'a> Shown<'a> {
     pub async fn read(
-        visit: &ConsoleRequest<'_>,
+        visit: &ConsoleRequest,
         bucket: &'a str,
         key: &'a str,
         version: &'a str,
@@ -113,7 +113,7 @@ impl<'a> Shown<'a> {
     }
 }
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>, shared: Option<&str>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest, shared: Option<&str>) -> Result<Page, S3Error> {
     let (bucket, key) = (visit.bucket()?, visit.key()?);
     let warning = history::loss_warning(visit, bucket).await;
     // A view has one version of each key, which cannot be restored or removed here.
@@ -146,7 +146,7 @@ pub(super) fn folder_of(key: &str) -> &str {
 }
 
 async fn existing_object(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     name: &str,
     shown: &Shown<'_>,
     shared: Option<&str>,
@@ -256,7 +256,7 @@ fn qr_code(url: &str) -> Markup {
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (bucket, key, version) = (visit.bucket()?, visit.key()?, visit.param("version"));
     let done =
         |what| Done::Next(link("object", &[("bucket", bucket), ("key", key), ("version", version), ("done", what)]));
@@ -286,7 +286,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
 }
 
 /// Creates a presigned URL for the object, on the host that the browser uses.
-async fn share(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, version: &str) -> Result<String, S3Error> {
+async fn share(visit: &ConsoleRequest, bucket: &str, key: &str, version: &str) -> Result<String, S3Error> {
     let seconds =
         visit.field("seconds").parse().ok().filter(|seconds| PERIODS.iter().any(|(_, known)| known == seconds));
     let seconds = seconds.ok_or(Code::InvalidArgument)?;
@@ -295,6 +295,6 @@ async fn share(visit: &ConsoleRequest<'_>, bucket: &str, key: &str, version: &st
     let query = if version.is_empty() { String::new() } else { format!("versionId={}", uri_encode(version)) };
     let headers = HeaderMap::from_iter([(header::HOST, visit.host())]);
     let request = Unsigned { method: &Method::GET, raw_path: &path, raw_query: &query, headers: &headers };
-    let query = visit.login.presign(visit.gateway, &request, seconds).await?;
+    let query = visit.login.presign(&visit.gateway, &request, seconds).await?;
     Ok(format!("{}{path}?{query}", visit.origin))
 }

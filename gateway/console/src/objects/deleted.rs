@@ -15,12 +15,7 @@ use crate::icons::{self, Icon};
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, form, link};
 
-pub(super) async fn show(
-    visit: &ConsoleRequest<'_>,
-    bucket: &str,
-    folder: &str,
-    prefix: &str,
-) -> Result<Markup, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str, folder: &str, prefix: &str) -> Result<Markup, S3Error> {
     let marked = Box::pin(behind_markers(visit, bucket, prefix)).await;
     let held = Box::pin(in_history(visit, bucket, prefix)).await;
     let (marked, mut held, problem) = match (marked, held) {
@@ -91,7 +86,7 @@ fn no_keys() -> DeletedKeys {
 
 /// Lists current delete markers, and the folders that may contain more. They are filtered from a listing of all
 /// versions, so a page may be empty.
-async fn behind_markers(visit: &ConsoleRequest<'_>, bucket: &str, prefix: &str) -> Result<Versions, S3Error> {
+async fn behind_markers(visit: &ConsoleRequest, bucket: &str, prefix: &str) -> Result<Versions, S3Error> {
     let versioning = visit.read_unrecorded(Call::get(bucket, "").with("versioning", "")).await;
     if visit.query.has("start") || versioning.is_ok_and(|found| found.get("Status").is_empty()) {
         return Ok(no_versions());
@@ -103,7 +98,7 @@ async fn behind_markers(visit: &ConsoleRequest<'_>, bucket: &str, prefix: &str) 
 }
 
 /// Lists the deleted keys that history holds.
-async fn in_history(visit: &ConsoleRequest<'_>, bucket: &str, prefix: &str) -> Result<DeletedKeys, S3Error> {
+async fn in_history(visit: &ConsoleRequest, bucket: &str, prefix: &str) -> Result<DeletedKeys, S3Error> {
     if visit.query.has("key") {
         return Ok(no_keys());
     }

@@ -22,7 +22,7 @@ const ENTRIES: usize = 200;
 /// The number of entries per page in the grid view.
 const GRID_ENTRIES: usize = 60;
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let (bucket, filter, is_deleted) = (visit.bucket()?, visit.param("filter"), visit.query.has("deleted"));
     let folder = match visit.param("new").trim_matches('/') {
         "" => visit.param("folder").to_owned(),
@@ -102,7 +102,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
 }
 
 /// Renders the upload section that `upload.js` drives, including its texts.
-fn uploads(visit: &ConsoleRequest<'_>, Location { bucket, folder, view }: Location<'_>) -> Markup {
+fn uploads(visit: &ConsoleRequest, Location { bucket, folder, view }: Location<'_>) -> Markup {
     html! {
         section.upload id="upload" aria-label=(t("Upload")) data-bucket=(bucket) data-folder=(folder) data-view=(view) data-to=(link("upload", &[]))
             data-who=(visit.caller.arn()) data-pause=(t("Pause")) data-resume=(t("Resume")) data-paused=(t("Paused"))

@@ -52,7 +52,7 @@ type Listed = (String, Box<VersionRecord>, bool);
 ///
 /// # Errors
 /// The errors of ListObjectVersions.
-pub(super) async fn count(visit: &ConsoleRequest<'_>, bucket: &str, rules: &[Rule]) -> Result<Forecast, S3Error> {
+pub(super) async fn count(visit: &ConsoleRequest, bucket: &str, rules: &[Rule]) -> Result<Forecast, S3Error> {
     let calendars = [0, LATER_DAYS].map(|days| Calendar { now_ms: now_ms() + days * DAY_MS, day_ms: DAY_MS });
     let mut forecast = Forecast::default();
     if rules.iter().any(|rule| rule.abort_after_days.is_some()) {
@@ -96,7 +96,7 @@ impl Forecast {
     /// pages.
     async fn uploads(
         &mut self,
-        visit: &ConsoleRequest<'_>,
+        visit: &ConsoleRequest,
         bucket: &str,
         rules: &[Rule],
         calendars: [Calendar; 2],
@@ -123,7 +123,7 @@ impl Forecast {
 
     async fn step(
         &mut self,
-        visit: &ConsoleRequest<'_>,
+        visit: &ConsoleRequest,
         bucket: &str,
         walks: &mut [Walk<'_>; 2],
         (key, record, is_latest): Listed,

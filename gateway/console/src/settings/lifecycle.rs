@@ -18,7 +18,7 @@ use crate::language::{grouped, t, tf, tn};
 /// # Errors
 /// The errors that PutBucketLifecycleConfiguration would return for the document.
 pub(super) async fn preview(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     bucket: &str,
     document: &Element,
     is_draft: bool,
@@ -51,7 +51,7 @@ pub(super) async fn preview(
 /// Renders what saving the rules in `document` would delete. Returns `None` if they are known to delete none of the
 /// current contents within [`LATER_DAYS`] days.
 pub(super) async fn losses(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     bucket: &str,
     document: &Element,
 ) -> Result<Option<Markup>, S3Error> {

@@ -30,7 +30,7 @@ use super::language::{t, tf};
 use super::objects::tabs;
 use super::{ConsoleRequest, Done, Page, confirm, form, link, recovery};
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let bucket = visit.bucket()?;
     let (title, help, content) = match visit.param("of") {
         "" => return Box::pin(overview(visit, bucket)).await,
@@ -47,7 +47,7 @@ pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
     Ok(Page { title: format!("{} · {bucket}", t(title)), content })
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (bucket, name) = (visit.bucket()?, visit.param("of"));
     if visit.field("do") == "save"
         && !confirm::is_given(visit)
@@ -80,7 +80,7 @@ pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
 }
 
 /// Returns a confirmation page if saving the posted form would remove a whole configuration, or expire objects.
-async fn question_before_saving(visit: &ConsoleRequest<'_>, bucket: &str, name: &str) -> Result<Option<Done>, S3Error> {
+async fn question_before_saving(visit: &ConsoleRequest, bucket: &str, name: &str) -> Result<Option<Done>, S3Error> {
     let is_removal = match Setting::named(name) {
         Ok(setting) => {
             let (document, is_filled) = editor::posted(setting.fields, setting.root, &visit.form)?;
@@ -104,17 +104,17 @@ async fn question_before_saving(visit: &ConsoleRequest<'_>, bucket: &str, name: 
 }
 
 /// Authorizes an admin action, for settings that are not part of the S3 API.
-fn admit(visit: &ConsoleRequest<'_>, request: &Request, action: &str) -> Result<Pass, S3Error> {
-    Ok(admit_by_minio(visit.gateway, request, &visit.caller, &[action], false)?.0)
+fn admit(visit: &ConsoleRequest, request: &Request, action: &str) -> Result<Pass, S3Error> {
+    Ok(admit_by_minio(&visit.gateway, request, &visit.caller, &[action], false)?.0)
 }
 
 /// Returns the names of the replication targets that a bucket may use.
-fn targets<'a>(visit: &'a ConsoleRequest<'_>, bucket: &str) -> Vec<&'a str> {
+fn targets<'a>(visit: &'a ConsoleRequest, bucket: &str) -> Vec<&'a str> {
     visit.gateway.settings().replication.usable_by(bucket)
 }
 
 /// Returns the URL of the current page.
-fn here(visit: &ConsoleRequest<'_>) -> String {
+fn here(visit: &ConsoleRequest) -> String {
     link("settings", &["bucket", "of", "id"].map(|name| (name, visit.param(name))))
 }
 
@@ -128,7 +128,7 @@ fn buttons(has_preview: bool) -> Markup {
     }
 }
 
-async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Page, S3Error> {
+async fn overview(visit: &ConsoleRequest, bucket: &str) -> Result<Page, S3Error> {
     let limits = quota::get(visit, bucket).await.map(|usage| summary::of_quota(usage.unwrap_or_default().quota));
     let mut all = vec![
         (
@@ -194,7 +194,7 @@ impl Setting {
     }
 
     /// Returns the stored document, or an empty element if there is none.
-    async fn stored(&self, visit: &ConsoleRequest<'_>, bucket: &str, id: &str) -> Result<Element, S3Error> {
+    async fn stored(&self, visit: &ConsoleRequest, bucket: &str, id: &str) -> Result<Element, S3Error> {
         if self.kept == SettingKind::ById && id.is_empty() {
             return Ok(Element::default());
         }
@@ -202,19 +202,19 @@ impl Setting {
     }
 
     /// Whether a deletable configuration exists, or ABAC is enabled.
-    async fn is_set(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<bool, S3Error> {
+    async fn is_set(&self, visit: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
         let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
         Ok(if self.name == "abac" { found.get("Status") == "Enabled" } else { !found.children.is_empty() })
     }
 
     /// Returns the values for the setting's card in the overview.
-    async fn values(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Vec<String>, S3Error> {
+    async fn values(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Vec<String>, S3Error> {
         let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
         Ok(summary::of_document(self.name, self.root, &found))
     }
 
     /// Renders links to all of the bucket's configurations of this kind, of which there are at most 1,000.
-    async fn index(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+    async fn index(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
         let (mut ids, mut token) = (Vec::new(), String::new());
         loop {
             let list = visit.read(Call::get(bucket, "").with(self.name, "").with("continuation-token", token)).await?;
@@ -235,7 +235,7 @@ impl Setting {
         })
     }
 
-    async fn show(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+    async fn show(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
         let stored = self.stored(visit, bucket, visit.param("id")).await?;
         let nothing = Params::default();
         let draft = if visit.field("do") == "remove" { &nothing } else { &visit.form };
@@ -268,7 +268,7 @@ impl Setting {
     }
 
     /// Stores the posted configuration, and returns its ID if it has one.
-    async fn save(&self, visit: &ConsoleRequest<'_>, bucket: &str) -> Result<String, S3Error> {
+    async fn save(&self, visit: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
         let (mut document, is_filled) = editor::posted(self.fields, self.root, &visit.form)?;
         let id = document.get("Id").to_owned();
         let id = id.as_str();
@@ -297,7 +297,7 @@ impl Setting {
 }
 
 /// Applies a tag change with TagResource and UntagResource, the only operations that S3 accepts with ABAC enabled.
-async fn retag(visit: &ConsoleRequest<'_>, bucket: &str, old: &Element, new: &Element) -> Result<(), S3Error> {
+async fn retag(visit: &ConsoleRequest, bucket: &str, old: &Element, new: &Element) -> Result<(), S3Error> {
     let [old, new] = [old, new].map(|document| document.find("TagSet").cloned().unwrap_or_default().children);
     let call = |method| Call::new(method, bucket, "").with(RESOURCE_TAGS, "");
     let children: Vec<_> = new.iter().filter(|tag| !old.contains(tag)).cloned().collect();

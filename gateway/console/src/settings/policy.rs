@@ -43,7 +43,7 @@ pub(super) fn call(method: Method, bucket: &str) -> Call {
 
 /// Returns the stored policy, or an empty string. A one-line policy is pretty-printed if it stays within the size
 /// limit.
-pub(super) async fn stored(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<String, S3Error> {
+pub(super) async fn stored(visit: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
     let body = match visit.call(call(Method::GET, bucket)).await {
         Err(error) if error.code == Code::NoSuchBucketPolicy => return Ok(String::new()),
         reply => axum::body::to_bytes(reply?.into_body(), 1 << 20).await.map_err(|_| Code::InternalError)?,
@@ -53,18 +53,18 @@ pub(super) async fn stored(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<S
     Ok(spread.ok().filter(|spread| !text.contains('\n') && spread.len() <= MAX_LEN).unwrap_or(text))
 }
 
-fn draft(visit: &ConsoleRequest<'_>) -> Option<String> {
+fn draft(visit: &ConsoleRequest) -> Option<String> {
     visit.form.get("policy").map(|text| text.trim().replace("\r\n", "\n"))
 }
 
-pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(), S3Error> {
+pub(super) async fn save(visit: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
     editor::check_unchanged(visit, &stored(visit, bucket).await?)?;
     let text = draft(visit).ok_or(Code::InvalidArgument)?;
     let call = if text.is_empty() { call(Method::DELETE, bucket) } else { call(Method::PUT, bucket).send(text) };
     visit.read(call).await.map(drop)
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let stored = stored(visit, bucket).await?;
     let text = draft(visit).unwrap_or_else(|| stored.clone());
     let key = Some(visit.field("key")).filter(|key| (1..=1_024).contains(&key.len())).unwrap_or("example.txt");
@@ -91,7 +91,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Mar
 }
 
 async fn preview(
-    visit: &ConsoleRequest<'_>,
+    visit: &ConsoleRequest,
     bucket: &str,
     key: &str,
     text: &str,
@@ -144,17 +144,14 @@ async fn preview(
 }
 
 /// Returns the principals to preview, and whether some users were left out.
-async fn preview_principals(
-    visit: &ConsoleRequest<'_>,
-    policy: &str,
-) -> Result<(Vec<(String, Caller)>, bool), S3Error> {
+async fn preview_principals(visit: &ConsoleRequest, policy: &str) -> Result<(Vec<(String, Caller)>, bool), S3Error> {
     let start = format!("arn:aws:iam::{ACCOUNT}:user/");
     let mut arns: BTreeSet<&str> = policy.split('"').filter(|word| word.starts_with(&start)).collect();
     let mut is_partial = arns.len() > MAX_USERS;
     arns = arns.into_iter().take(MAX_USERS).collect();
     let request = visit.unrecorded();
     let may =
-        |action, arn: &str| admit_to_identities(visit.gateway, &request, &visit.caller, (action, arn), &[]).is_ok();
+        |action, arn: &str| admit_to_identities(&visit.gateway, &request, &visit.caller, (action, arn), &[]).is_ok();
     let listed = match may("iam:ListUsers", &start) {
         true => Some(visit.iam("ListUsers", &[("MaxItems", &MAX_USERS.to_string())]).await?),
         false => None,

@@ -29,7 +29,7 @@ struct Policy {
 }
 
 impl Policy {
-    async fn stored(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Self, S3Error> {
+    async fn stored(visit: &ConsoleRequest, bucket: &str) -> Result<Self, S3Error> {
         let text = policy::stored(visit, bucket).await?;
         let text = if text.is_empty() { r#"{"Version": "2012-10-17"}"# } else { &text };
         let mut document: serde_json::Map<String, Value> =
@@ -96,12 +96,12 @@ fn allows_public_read(statement: &Value, objects: &str) -> bool {
 }
 
 /// Returns whether the switch is on.
-pub(super) async fn is_on(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<bool, S3Error> {
+pub(super) async fn is_on(visit: &ConsoleRequest, bucket: &str) -> Result<bool, S3Error> {
     Ok(Policy::stored(visit, bucket).await?.is_on())
 }
 
 /// Explains which Block Public Access setting prevents public reads, if one does and the user may read it.
-async fn obstacle(visit: &ConsoleRequest<'_>, bucket: &str, is_on: bool) -> Option<String> {
+async fn obstacle(visit: &ConsoleRequest, bucket: &str, is_on: bool) -> Option<String> {
     let block = setting(visit, bucket, "publicAccessBlock").await?;
     let label = if block.get("RestrictPublicBuckets") == "true" {
         t("Deny anonymous access even if the policy is public")
@@ -113,7 +113,7 @@ async fn obstacle(visit: &ConsoleRequest<'_>, bucket: &str, is_on: bool) -> Opti
     Some(tf("Block Public Access prevents public reads. To allow them, turn off “{setting}”.", &[("setting", &label)]))
 }
 
-pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(), S3Error> {
+pub(super) async fn save(visit: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
     let mut stored = Policy::stored(visit, bucket).await?;
     match (visit.field("public"), stored.is_on()) {
         ("on", true) | ("off", false) => return Ok(()),
@@ -135,7 +135,7 @@ pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(),
     visit.read(call).await.map(drop)
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let is_on = is_on(visit, bucket).await?;
     let exposure = exposure(visit, bucket).await;
     let obstacle = obstacle(visit, bucket, is_on).await;

@@ -18,17 +18,17 @@ pub(super) const HELP: &str = msg(
     "Rejects writes that exceed a size or object limit. Earlier versions count too. Leave a field empty for no limit.",
 );
 
-pub fn may_set(visit: &ConsoleRequest<'_>) -> bool {
+pub fn may_set(visit: &ConsoleRequest) -> bool {
     admit(visit, &visit.unrecorded(), "SetBucketQuota").is_ok()
 }
 
 /// Returns the bucket's quota and usage, or `None` if it has no quota.
-pub async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Option<Usage>, S3Error> {
+pub async fn get(visit: &ConsoleRequest, bucket: &str) -> Result<Option<Usage>, S3Error> {
     let pass = admit(visit, &visit.unrecorded(), "GetBucketQuota")?;
     Box::pin(quota::usage(visit.gateway.client(pass), bucket)).await
 }
 
-pub async fn set(visit: &ConsoleRequest<'_>, bucket: &str, wanted: Option<Quota>) -> Result<(), S3Error> {
+pub async fn set(visit: &ConsoleRequest, bucket: &str, wanted: Option<Quota>) -> Result<(), S3Error> {
     let work = |request: Request| async move {
         Box::pin(quota::set(visit.gateway.client(admit(visit, &request, "SetBucketQuota")?), bucket, wanted)).await?;
         Ok(http::Response::default())
@@ -40,7 +40,7 @@ pub async fn set(visit: &ConsoleRequest<'_>, bucket: &str, wanted: Option<Quota>
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub fn wanted(visit: &ConsoleRequest<'_>) -> Result<Option<Quota>, S3Error> {
+pub fn wanted(visit: &ConsoleRequest) -> Result<Option<Quota>, S3Error> {
     let field = |name| Some(visit.field(name).trim()).filter(|text| !text.is_empty());
     let bytes = field("bytes").map(|text| text.parse().map(|ByteSize(bytes)| bytes)).transpose();
     match (bytes, field("objects").map(str::parse).transpose()) {
@@ -52,7 +52,7 @@ pub fn wanted(visit: &ConsoleRequest<'_>) -> Result<Option<Quota>, S3Error> {
     }
 }
 
-pub fn fields(visit: &ConsoleRequest<'_>, stored: Quota) -> Markup {
+pub fn fields(visit: &ConsoleRequest, stored: Quota) -> Markup {
     // Never round: the value is saved as it is shown.
     let exact = |bytes: u64| {
         let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
@@ -68,7 +68,7 @@ pub fn fields(visit: &ConsoleRequest<'_>, stored: Quota) -> Markup {
     }
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let stored = get(visit, bucket).await?.unwrap_or_default().quota;
     Ok(form::post(&here(visit), "card", html! { (fields(visit, stored)) (buttons(false)) }))
 }

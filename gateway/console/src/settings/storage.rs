@@ -23,13 +23,13 @@ pub(super) const HELP: &str = msg(
     "Stores new objects in less space. Encrypted objects are neither deduplicated nor compressed, because both would reveal something about their content.",
 );
 
-pub(super) async fn get(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<StorageRules, S3Error> {
+pub(super) async fn get(visit: &ConsoleRequest, bucket: &str) -> Result<StorageRules, S3Error> {
     let pass = admit(visit, &visit.unrecorded(), "GetStorageRules")?;
-    Box::pin(storage_rules::get(visit.gateway, pass, bucket)).await
+    Box::pin(storage_rules::get(&visit.gateway, pass, bucket)).await
 }
 
 /// Describes each rule for the overview.
-pub(super) async fn values(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Vec<String>, S3Error> {
+pub(super) async fn values(visit: &ConsoleRequest, bucket: &str) -> Result<Vec<String>, S3Error> {
     let describe = |rule: &BucketRule| {
         let settings = [
             rule.dedup.map(|dedup| format!("{} {dedup}", t("Deduplication"))),
@@ -41,19 +41,19 @@ pub(super) async fn values(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<V
     Ok(get(visit, bucket).await?.rules.rules().iter().map(describe).collect())
 }
 
-pub(super) async fn save(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<(), S3Error> {
+pub(super) async fn save(visit: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {
     let stored = get(visit, bucket).await?.rules;
     editor::check_unchanged(visit, &encode(&stored))?;
     let rules = &posted(visit, &stored).map_err(|error| S3Error::with(Code::InvalidArgument, error.to_string()))?;
     let work = |request: Request| async move {
-        Box::pin(storage_rules::set(visit.gateway, admit(visit, &request, "SetStorageRules")?, bucket, rules)).await?;
+        Box::pin(storage_rules::set(&visit.gateway, admit(visit, &request, "SetStorageRules")?, bucket, rules)).await?;
         Ok(http::Response::default())
     };
     visit.recorded("SetStorageRules", Call::new(Method::PUT, bucket, ""), work).await.map(drop)
 }
 
 /// Parses the form, which has one more rule than is stored. A rule that sets nothing is removed.
-fn posted(visit: &ConsoleRequest<'_>, stored: &BucketRules) -> Result<BucketRules, InvalidRule> {
+fn posted(visit: &ConsoleRequest, stored: &BucketRules) -> Result<BucketRules, InvalidRule> {
     fn choice<T: FromStr>(text: &str) -> Result<Option<T>, T::Err> {
         (!text.is_empty()).then(|| text.parse()).transpose()
     }
@@ -75,7 +75,7 @@ fn posted(visit: &ConsoleRequest<'_>, stored: &BucketRules) -> Result<BucketRule
     rules.try_into()
 }
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Markup, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str) -> Result<Markup, S3Error> {
     let StorageRules { rules, default, encrypted, .. } = get(visit, bucket).await?;
     let new = BucketRule::default();
     let fields = html! {
@@ -96,7 +96,7 @@ pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Mar
     })
 }
 
-fn rule_fields(visit: &ConsoleRequest<'_>, number: usize, rule: &BucketRule) -> Markup {
+fn rule_fields(visit: &ConsoleRequest, number: usize, rule: &BucketRule) -> Markup {
     let name = |name: &str| format!("{name}-{number}");
     let input =
         |name: String, stored: &str| html! { input name=(name) value=(visit.form.get(&name).unwrap_or(stored)); };
@@ -111,7 +111,7 @@ fn rule_fields(visit: &ConsoleRequest<'_>, number: usize, rule: &BucketRule) -> 
     }
 }
 
-fn select<T: Display>(visit: &ConsoleRequest<'_>, name: &str, all: &[T], stored: Option<T>) -> Markup {
+fn select<T: Display>(visit: &ConsoleRequest, name: &str, all: &[T], stored: Option<T>) -> Markup {
     let chosen = visit.form.get(name).map(str::to_owned).or(stored.map(|value| value.to_string()));
     html! {
         select name=(name) {

@@ -52,14 +52,14 @@ impl Series {
     }
 }
 
-async fn fetch(visit: &ConsoleRequest<'_>, bucket: &str, range_ms: Range<u64>, bins: u64) -> Result<Activity, S3Error> {
+async fn fetch(visit: &ConsoleRequest, bucket: &str, range_ms: Range<u64>, bins: u64) -> Result<Activity, S3Error> {
     visit
         .api(routes::activity(bucket).with("from-ms", range_ms.start).with("to-ms", range_ms.end).with("bins", bins))
         .await
 }
 
 /// Renders the chart of the whole window, or of as many seconds as the query parameter `last` gives.
-pub(super) async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup {
+pub(super) async fn overview(visit: &ConsoleRequest, bucket: &str) -> Markup {
     if visit.gateway.level() < Level::V5 {
         return html! {};
     }
@@ -89,7 +89,7 @@ pub(super) async fn overview(visit: &ConsoleRequest<'_>, bucket: &str) -> Markup
 
 /// Renders the minute around `at_ms`, in which a click picks exactly one second. The chart is optional on its page, so
 /// it is omitted if it cannot be read.
-pub(super) async fn around(visit: &ConsoleRequest<'_>, bucket: &str, scope: &Scope, at_ms: u64) -> Markup {
+pub(super) async fn around(visit: &ConsoleRequest, bucket: &str, scope: &Scope, at_ms: u64) -> Markup {
     let half_ms = BARS / 2 * SECOND_MS;
     let Ok(activity) = fetch(visit, bucket, at_ms.saturating_sub(half_ms)..at_ms + half_ms, BARS).await else {
         return html! {};
@@ -136,7 +136,7 @@ fn chart(activity: &Activity, chosen_ms: Option<u64>, url: &dyn Fn(Series, u64) 
 
 /// Returns the point before the largest burst in the clicked bar. A bar can span hours and hold unrelated changes, and
 /// a burst can span several bars. So this finds the bar's busiest second, and follows the burst back from there.
-pub(super) async fn before_burst(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<String, S3Error> {
+pub(super) async fn before_burst(visit: &ConsoleRequest, bucket: &str) -> Result<String, S3Error> {
     let series =
         Series::ALL.into_iter().find(|series| series.name() == visit.param("before")).ok_or(Code::InvalidArgument)?;
     let number = |name: &str| visit.param(name).parse::<u64>().map_err(|_| Code::InvalidArgument);

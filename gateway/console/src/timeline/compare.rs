@@ -18,7 +18,7 @@ use crate::{ConsoleRequest, Page, link};
 /// The number of changes per page.
 const ROWS: &str = "200";
 
-pub(super) async fn show(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) -> Result<Page, S3Error> {
+pub(super) async fn show(visit: &ConsoleRequest, bucket: &str, point: &str) -> Result<Page, S3Error> {
     let title = tf("Changes since {point}", &[("point", &point_label(point))]);
     let Some(scope) = Scope::resolve(visit, bucket, point).await? else {
         let content = html! {

@@ -13,7 +13,7 @@ use crate::{ConsoleRequest, Done, Page, link};
 /// The most failed keys that a page lists.
 const MAX_SHOWN: usize = 50;
 
-pub(super) async fn restore(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
     let scope = Scope::of(visit)?;
     let step = visit.api(routes::restore(bucket, &scope.step(visit, false))).await?;
     let failures = &step.failures;
@@ -38,7 +38,7 @@ pub(super) fn undo_link(bucket: &str, scope: &Scope, snapshot: &str) -> Markup {
 }
 
 /// Restores one deleted object. The key must still be absent, so this needs no confirmation and no undo snapshot.
-pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn undelete(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
     let key = visit.key()?;
     let to = visit.field("point").to_owned();
     let request = Restore {
@@ -62,7 +62,7 @@ pub(super) async fn undelete(visit: &ConsoleRequest<'_>, bucket: &str) -> Result
     Ok(Done::Next(link("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
 }
 
-pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn fork(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
     let name = visit.field("name").trim();
     let request = NamedPoint { name: name.to_owned(), at: Some(visit.param("from").to_owned()) };
     let step = visit.api(routes::fork(bucket, &request)).await?;
@@ -74,12 +74,12 @@ pub(super) async fn fork(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Don
 }
 
 /// Adds `more` to the running total that the previous progress page posted in `field`.
-fn total(visit: &ConsoleRequest<'_>, field: &str, more: u64) -> u64 {
+fn total(visit: &ConsoleRequest, field: &str, more: u64) -> u64 {
     visit.field(field).parse().unwrap_or(0_u64).saturating_add(more)
 }
 
 /// Renders the page that posts the next step. A script submits it, unless there are failures to read first.
-pub(super) fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failure], fields: &Markup) -> Done {
+pub(super) fn progress(visit: &ConsoleRequest, done: u64, failures: &[Failure], fields: &Markup) -> Done {
     let (done, title) = (total(visit, "count", done), t("Working…"));
     let here = link("history", &["bucket", "from", "prefix", "exact"].map(|name| (name, visit.param(name))));
     let content = html! {
@@ -96,7 +96,7 @@ pub(super) fn progress(visit: &ConsoleRequest<'_>, done: u64, failures: &[Failur
     Done::Show(Page { title: title.to_owned(), content })
 }
 
-fn incomplete(visit: &ConsoleRequest<'_>, bucket: &str, failed: u64, failures: &[Failure], undo: &Markup) -> Done {
+fn incomplete(visit: &ConsoleRequest, bucket: &str, failed: u64, failures: &[Failure], undo: &Markup) -> Done {
     visit.trail().failed(Code::OperationAborted);
     let title = t("The operation is incomplete");
     let content = html! {

@@ -23,7 +23,7 @@ use crate::language::{t, tf, tn};
 use crate::objects::tabs;
 use crate::{ConsoleRequest, Done, Page, link};
 
-pub(crate) async fn show(visit: &ConsoleRequest<'_>) -> Result<Page, S3Error> {
+pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let bucket = visit.bucket()?;
     let point = match visit.param("time") {
         "" if visit.query.has("before") => Box::pin(activity::before_burst(visit, bucket)).await?,
@@ -118,7 +118,7 @@ fn point_of_time(time: &str) -> Result<String, S3Error> {
     }
 }
 
-pub(crate) async fn act(visit: &ConsoleRequest<'_>) -> Result<Done, S3Error> {
+pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (bucket, name) = (visit.bucket()?, visit.field("name").trim());
     let done = match visit.field("do") {
         "plan" => return Box::pin(plan::step(visit, bucket)).await,

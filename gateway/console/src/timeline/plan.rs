@@ -54,7 +54,7 @@ impl Plan {
     }
 }
 
-pub(super) async fn step(visit: &ConsoleRequest<'_>, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn step(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
     let scope = Scope::of(visit)?;
     let mut plan = Plan::default();
     if visit.form.has("cursor") {

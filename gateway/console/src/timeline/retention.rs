@@ -40,7 +40,7 @@ pub(super) fn window(bucket: &str, history: &Overview) -> Markup {
     }
 }
 
-pub(super) fn schedules(visit: &ConsoleRequest<'_>, bucket: &str, history: &Overview) -> Markup {
+pub(super) fn schedules(visit: &ConsoleRequest, bucket: &str, history: &Overview) -> Markup {
     html! {
         section.card {
             h2 { (t("Snapshot schedules")) }
@@ -67,7 +67,7 @@ pub(super) fn schedules(visit: &ConsoleRequest<'_>, bucket: &str, history: &Over
     }
 }
 
-pub(super) fn name_field(visit: &ConsoleRequest<'_>, label: &str) -> Markup {
+pub(super) fn name_field(visit: &ConsoleRequest, label: &str) -> Markup {
     html! {
         label {
             (label)
@@ -88,11 +88,11 @@ fn duration_fields(label: &str, stored_ms: Option<u64>) -> Markup {
 }
 
 /// Returns the posted duration in milliseconds.
-pub(super) fn posted_duration(visit: &ConsoleRequest<'_>) -> Result<u64, S3Error> {
+pub(super) fn posted_duration(visit: &ConsoleRequest) -> Result<u64, S3Error> {
     posted_number(visit, "length")?.checked_mul(posted_number(visit, "unit")?).ok_or_else(not_a_number)
 }
 
-fn posted_number(visit: &ConsoleRequest<'_>, field: &str) -> Result<u64, S3Error> {
+fn posted_number(visit: &ConsoleRequest, field: &str) -> Result<u64, S3Error> {
     visit.field(field).trim().parse().map_err(|_| not_a_number())
 }
 
@@ -101,11 +101,7 @@ fn not_a_number() -> S3Error {
 }
 
 /// Sets the window to `window_ms`, or to the cluster's default.
-pub(super) async fn set_window(
-    visit: &ConsoleRequest<'_>,
-    bucket: &str,
-    window_ms: Option<u64>,
-) -> Result<Done, S3Error> {
+pub(super) async fn set_window(visit: &ConsoleRequest, bucket: &str, window_ms: Option<u64>) -> Result<Done, S3Error> {
     if !confirm::is_given(visit) {
         let history = visit.api(routes::overview(bucket)).await?;
         let [old_ms, new_ms] = [history.window_ms, window_ms].map(|ms| ms.unwrap_or(history.default_window_ms));
@@ -122,7 +118,7 @@ pub(super) async fn set_window(
     visit.api(routes::set_window(bucket, &NewWindow { window_ms })).await.map(|_| saved(bucket))
 }
 
-pub(super) async fn put_schedule(visit: &ConsoleRequest<'_>, bucket: &str, name: &str) -> Result<Done, S3Error> {
+pub(super) async fn put_schedule(visit: &ConsoleRequest, bucket: &str, name: &str) -> Result<Done, S3Error> {
     let every_ms = posted_duration(visit)?;
     let keep: u32 = posted_number(visit, "keep")?.try_into().unwrap_or(u32::MAX);
     if !confirm::is_given(visit) {

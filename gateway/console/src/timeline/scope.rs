@@ -20,7 +20,7 @@ impl Scope {
     ///
     /// # Errors
     /// `InvalidArgument` if the URL has a bare prefix.
-    pub fn of(visit: &ConsoleRequest<'_>) -> Result<Self, S3Error> {
+    pub fn of(visit: &ConsoleRequest) -> Result<Self, S3Error> {
         let (path, is_exact) = (visit.param("prefix"), !visit.param("exact").is_empty());
         if is_exact || path.is_empty() || path.ends_with('/') {
             return Ok(Self { path: path.to_owned(), is_exact });
@@ -29,7 +29,7 @@ impl Scope {
     }
 
     /// Resolves a typed path against the bucket now and at `point`. Returns `None` if it is both an object and a folder.
-    pub async fn resolve(visit: &ConsoleRequest<'_>, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
+    pub async fn resolve(visit: &ConsoleRequest, bucket: &str, point: &str) -> Result<Option<Self>, S3Error> {
         if let Ok(scope) = Self::of(visit) {
             return Ok(Some(scope));
         }
@@ -70,7 +70,7 @@ impl Scope {
     }
 
     /// Builds the request for the next step of the posted restore.
-    pub fn step(&self, visit: &ConsoleRequest<'_>, dry_run: bool) -> Restore {
+    pub fn step(&self, visit: &ConsoleRequest, dry_run: bool) -> Restore {
         let (to, cursor) = (visit.param("from").to_owned(), visit.form.get("cursor").map(str::to_owned));
         Restore {
             to,

@@ -142,9 +142,13 @@ impl Audit {
     /// Starts the audit trail of a new request. If the request could not be parsed, only the address that it came from
     /// is known.
     pub fn begin(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
-        let Some(inner) = &self.0 else { return Trail::default() };
+        if self.0.is_some() { self.begin_traced(id, from, trusted_proxies) } else { Trail::default() }
+    }
+
+    /// Like [`Self::begin`], but the trail collects facts even if there is no audit log.
+    pub fn begin_traced(&self, id: &str, from: (Option<Peer>, &HeaderMap), trusted_proxies: &[Network]) -> Trail {
         let (peer, headers) = from;
-        Trail::new(inner.clone(), id, peer.map(|peer| Origin::of(peer, headers, trusted_proxies)), headers)
+        Trail::new(self.0.clone(), id, peer.map(|peer| Origin::of(peer, headers, trusted_proxies)), headers)
     }
 }
 

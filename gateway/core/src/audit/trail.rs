@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_gateway_admin_types::trace::TracedRequest;
 use cairn_gateway_policy::{Because, Decision};
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::Target;
@@ -28,15 +29,19 @@ use crate::identity::Identity;
 /// Maximum number of bytes kept of a client-supplied string. Enough for any object key.
 const MAX_TEXT_LEN: usize = 1_024;
 
-/// Handle for recording a request's facts for the audit log and access logs. A no-op if both are off. Cheap to clone.
+/// Handle for recording a request's facts for the audit log, access logs and traces. A no-op if all are off. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Trail(Option<Arc<Mutex<SharedEntry>>>, Option<Arc<Mutex<Notes>>>);
 
 struct SharedEntry {
-    log: Arc<Inner>,
+    /// `None` if the request is only traced.
+    log: Option<Arc<Inner>>,
     started: Instant,
     entry: Entry,
     is_forgotten: bool,
+    /// The first error and the number of errors among the keys of a request that names many.
+    failed_keys: Option<(Code, u64)>,
 }
 
 /// One line of the audit log. Unknown and empty fields are omitted.
@@ -108,10 +113,10 @@ pub struct End {
 }
 
 impl Trail {
-    pub(super) fn new(log: Arc<Inner>, id: &str, origin: Option<Origin>, headers: &HeaderMap) -> Self {
+    pub(super) fn new(log: Option<Arc<Inner>>, id: &str, origin: Option<Origin>, headers: &HeaderMap) -> Self {
         let entry = Entry {
             time: rfc_3339(now_ms()),
-            server: log.server.clone(),
+            server: log.as_ref().map(|log| log.server.clone()).unwrap_or_default(),
             request_id: id.to_owned(),
             address: origin.map(|origin| origin.address),
             tls: origin.is_some_and(|origin| origin.secure),
@@ -119,7 +124,16 @@ impl Trail {
             source: text(headers.get("x-amz-copy-source").or_else(|| headers.get("x-amz-rename-source"))),
             ..Entry::default()
         };
-        Self(Some(Arc::new(Mutex::new(SharedEntry { log, started: Instant::now(), entry, is_forgotten: false }))), None)
+        Self(
+            Some(Arc::new(Mutex::new(SharedEntry {
+                log,
+                started: Instant::now(),
+                entry,
+                is_forgotten: false,
+                failed_keys: None,
+            }))),
+            None,
+        )
     }
 
     fn note(&self, note: impl FnOnce(&mut Entry)) {
@@ -262,7 +276,11 @@ impl Trail {
 
     fn write_key(&self, action: Option<&str>, key: &str, version: Option<&str>, fate: Result<(), Code>) {
         let Some(noted) = &self.0 else { return };
-        let noted = noted.lock();
+        let mut noted = noted.lock();
+        if let Err(code) = fate {
+            noted.failed_keys.get_or_insert((code, 0)).1 += 1;
+        }
+        let Some(log) = &noted.log else { return };
         let mut entry = noted.entry.clone();
         if let Some(action) = action {
             action.clone_into(&mut entry.action);
@@ -275,7 +293,7 @@ impl Trail {
         };
         // These fields describe the whole request, not this key.
         (entry.allowed, entry.because) = (None, String::new());
-        noted.log.push(entry.into_line());
+        log.push(entry.into_line());
     }
 
     /// Returns a trail, with its own audit line, for an additional operation performed by the same request.
@@ -286,8 +304,43 @@ impl Trail {
         entry.subjects.clear();
         entry.action.clear();
         entry.because.clear();
-        let further = SharedEntry { log: noted.log.clone(), started: Instant::now(), entry, is_forgotten: false };
+        let further = SharedEntry {
+            log: noted.log.clone(),
+            started: Instant::now(),
+            entry,
+            is_forgotten: false,
+            failed_keys: None,
+        };
         Self(Some(Arc::new(Mutex::new(further))), None)
+    }
+
+    /// Returns the facts that a trace shows, or `None` if the request is not recorded. The reason is the decision that
+    /// denied the request, or the failure of some of its keys.
+    pub fn for_trace(&self) -> Option<TracedRequest> {
+        let noted = self.0.as_ref()?.lock();
+        let (entry, text) = (&noted.entry, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
+        let is_denied = entry.allowed == Some(false) && entry.error == Code::AccessDenied.as_str();
+        let denial = text(&entry.because).filter(|_| is_denied).map(|because| format!("{}: {because}", entry.action));
+        let failed_keys = noted
+            .failed_keys
+            .map(|(code, count)| format!("{count} of its keys failed, the first with {}", code.as_str()));
+        (!noted.is_forgotten).then(|| TracedRequest {
+            time: entry.time.clone(),
+            id: entry.request_id.clone(),
+            address: entry.address.map(|address| address.to_string()),
+            user: text(&entry.user),
+            access_key: text(&entry.access_key),
+            method: entry.method.clone(),
+            operation: entry.operation.to_owned(),
+            bucket: entry.bucket.clone(),
+            key: entry.key.clone(),
+            source: text(entry.source.split('?').next().unwrap_or_default()),
+            status: entry.status,
+            error: text(entry.error),
+            reason: denial.or(failed_keys),
+            sent: entry.sent,
+            ..TracedRequest::default()
+        })
     }
 
     /// Suppresses this request's audit line. Used for health checks, which arrive every second.
@@ -300,10 +353,10 @@ impl Trail {
 
 impl Drop for SharedEntry {
     fn drop(&mut self) {
-        if !self.is_forgotten {
+        if let Some(log) = self.log.as_ref().filter(|_| !self.is_forgotten) {
             let mut entry = std::mem::take(&mut self.entry);
             entry.duration_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-            self.log.push(entry.into_line());
+            log.push(entry.into_line());
         }
     }
 }

@@ -31,6 +31,7 @@ fn of_route(method: &Method, path: &str) -> Option<&'static str> {
         ("POST", "scrub", ["start"]) | ("POST", "fsck", _) => "admin:Heal",
         ("POST", "replication", ["verify", _]) => "admin:ReplicationDiff",
         ("POST", "replication", ["resync", _]) => "admin:ResyncReplication",
+        ("GET", "trace", [""]) => "admin:ServerTrace",
         ("GET", "explain", [""]) => "admin:InspectData",
         ("GET", "access", [""]) => "admin:ExplainAccess",
         ("GET", "quota", _) => "admin:GetBucketQuota",
@@ -105,9 +106,9 @@ mod tests {
     #[test]
     fn each_route_needs_the_action_that_the_table_of_routes_documents() {
         for route in cairn_gateway_admin_types::routes::ALL {
-            let path =
-                route.path.replace("{kind}", "disks").replace("{holders}", "users").replace("{switch}", "enable");
-            assert_eq!(of_route(&route.method.parse().unwrap(), &path).unwrap_or_default(), route.action, "{route:?}");
+            for path in route.paths() {
+                assert_eq!(of_route(&route.method.parse().unwrap(), &path).unwrap_or_default(), route.action, "{path}");
+            }
         }
     }
 

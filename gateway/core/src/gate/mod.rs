@@ -39,7 +39,7 @@ use cairn_gateway_protocol::copy_source::CopySource;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_upload};
 use cairn_gateway_protocol::operation::{Level, Operation, Version};
 use cairn_gateway_protocol::router::is_not_built;
-use cairn_gateway_protocol::table::{Mark, ROWS, Row};
+use cairn_gateway_protocol::table::{Mark, OperationSpec, ROWS};
 use cairn_gateway_protocol::tags::Tags;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::{UploadState, Wanted};
@@ -119,7 +119,7 @@ pub enum Handler {
 }
 
 /// Authorizes a request and runs `handler`. `row` is the operation table's entry for the handler's operation.
-pub async fn run(gateway: &Gateway, row: &'static Row, handler: Handler, mut request: Request) -> Reply {
+pub async fn run(gateway: &Gateway, row: &'static OperationSpec, handler: Handler, mut request: Request) -> Reply {
     let is_copy = matches!(row.mark, Mark::Header(_));
     if !is_copy && request.headers.keys().any(|name| name.as_str() == EXPECTED_SOURCE_OWNER) {
         return Err(S3Error::with(
@@ -152,7 +152,12 @@ pub async fn run(gateway: &Gateway, row: &'static Row, handler: Handler, mut req
 ///
 /// # Errors
 /// `AccessDenied`.
-fn admit_to_service(gateway: &Gateway, row: &Row, request: &Request, tags: Option<&Tags>) -> Result<Pass, S3Error> {
+fn admit_to_service(
+    gateway: &Gateway,
+    row: &OperationSpec,
+    request: &Request,
+    tags: Option<&Tags>,
+) -> Result<Pass, S3Error> {
     if row.operation == Operation::ListBuckets {
         return VisibleBuckets::of(gateway, request).map(|_| Pass(()));
     }
@@ -202,7 +207,12 @@ pub fn admit_to_new_bucket(gateway: &Gateway, request: &Request, tags: &Tags) ->
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit(gateway: &Gateway, row: &Row, request: &Request, version: &Version) -> Result<Access, S3Error> {
+pub async fn admit(
+    gateway: &Gateway,
+    row: &OperationSpec,
+    request: &Request,
+    version: &Version,
+) -> Result<Access, S3Error> {
     if !row.is_built() {
         return Err(is_not_built(row));
     }
@@ -225,7 +235,7 @@ pub async fn admit(gateway: &Gateway, row: &Row, request: &Request, version: &Ve
 
 /// Authorizes a request on a multipart upload, as [`admit`] does, except that the upload's initiator needs no other
 /// permission to list its parts or abort it. An explicit Deny still applies.
-async fn admit_initiator(gateway: &Gateway, row: &Row, request: &Request) -> Result<Access, S3Error> {
+async fn admit_initiator(gateway: &Gateway, row: &OperationSpec, request: &Request) -> Result<Access, S3Error> {
     let id = request.query.get("uploadId").unwrap_or_default();
     let upload: UploadId = id.parse().map_err(|_| Code::AccessDenied)?;
     let caller = (&request.caller, RequestContext::of(request, Version::Current));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::{Operation, Version};
-use cairn_gateway_protocol::table::Row;
+use cairn_gateway_protocol::table::OperationSpec;
 use http::HeaderValue;
 
 use super::access::{Purpose, View};
@@ -39,7 +39,7 @@ const READS: [Operation; 13] = [
 /// Authorizes an S3 request whose bucket is a view.
 pub(super) async fn admit(
     gateway: &Gateway,
-    row: &Row,
+    row: &OperationSpec,
     request: &Request,
     version: &Version,
     view: Arc<View>,

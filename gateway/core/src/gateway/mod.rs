@@ -11,7 +11,7 @@ use cairn_gateway_data::DataPath;
 use cairn_gateway_protocol::acl::{Acl, Asked, Grantee, Ownership, invalid_id};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_storage_api::client::Client;
-use cairn_storage_base::types::UserId;
+use cairn_storage_base::types::{DiskId, NodeId, UserId};
 use parking_lot::Mutex;
 
 use self::access_logs::AccessLogs;
@@ -26,6 +26,7 @@ use crate::providers::Providers;
 use crate::rates::{Holder, Rates};
 use crate::settings::Settings;
 use crate::shares::UserLocks;
+use crate::trace::Tracer;
 use crate::users::{KnownKey, Users};
 
 /// How long a bucket stays cached as a hint. The directory entry of a bucket id never changes, and the bucket's
@@ -80,6 +81,7 @@ pub(crate) struct Inner {
     uploads_left: Cache<u32>,
     access_logs: AccessLogs,
     listeners: Listeners,
+    tracer: Tracer,
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
     logged_out: Cache<()>,
@@ -101,6 +103,7 @@ impl Gateway {
             uploads_left: Cache::new(UPLOADERS),
             access_logs: AccessLogs::default(),
             listeners: Listeners::default(),
+            tracer: Tracer::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
             logged_out: Cache::new(LOGOUTS),
             faults: std::sync::OnceLock::new(),
@@ -206,6 +209,17 @@ impl Gateway {
     #[inline]
     pub fn listeners(&self) -> &Listeners {
         &self.0.listeners
+    }
+
+    /// The viewers of this gateway's trace.
+    #[inline]
+    pub fn tracer(&self) -> &Tracer {
+        &self.0.tracer
+    }
+
+    /// Returns the node that has a disk.
+    pub fn node_of(&self, disk: DiskId) -> Option<NodeId> {
+        self.0.client.map().disks.iter().find(|entry| entry.id == disk).map(|entry| entry.node)
     }
 
     /// Console sessions that were logged out on this gateway before they expired.

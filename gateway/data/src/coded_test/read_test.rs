@@ -127,7 +127,7 @@ async fn a_degraded_read_does_not_wait_for_a_hung_disk() {
 async fn degraded_reads_wait_for_their_own_budget() {
     let (rig, body, data) = coded().await;
     rig.fake.set_down(0);
-    let held = rig.path.0.room.degraded(usize::MAX, FOREVER).await.unwrap();
+    let held = rig.path.0.budget.degraded(usize::MAX, FOREVER).await.unwrap();
     assert!(matches!(rig.read_with(&body, 0..10, None).await, Err(ReadError::Busy)));
     assert!(rig.read_with(&body, PAYLOAD..LEN, None).await.unwrap() == data[PAYLOAD..]);
     drop(held);

@@ -1,6 +1,7 @@
 //! Collects the failures of one read, which decide whether its chunk needs repair and which error the client gets.
 
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::request_context::note_failure;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use parking_lot::Mutex;
 
@@ -26,6 +27,7 @@ impl Findings {
     pub(super) fn note(&self, disk: DiskId, id: ChunkId, error: &DiskError, is_expected: bool) {
         metrics::counter!("cairn_read_failovers_total").increment(1);
         tracing::debug!(%disk, chunk = %id, %error, "failed to read a chunk from a disk");
+        note_failure(format_args!("disk {disk}: {error}"));
         let state = &mut *self.0.lock();
         match error {
             DiskError::Corrupt => state.is_damaged = true,

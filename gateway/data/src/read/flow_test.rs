@@ -104,7 +104,7 @@ impl Rig {
     }
 
     fn charged(&self) -> usize {
-        self.path.0.room.used()
+        self.path.0.budget.used()
     }
 
     fn set_latency(&self, disks: Range<usize>, ms: u64) {
@@ -247,7 +247,7 @@ async fn a_burst_of_late_reads_keeps_the_copy_and_the_read_length_but_lasting_la
 #[tokio::test(start_paused = true)]
 async fn a_short_body_can_be_collected_while_others_hold_the_long_frames() {
     let rig = Rig::new("copies", Encoding::Plain, 1, 32).await;
-    let _held: Vec<_> = std::iter::from_fn(|| rig.path.0.room.try_long_frame(1, Pace::Fast)).collect();
+    let _held: Vec<_> = std::iter::from_fn(|| rig.path.0.budget.try_long_frame(1, Pace::Fast)).collect();
     let collecting = axum::body::to_bytes(rig.open(MIB).await, usize::MAX);
     let collected = timeout(2 * DataSettings::default().pool_wait, collecting).await;
     assert!(collected.unwrap().unwrap() == rig.data);

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError};
+use cairn_storage_base::request_context::Timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
 use cairn_storage_erasure::locate::{Located, Search, locate};
 use parking_lot::Mutex;
@@ -74,7 +75,7 @@ pub(crate) struct Reader {
     place: PlacementFn,
     settings: DataSettings,
     notes: RepairReporter,
-    room: Arc<ResponseBudget>,
+    budget: Arc<ResponseBudget>,
     sweeper: Arc<Sweeper>,
     /// Each stream holds a clone, which counts them.
     streams: Arc<()>,
@@ -90,10 +91,10 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(client: Client, place: PlacementFn, settings: DataSettings, room: Arc<ResponseBudget>) -> Self {
+    pub(super) fn new(client: Client, place: PlacementFn, settings: DataSettings, budget: Arc<ResponseBudget>) -> Self {
         Self {
             notes: RepairReporter::new(client.clone()),
-            sweeper: Sweeper::new(room.clone()),
+            sweeper: Sweeper::new(budget.clone()),
             streams: Arc::default(),
             sharers: Arc::default(),
             recent_history: Mutex::default(),
@@ -105,7 +106,7 @@ impl Reader {
             client,
             place,
             settings,
-            room,
+            budget,
         }
     }
 
@@ -251,7 +252,7 @@ impl Reader {
         let Some(service) = self.client.disk(disk) else {
             return Err(DiskError::Unavailable("the disk is not in the cluster map".into()));
         };
-        let queued = self.loads.enqueue(disk);
+        let (queued, _timer) = (self.loads.enqueue(disk), Timer::disk(disk));
         match timeout(self.settings.disk_timeout, service.get(id, range.clone())).await {
             Ok(Ok(pieces)) if pieces.iter().map(Bytes::len).sum::<usize>() != range.len() => {
                 Err(DiskError::Refused("the response has the wrong length".into()))

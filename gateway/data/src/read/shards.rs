@@ -153,7 +153,7 @@ impl StripeRead<'_> {
 
     /// Restores a range of a data shard from other shards, in windows that fit the memory budget.
     async fn restore(&self, shard: Shard, range: Range<u32>) -> Option<Vec<Bytes>> {
-        let window = u32::try_from(self.reader.room.degraded_window(self.scheme.width())).ok()?;
+        let window = u32::try_from(self.reader.budget.degraded_window(self.scheme.width())).ok()?;
         let (mut restored, mut trailer) = (Vec::new(), None);
         for range in split(range, window) {
             if let Some(bytes) = self.restore_window(shard, range.clone(), &mut trailer).await {
@@ -186,7 +186,8 @@ impl StripeRead<'_> {
             return None;
         }
         // Enough for all other shards, in case some are slow, and for the result.
-        let Some(_memory) = reader.room.degraded(scheme.width() * blocks.len(), reader.settings.pool_wait).await else {
+        let Some(_memory) = reader.budget.degraded(scheme.width() * blocks.len(), reader.settings.pool_wait).await
+        else {
             self.findings.note_out_of_memory();
             return None;
         };

@@ -12,6 +12,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_base::buffer::BUFFER;
 use cairn_storage_base::layout::BLOCK;
+use cairn_storage_base::request_context::{Phase, Timer, inherit};
 use cairn_storage_base::types::{ChunkId, GroupId, ManifestId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
@@ -128,11 +129,11 @@ impl ChunkStream {
     /// Returns the next piece as it was read, if the budget allows that.
     async fn long_frame(&mut self) -> Result<Option<(Bytes, ResponseReservation)>, ReadError> {
         let pace = self.window.pace();
-        if !self.reader.room.has_long_frame(pace) {
+        if !self.reader.budget.has_long_frame(pace) {
             return Ok(None);
         }
         let mut reads = self.fill(BLOCK).await?;
-        let memory = reads.piece_len().and_then(|len| self.reader.room.try_long_frame(len, pace));
+        let memory = reads.piece_len().and_then(|len| self.reader.budget.try_long_frame(len, pace));
         let frame = memory.and_then(|memory| Some((reads.take_piece()?, ResponseReservation::new(memory, None))));
         self.park(reads);
         Ok(frame)
@@ -143,6 +144,7 @@ impl ChunkStream {
         let (max_wait, began, held) = (self.reader.settings.pool_wait, Instant::now(), &self.held);
         if !self.keeps_frames {
             let dropped = async {
+                let _timer = Timer::start(Phase::Client);
                 while (1..MAX_CONNECTION_QUEUE).contains(&held.bytes.load(Ordering::Acquire)) {
                     held.dropped.notified().await;
                 }
@@ -152,10 +154,10 @@ impl ChunkStream {
         }
         self.window.note_consumed(0, began.elapsed());
         let streams = Arc::strong_count(&self.streams) - 1;
-        let allowance = self.reader.room.allow_short_frame(self.window.pace(), streams, max_wait).await;
+        let allowance = self.reader.budget.allow_short_frame(self.window.pace(), streams, max_wait).await;
         let allowance = allowance.ok_or(ReadError::Busy)?;
         let mut reads = self.fill(allowance.num_permits()).await?;
-        let (bytes, memory) = reads.take_copy(allowance.num_permits(), &self.reader.room).ok_or(ReadError::Busy)?;
+        let (bytes, memory) = reads.take_copy(allowance.num_permits(), &self.reader.budget).ok_or(ReadError::Busy)?;
         self.park(reads);
         Ok((bytes, ResponseReservation::new(memory, Some(allowance))))
     }
@@ -184,7 +186,7 @@ impl ChunkStream {
 
     fn sizes(&self) -> Sizes {
         let sharers = (Arc::strong_count(&self.reader.sharers) - 1).max(1);
-        self.window.sizes(self.reader.room.read_capacity() / 8 * 5 / sharers, self.reader.settings.read_ahead_bytes)
+        self.window.sizes(self.reader.budget.read_capacity() / 8 * 5 / sharers, self.reader.settings.read_ahead_bytes)
     }
 
     /// Returns the stream's reads once their next piece has arrived. Reads only `frame_len` bytes if memory is scarce.
@@ -212,13 +214,13 @@ impl ChunkStream {
                 if is_ahead && reads.len() + unit.range.len().max(BUFFER) > sizes.window {
                     return Ok(());
                 }
-                match self.reader.room.try_read(cost, pace, is_ahead) {
+                match self.reader.budget.try_read(cost, pace, is_ahead) {
                     Some(memory) => break (unit, memory),
                     None if is_ahead => return Ok(()),
                     None if step > BLOCK => step /= 2,
                     None => {
                         unit.range.end = unit.range.end.min(unit.range.start.saturating_add(frame_len as u32));
-                        let memory = self.reader.room.shortest_read(cost, self.reader.settings.pool_wait).await;
+                        let memory = self.reader.budget.shortest_read(cost, self.reader.settings.pool_wait).await;
                         break (unit, memory.ok_or(ReadError::Busy)?);
                     }
                 }
@@ -249,7 +251,7 @@ impl ChunkStream {
         let response: BoxFuture<'static, _> = if is_alone {
             Box::pin(fetch)
         } else {
-            let task = AbortOnDropHandle::new(tokio::spawn(fetch));
+            let task = AbortOnDropHandle::new(tokio::spawn(inherit(fetch)));
             Box::pin(async move {
                 task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, "chunk read task panicked or was cancelled");

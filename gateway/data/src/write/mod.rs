@@ -20,6 +20,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::ChunkEntry;
 use cairn_storage_base::queue::{Permits, Size};
+use cairn_storage_base::request_context::{Phase, Timer, inherit};
 use cairn_storage_base::shard::payload_len;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch, Form, ManifestId, now_ms};
 use parking_lot::Mutex;
@@ -186,6 +187,7 @@ impl Writer {
         parity: Option<Reservation>,
     ) -> Result<Written, S3Error> {
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
+        let _timer = Timer::start(Phase::Chunks);
         let queued = self.in_flight.acquire(stored_len, Size::of(stored_len.into()), stored_len as usize);
         let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
         let (began, mut map) = (Since::now(), self.client.map());
@@ -237,10 +239,10 @@ impl Writer {
                 return None;
             }
         };
-        Some(tokio::spawn(async move {
+        Some(tokio::spawn(inherit(async move {
             rest.finish().await;
             drop(budget);
-        }))
+        })))
     }
 
     /// Waits for the pieces that are still in flight, with a timeout of at least `min_wait`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::{Client, DiskError};
+use cairn_storage_base::request_context::{Timer, note_failure};
 use cairn_storage_base::types::{ChunkId, DiskId};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -60,6 +61,7 @@ impl Puts {
         let Some(service) = self.client.disk(disk) else { return };
         self.pending.push(disk);
         self.calls.push(Box::pin(async move {
+            let _timer = Timer::disk(disk);
             let mut attempt = 1;
             loop {
                 match timeout(limit, service.put(id, data.clone())).await {
@@ -86,6 +88,7 @@ impl Puts {
     fn note(&mut self, (disk, id): Piece, error: DiskError) {
         metrics::counter!("cairn_chunk_write_failures_total").increment(1);
         tracing::warn!(%disk, chunk = %id, %error, "failed to write a chunk to a disk");
+        note_failure(format_args!("disk {disk}: {error}"));
         self.was_busy |= matches!(error, DiskError::Busy);
         self.full.extend(matches!(error, DiskError::Full).then_some(disk));
         let weight = |error: &DiskError| match error {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_base::request_context::Timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, Grace, GroupId};
 use futures::stream::StreamExt;
 use tokio::task::JoinHandle;
@@ -208,6 +209,7 @@ impl Writer {
         let Some(service) = self.client.disk(disk) else { return there };
         for batch in pieces.chunks(TOUCH_BATCH) {
             let ids = batch.iter().map(|(_, id)| *id).collect();
+            let _timer = Timer::disk(disk);
             match timeout(self.timeout, service.touch(ids)).await {
                 Ok(Ok(response)) if response.len() == batch.len() => there.extend(response),
                 _ => break,

@@ -1,5 +1,5 @@
 //! GetBucketWebsite, PutBucketWebsite and DeleteBucketWebsite: manage a bucket's static website configuration, which
-//! the server's website middleware applies.
+//! the server's website API applies.
 
 use axum::body::Body;
 use cairn_gateway_core::gate::Access;

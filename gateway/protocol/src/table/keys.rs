@@ -1,7 +1,7 @@
 //! Defines which policy condition keys apply to which IAM action. Does no I/O.
 //!
 //! A condition key has a value only if the action has that key ([`KeySet::of_action`]) and the operation uses it
-//! (`Row::keys`). Otherwise a caller could satisfy a condition with a parameter or header that changes nothing.
+//! (`OperationSpec::keys`). Otherwise a caller could satisfy a condition with a parameter or header that changes nothing.
 //!
 //! Source: Service Authorization Reference, "Actions, resources, and condition keys for Amazon S3".
 

@@ -29,7 +29,7 @@ pub enum Mark {
 }
 
 /// A family of request headers that must not be silently ignored. If an operation's row does not list a family, the
-/// server's middleware rejects requests with its headers.
+/// server rejects requests with its headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeaderFamily {
     /// `If-Match` and `If-None-Match` of a write.
@@ -63,7 +63,11 @@ pub enum Handler {
     NotBuilt,
 }
 
-pub struct Row {
+#[deprecated(note = "renamed to `OperationSpec`")]
+pub type Row = OperationSpec;
+
+/// One row of the table: how an operation is recognized and authorized.
+pub struct OperationSpec {
     pub operation: Operation,
     pub method: &'static str,
     pub level: Level,
@@ -88,26 +92,26 @@ pub struct Row {
     pub handler: Handler,
 }
 
-impl Row {
-    /// Creates the row of an unimplemented operation, which the builder methods then fill in.
-    const fn new(operation: Operation, method: &'static str, level: Level, subresource: &'static str) -> Self {
-        Self {
-            operation,
-            method,
-            level,
-            subresource,
-            mark: Mark::Nothing,
-            required: None,
-            actions: (&[], &[]),
-            versioned: false,
-            document_len: 0,
-            promises: &[],
-            keys: K::NONE,
-            deferred: K::NONE,
-            handler: Handler::NotBuilt,
-        }
+/// Creates the row of an unimplemented operation, which the builder methods then fill in.
+const fn spec(operation: Operation, method: &'static str, level: Level, subresource: &'static str) -> OperationSpec {
+    OperationSpec {
+        operation,
+        method,
+        level,
+        subresource,
+        mark: Mark::Nothing,
+        required: None,
+        actions: (&[], &[]),
+        versioned: false,
+        document_len: 0,
+        promises: &[],
+        keys: K::NONE,
+        deferred: K::NONE,
+        handler: Handler::NotBuilt,
     }
+}
 
+impl OperationSpec {
     const fn selected_by(self, mark: Mark) -> Self {
         Self { mark, ..self }
     }
@@ -157,7 +161,7 @@ impl Row {
     }
 }
 
-/// Cairn's own subresource for S3 Control operations. The server's middleware rewrites S3 Control requests to use it.
+/// Cairn's own subresource for S3 Control operations. The server rewrites S3 Control requests to use it.
 pub const RESOURCE_TAGS: &str = "resourceTags";
 
 const COPY: Mark = Mark::Header("x-amz-copy-source");
@@ -178,217 +182,217 @@ const NEW_BUCKET_TAGS: KeySet = K::BUCKET_TAGS.and(K::BUCKET_TAG_KEYS);
 /// The operation table. Among rows that differ only in their `mark`, the row with `Mark::Nothing` must come last,
 /// because the router takes the first match.
 #[rustfmt::skip]
-pub static ROWS: &[Row] = &[
-    Row::new(O::ListBuckets, "GET", Service, "").needs(&["s3:ListAllMyBuckets"]),
+pub static ROWS: &[OperationSpec] = &[
+    spec(O::ListBuckets, "GET", Service, "").needs(&["s3:ListAllMyBuckets"]),
 
-    Row::new(O::CreateBucket, "PUT", Bucket, "").needs(&["s3:CreateBucket"]).reads(64 << 10)
+    spec(O::CreateBucket, "PUT", Bucket, "").needs(&["s3:CreateBucket"]).reads(64 << 10)
         .takes(&[P::Acl])
         .uses(K::ACL.and(K::OWNERSHIP)).defers(NEW_BUCKET_TAGS),
-    Row::new(O::HeadBucket, "HEAD", Bucket, "").needs(LIST_BUCKET),
-    Row::new(O::DeleteBucket, "DELETE", Bucket, "").needs(&["s3:DeleteBucket"]),
-    Row::new(O::GetBucketLocation, "GET", Bucket, "location").needs(&["s3:GetBucketLocation"]),
-    Row::new(O::GetBucketVersioning, "GET", Bucket, "versioning").needs(&["s3:GetBucketVersioning"]),
-    Row::new(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs(&["s3:PutBucketVersioning"]).reads(16 << 10),
-    Row::new(O::GetBucketLifecycleConfiguration, "GET", Bucket, "lifecycle").needs(&["s3:GetLifecycleConfiguration"]),
-    Row::new(O::PutBucketLifecycleConfiguration, "PUT", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"])
+    spec(O::HeadBucket, "HEAD", Bucket, "").needs(LIST_BUCKET),
+    spec(O::DeleteBucket, "DELETE", Bucket, "").needs(&["s3:DeleteBucket"]),
+    spec(O::GetBucketLocation, "GET", Bucket, "location").needs(&["s3:GetBucketLocation"]),
+    spec(O::GetBucketVersioning, "GET", Bucket, "versioning").needs(&["s3:GetBucketVersioning"]),
+    spec(O::PutBucketVersioning, "PUT", Bucket, "versioning").needs(&["s3:PutBucketVersioning"]).reads(16 << 10),
+    spec(O::GetBucketLifecycleConfiguration, "GET", Bucket, "lifecycle").needs(&["s3:GetLifecycleConfiguration"]),
+    spec(O::PutBucketLifecycleConfiguration, "PUT", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"])
         .reads(1 << 20),
-    Row::new(O::DeleteBucketLifecycle, "DELETE", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"]),
-    Row::new(O::GetObjectLockConfiguration, "GET", Bucket, "object-lock")
+    spec(O::DeleteBucketLifecycle, "DELETE", Bucket, "lifecycle").needs(&["s3:PutLifecycleConfiguration"]),
+    spec(O::GetObjectLockConfiguration, "GET", Bucket, "object-lock")
         .needs(&["s3:GetBucketObjectLockConfiguration"]),
-    Row::new(O::PutObjectLockConfiguration, "PUT", Bucket, "object-lock")
+    spec(O::PutObjectLockConfiguration, "PUT", Bucket, "object-lock")
         .needs(&["s3:PutBucketObjectLockConfiguration"]).reads(16 << 10),
-    Row::new(O::GetBucketAcl, "GET", Bucket, "acl").needs(&["s3:GetBucketAcl"]),
-    Row::new(O::PutBucketAcl, "PUT", Bucket, "acl").needs(&["s3:PutBucketAcl"]).reads(64 << 10)
+    spec(O::GetBucketAcl, "GET", Bucket, "acl").needs(&["s3:GetBucketAcl"]),
+    spec(O::PutBucketAcl, "PUT", Bucket, "acl").needs(&["s3:PutBucketAcl"]).reads(64 << 10)
         .takes(&[P::Acl])
         .defers(K::ACL),
-    Row::new(O::GetBucketOwnershipControls, "GET", Bucket, "ownershipControls")
+    spec(O::GetBucketOwnershipControls, "GET", Bucket, "ownershipControls")
         .needs(&["s3:GetBucketOwnershipControls"]),
-    Row::new(O::PutBucketOwnershipControls, "PUT", Bucket, "ownershipControls")
+    spec(O::PutBucketOwnershipControls, "PUT", Bucket, "ownershipControls")
         .needs(&["s3:PutBucketOwnershipControls"]).reads(16 << 10),
-    Row::new(O::DeleteBucketOwnershipControls, "DELETE", Bucket, "ownershipControls")
+    spec(O::DeleteBucketOwnershipControls, "DELETE", Bucket, "ownershipControls")
         .needs(&["s3:PutBucketOwnershipControls"]),
-    Row::new(O::ListObjectsV2, "GET", Bucket, "").selected_by(Mark::Value("list-type", "2")).needs(LIST_BUCKET)
+    spec(O::ListObjectsV2, "GET", Bucket, "").selected_by(Mark::Value("list-type", "2")).needs(LIST_BUCKET)
         .uses(K::LISTING),
-    Row::new(O::ListObjects, "GET", Bucket, "").needs(LIST_BUCKET)
+    spec(O::ListObjects, "GET", Bucket, "").needs(LIST_BUCKET)
         .uses(K::LISTING),
-    Row::new(O::ListObjectVersions, "GET", Bucket, "versions").needs(&["s3:ListBucketVersions"])
+    spec(O::ListObjectVersions, "GET", Bucket, "versions").needs(&["s3:ListBucketVersions"])
         .uses(K::LISTING),
-    Row::new(O::ListMultipartUploads, "GET", Bucket, "uploads").needs(&["s3:ListBucketMultipartUploads"]),
-    Row::new(O::GetBucketPolicy, "GET", Bucket, "policy").needs(&["s3:GetBucketPolicy"]),
-    Row::new(O::PutBucketPolicy, "PUT", Bucket, "policy").needs(&["s3:PutBucketPolicy"]).reads(policy::MAX_LEN),
-    Row::new(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs(&["s3:DeleteBucketPolicy"]),
-    Row::new(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs(&["s3:GetBucketPolicyStatus"]),
-    Row::new(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs(&["s3:GetBucketPublicAccessBlock"]),
-    Row::new(O::PutPublicAccessBlock, "PUT", Bucket, "publicAccessBlock").needs(&["s3:PutBucketPublicAccessBlock"])
+    spec(O::ListMultipartUploads, "GET", Bucket, "uploads").needs(&["s3:ListBucketMultipartUploads"]),
+    spec(O::GetBucketPolicy, "GET", Bucket, "policy").needs(&["s3:GetBucketPolicy"]),
+    spec(O::PutBucketPolicy, "PUT", Bucket, "policy").needs(&["s3:PutBucketPolicy"]).reads(policy::MAX_LEN),
+    spec(O::DeleteBucketPolicy, "DELETE", Bucket, "policy").needs(&["s3:DeleteBucketPolicy"]),
+    spec(O::GetBucketPolicyStatus, "GET", Bucket, "policyStatus").needs(&["s3:GetBucketPolicyStatus"]),
+    spec(O::GetPublicAccessBlock, "GET", Bucket, "publicAccessBlock").needs(&["s3:GetBucketPublicAccessBlock"]),
+    spec(O::PutPublicAccessBlock, "PUT", Bucket, "publicAccessBlock").needs(&["s3:PutBucketPublicAccessBlock"])
         .reads(16 << 10),
-    Row::new(O::DeletePublicAccessBlock, "DELETE", Bucket, "publicAccessBlock")
+    spec(O::DeletePublicAccessBlock, "DELETE", Bucket, "publicAccessBlock")
         .needs(&["s3:PutBucketPublicAccessBlock"]),
-    Row::new(O::GetBucketEncryption, "GET", Bucket, "encryption").needs(&["s3:GetEncryptionConfiguration"]),
-    Row::new(O::PutBucketEncryption, "PUT", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"])
+    spec(O::GetBucketEncryption, "GET", Bucket, "encryption").needs(&["s3:GetEncryptionConfiguration"]),
+    spec(O::PutBucketEncryption, "PUT", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"])
         .reads(16 << 10),
-    Row::new(O::DeleteBucketEncryption, "DELETE", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"]),
-    Row::new(O::GetBucketLogging, "GET", Bucket, "logging").needs(&["s3:GetBucketLogging"]),
-    Row::new(O::PutBucketLogging, "PUT", Bucket, "logging").needs(&["s3:PutBucketLogging"]).reads(16 << 10),
-    Row::new(O::GetBucketCors, "GET", Bucket, "cors").needs(&["s3:GetBucketCORS"]),
-    Row::new(O::PutBucketCors, "PUT", Bucket, "cors").needs(&["s3:PutBucketCORS"]).reads(64 << 10),
-    Row::new(O::DeleteBucketCors, "DELETE", Bucket, "cors").needs(&["s3:PutBucketCORS"]),
-    Row::new(O::GetBucketWebsite, "GET", Bucket, "website").needs(&["s3:GetBucketWebsite"]),
-    Row::new(O::PutBucketWebsite, "PUT", Bucket, "website").needs(&["s3:PutBucketWebsite"]).reads(128 << 10),
-    Row::new(O::DeleteBucketWebsite, "DELETE", Bucket, "website").needs(&["s3:DeleteBucketWebsite"]),
-    Row::new(O::GetBucketTagging, "GET", Bucket, "tagging").needs(&["s3:GetBucketTagging"]),
-    Row::new(O::PutBucketTagging, "PUT", Bucket, "tagging").needs(&["s3:PutBucketTagging"]).reads(256 << 10),
-    Row::new(O::DeleteBucketTagging, "DELETE", Bucket, "tagging").needs(&["s3:PutBucketTagging"]),
-    Row::new(O::GetBucketAbac, "GET", Bucket, "abac").needs(&["s3:GetBucketAbac"]),
-    Row::new(O::PutBucketAbac, "PUT", Bucket, "abac").needs(&["s3:PutBucketAbac"]).reads(16 << 10),
-    Row::new(O::ListTagsForResource, "GET", Bucket, RESOURCE_TAGS).needs(&["s3:ListTagsForResource"]),
-    Row::new(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs(&["s3:TagResource"]).reads(256 << 10)
+    spec(O::DeleteBucketEncryption, "DELETE", Bucket, "encryption").needs(&["s3:PutEncryptionConfiguration"]),
+    spec(O::GetBucketLogging, "GET", Bucket, "logging").needs(&["s3:GetBucketLogging"]),
+    spec(O::PutBucketLogging, "PUT", Bucket, "logging").needs(&["s3:PutBucketLogging"]).reads(16 << 10),
+    spec(O::GetBucketCors, "GET", Bucket, "cors").needs(&["s3:GetBucketCORS"]),
+    spec(O::PutBucketCors, "PUT", Bucket, "cors").needs(&["s3:PutBucketCORS"]).reads(64 << 10),
+    spec(O::DeleteBucketCors, "DELETE", Bucket, "cors").needs(&["s3:PutBucketCORS"]),
+    spec(O::GetBucketWebsite, "GET", Bucket, "website").needs(&["s3:GetBucketWebsite"]),
+    spec(O::PutBucketWebsite, "PUT", Bucket, "website").needs(&["s3:PutBucketWebsite"]).reads(128 << 10),
+    spec(O::DeleteBucketWebsite, "DELETE", Bucket, "website").needs(&["s3:DeleteBucketWebsite"]),
+    spec(O::GetBucketTagging, "GET", Bucket, "tagging").needs(&["s3:GetBucketTagging"]),
+    spec(O::PutBucketTagging, "PUT", Bucket, "tagging").needs(&["s3:PutBucketTagging"]).reads(256 << 10),
+    spec(O::DeleteBucketTagging, "DELETE", Bucket, "tagging").needs(&["s3:PutBucketTagging"]),
+    spec(O::GetBucketAbac, "GET", Bucket, "abac").needs(&["s3:GetBucketAbac"]),
+    spec(O::PutBucketAbac, "PUT", Bucket, "abac").needs(&["s3:PutBucketAbac"]).reads(16 << 10),
+    spec(O::ListTagsForResource, "GET", Bucket, RESOURCE_TAGS).needs(&["s3:ListTagsForResource"]),
+    spec(O::TagResource, "POST", Bucket, RESOURCE_TAGS).needs(&["s3:TagResource"]).reads(256 << 10)
         .defers(NEW_BUCKET_TAGS),
-    Row::new(O::UntagResource, "DELETE", Bucket, RESOURCE_TAGS).requires("tagKeys").needs(&["s3:UntagResource"])
+    spec(O::UntagResource, "DELETE", Bucket, RESOURCE_TAGS).requires("tagKeys").needs(&["s3:UntagResource"])
         .defers(K::BUCKET_TAG_KEYS),
-    Row::new(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs(&["s3:GetBucketNotification"]),
-    Row::new(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs(&["s3:PutBucketNotification"])
+    spec(O::GetBucketNotificationConfiguration, "GET", Bucket, "notification").needs(&["s3:GetBucketNotification"]),
+    spec(O::PutBucketNotificationConfiguration, "PUT", Bucket, "notification").needs(&["s3:PutBucketNotification"])
         .reads(64 << 10),
-    Row::new(O::GetBucketReplication, "GET", Bucket, "replication").needs(&["s3:GetReplicationConfiguration"]),
-    Row::new(O::PutBucketReplication, "PUT", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"])
+    spec(O::GetBucketReplication, "GET", Bucket, "replication").needs(&["s3:GetReplicationConfiguration"]),
+    spec(O::PutBucketReplication, "PUT", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"])
         .reads(1 << 20),
-    Row::new(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"]),
+    spec(O::DeleteBucketReplication, "DELETE", Bucket, "replication").needs(&["s3:PutReplicationConfiguration"]),
     // These two are MinIO's.
-    Row::new(O::ListenBucketNotification, "GET", Bucket, "events").needs(&["s3:ListenBucketNotification"]),
-    Row::new(O::ListenNotification, "GET", Service, "events").needs(&["s3:ListenNotification"]),
+    spec(O::ListenBucketNotification, "GET", Bucket, "events").needs(&["s3:ListenBucketNotification"]),
+    spec(O::ListenNotification, "GET", Service, "events").needs(&["s3:ListenNotification"]),
     // Each key in the body is authorized separately.
-    Row::new(O::DeleteObjects, "POST", Bucket, "delete").needs(&["s3:DeleteObject"]).reads(MAX_DELETE_BODY_LEN)
+    spec(O::DeleteObjects, "POST", Bucket, "delete").needs(&["s3:DeleteObject"]).reads(MAX_DELETE_BODY_LEN)
         .uses(K::IF_MATCH),
 
-    Row::new(O::GetObject, "GET", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
+    spec(O::GetObject, "GET", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
         .takes(&[P::CustomerKey]),
-    Row::new(O::HeadObject, "HEAD", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
+    spec(O::HeadObject, "HEAD", Object, "").needs(GET_OBJECT).of_version(GET_VERSION)
         .takes(&[P::CustomerKey]),
-    Row::new(O::GetObjectAttributes, "GET", Object, "attributes").needs(&["s3:GetObject", "s3:GetObjectAttributes"])
+    spec(O::GetObjectAttributes, "GET", Object, "attributes").needs(&["s3:GetObject", "s3:GetObjectAttributes"])
         .of_version(&["s3:GetObjectVersion", "s3:GetObjectVersionAttributes"])
         .takes(&[P::CustomerKey]),
-    Row::new(O::GetObjectAcl, "GET", Object, "acl").needs(&["s3:GetObjectAcl"]).of_version(&["s3:GetObjectVersionAcl"]),
-    Row::new(O::PutObjectAcl, "PUT", Object, "acl").needs(&["s3:PutObjectAcl"]).of_version(&["s3:PutObjectVersionAcl"])
+    spec(O::GetObjectAcl, "GET", Object, "acl").needs(&["s3:GetObjectAcl"]).of_version(&["s3:GetObjectVersionAcl"]),
+    spec(O::PutObjectAcl, "PUT", Object, "acl").needs(&["s3:PutObjectAcl"]).of_version(&["s3:PutObjectVersionAcl"])
         .reads(64 << 10).takes(&[P::Acl])
         .defers(K::ACL),
-    Row::new(O::GetObjectRetention, "GET", Object, "retention").needs(GET_RETENTION).of_version(GET_RETENTION),
-    Row::new(O::PutObjectRetention, "PUT", Object, "retention").needs(PUT_RETENTION).of_version(PUT_RETENTION)
+    spec(O::GetObjectRetention, "GET", Object, "retention").needs(GET_RETENTION).of_version(GET_RETENTION),
+    spec(O::PutObjectRetention, "PUT", Object, "retention").needs(PUT_RETENTION).of_version(PUT_RETENTION)
         .reads(16 << 10)
         .defers(K::RETENTION),
-    Row::new(O::GetObjectLegalHold, "GET", Object, "legal-hold").needs(GET_HOLD).of_version(GET_HOLD),
-    Row::new(O::PutObjectLegalHold, "PUT", Object, "legal-hold").needs(PUT_HOLD).of_version(PUT_HOLD)
+    spec(O::GetObjectLegalHold, "GET", Object, "legal-hold").needs(GET_HOLD).of_version(GET_HOLD),
+    spec(O::PutObjectLegalHold, "PUT", Object, "legal-hold").needs(PUT_HOLD).of_version(PUT_HOLD)
         .reads(16 << 10)
         .defers(K::LEGAL_HOLD),
-    Row::new(O::GetObjectTagging, "GET", Object, "tagging").needs(&["s3:GetObjectTagging"])
+    spec(O::GetObjectTagging, "GET", Object, "tagging").needs(&["s3:GetObjectTagging"])
         .of_version(&["s3:GetObjectVersionTagging"]),
-    Row::new(O::UpdateObjectEncryption, "PUT", Object, "encryption").needs(UPDATE_ENCRYPTION)
+    spec(O::UpdateObjectEncryption, "PUT", Object, "encryption").needs(UPDATE_ENCRYPTION)
         .of_version(UPDATE_ENCRYPTION).reads(16 << 10)
         .defers(K::ENCRYPTION),
-    Row::new(O::PutObjectTagging, "PUT", Object, "tagging").needs(&["s3:PutObjectTagging"])
+    spec(O::PutObjectTagging, "PUT", Object, "tagging").needs(&["s3:PutObjectTagging"])
         .of_version(&["s3:PutObjectVersionTagging"]).reads(64 << 10)
         .defers(K::OBJECT_TAGS),
-    Row::new(O::DeleteObjectTagging, "DELETE", Object, "tagging").needs(&["s3:DeleteObjectTagging"])
+    spec(O::DeleteObjectTagging, "DELETE", Object, "tagging").needs(&["s3:DeleteObjectTagging"])
         .of_version(&["s3:DeleteObjectVersionTagging"]),
-    Row::new(O::CopyObject, "PUT", Object, "").selected_by(COPY).needs(PUT_OBJECT)
+    spec(O::CopyObject, "PUT", Object, "").selected_by(COPY).needs(PUT_OBJECT)
         .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Source])
         .uses(NEW_OBJECT.and(K::PRECONDITIONS).and(K::COPY_SOURCE).and(K::METADATA_DIRECTIVE)).defers(K::OBJECT_TAGS),
-    Row::new(O::RenameObject, "PUT", Object, "renameObject").needs(PUT_OBJECT)
+    spec(O::RenameObject, "PUT", Object, "renameObject").needs(PUT_OBJECT)
         .takes(&[P::ETag, P::Rename])
         .uses(K::CREATION.and(K::PRECONDITIONS)).defers(K::ATTRIBUTES),
-    Row::new(O::PutObject, "PUT", Object, "").needs(PUT_OBJECT).of_version(PUT_OBJECT)
+    spec(O::PutObject, "PUT", Object, "").needs(PUT_OBJECT).of_version(PUT_OBJECT)
         .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption, P::Append])
         .uses(NEW_OBJECT.and(K::PRECONDITIONS)),
     // The key is a form field.
-    Row::new(O::PostObject, "POST", Bucket, "").needs(PUT_OBJECT).takes(&[P::Acl, P::Tags, P::Encryption])
+    spec(O::PostObject, "POST", Bucket, "").needs(PUT_OBJECT).takes(&[P::Acl, P::Tags, P::Encryption])
         .uses(NEW_OBJECT.without(K::LOCK)),
-    Row::new(O::DeleteObject, "DELETE", Object, "").needs(&["s3:DeleteObject"]).of_version(&["s3:DeleteObjectVersion"])
+    spec(O::DeleteObject, "DELETE", Object, "").needs(&["s3:DeleteObject"]).of_version(&["s3:DeleteObjectVersion"])
         .takes(&[P::ETag, P::SizeAndTime])
         .uses(K::IF_MATCH),
 
-    Row::new(O::GetObjectAnnotation, "GET", Object, "annotation").selected_by(Mark::Parameter("annotationName"))
+    spec(O::GetObjectAnnotation, "GET", Object, "annotation").selected_by(Mark::Parameter("annotationName"))
         .needs(&["s3:GetObjectAnnotation"]).of_version(&["s3:GetObjectVersionAnnotation"]),
-    Row::new(O::ListObjectAnnotations, "GET", Object, "annotation").needs(&["s3:ListObjectAnnotations"])
+    spec(O::ListObjectAnnotations, "GET", Object, "annotation").needs(&["s3:ListObjectAnnotations"])
         .of_version(&["s3:ListObjectVersionAnnotations"]),
-    Row::new(O::PutObjectAnnotation, "PUT", Object, "annotation").requires("annotationName")
+    spec(O::PutObjectAnnotation, "PUT", Object, "annotation").requires("annotationName")
         .needs(&["s3:PutObjectAnnotation"]).of_version(&["s3:PutObjectVersionAnnotation"]).reads(MAX_ANNOTATION_LEN)
         .takes(&[P::ObjectETag]),
-    Row::new(O::DeleteObjectAnnotation, "DELETE", Object, "annotation").requires("annotationName")
+    spec(O::DeleteObjectAnnotation, "DELETE", Object, "annotation").requires("annotationName")
         .needs(&["s3:DeleteObjectAnnotation"]).of_version(&["s3:DeleteObjectVersionAnnotation"])
         .takes(&[P::ObjectETag]),
 
-    Row::new(O::CreateMultipartUpload, "POST", Object, "uploads").needs(PUT_OBJECT)
+    spec(O::CreateMultipartUpload, "POST", Object, "uploads").needs(PUT_OBJECT)
         .takes(&[P::Acl, P::Lock, P::Tags, P::Encryption])
         .uses(NEW_OBJECT),
-    Row::new(O::UploadPartCopy, "PUT", Object, "uploadId").selected_by(COPY).requires("partNumber").needs(PUT_OBJECT)
+    spec(O::UploadPartCopy, "PUT", Object, "uploadId").selected_by(COPY).requires("partNumber").needs(PUT_OBJECT)
         .takes(&[P::Encryption, P::Source, P::SourceRange])
         .uses(K::CREATION.and(K::COPY_SOURCE)).defers(K::ATTRIBUTES),
-    Row::new(O::UploadPart, "PUT", Object, "uploadId").requires("partNumber").needs(PUT_OBJECT)
+    spec(O::UploadPart, "PUT", Object, "uploadId").requires("partNumber").needs(PUT_OBJECT)
         .takes(&[P::OwnersAcl, P::Encryption])
         .uses(K::CREATION).defers(K::ATTRIBUTES),
-    Row::new(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs(PUT_OBJECT).reads(MAX_DOCUMENT_LEN)
+    spec(O::CompleteMultipartUpload, "POST", Object, "uploadId").needs(PUT_OBJECT).reads(MAX_DOCUMENT_LEN)
         .takes(&[P::ETag, P::OwnersAcl, P::Encryption, P::ObjectSize])
         .uses(K::CREATION.and(K::PRECONDITIONS)).defers(K::ATTRIBUTES),
-    Row::new(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs(&["s3:AbortMultipartUpload"]),
-    Row::new(O::GetPart, "GET", Object, "uploadId").selected_by(Mark::Parameter("part")),
-    Row::new(O::ListParts, "GET", Object, "uploadId").needs(&["s3:ListMultipartUploadParts"])
+    spec(O::AbortMultipartUpload, "DELETE", Object, "uploadId").needs(&["s3:AbortMultipartUpload"]),
+    spec(O::GetPart, "GET", Object, "uploadId").selected_by(Mark::Parameter("part")),
+    spec(O::ListParts, "GET", Object, "uploadId").needs(&["s3:ListMultipartUploadParts"])
         .takes(&[P::CustomerKey]),
 
-    Row::new(O::GetBucketInventoryConfiguration, "GET", Bucket, "inventory").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketInventoryConfiguration, "GET", Bucket, "inventory").selected_by(Mark::Parameter("id"))
         .needs(&["s3:GetInventoryConfiguration"]),
-    Row::new(O::ListBucketInventoryConfigurations, "GET", Bucket, "inventory")
+    spec(O::ListBucketInventoryConfigurations, "GET", Bucket, "inventory")
         .needs(&["s3:GetInventoryConfiguration"]),
-    Row::new(O::PutBucketInventoryConfiguration, "PUT", Bucket, "inventory").requires("id")
+    spec(O::PutBucketInventoryConfiguration, "PUT", Bucket, "inventory").requires("id")
         .needs(&["s3:PutInventoryConfiguration"]).reads(16 << 10),
-    Row::new(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires("id")
+    spec(O::DeleteBucketInventoryConfiguration, "DELETE", Bucket, "inventory").requires("id")
         .needs(&["s3:PutInventoryConfiguration"]),
-    Row::new(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketMetricsConfiguration, "GET", Bucket, "metrics").selected_by(Mark::Parameter("id"))
         .needs(&["s3:GetMetricsConfiguration"]),
-    Row::new(O::ListBucketMetricsConfigurations, "GET", Bucket, "metrics")
+    spec(O::ListBucketMetricsConfigurations, "GET", Bucket, "metrics")
         .needs(&["s3:GetMetricsConfiguration"]),
-    Row::new(O::PutBucketMetricsConfiguration, "PUT", Bucket, "metrics").requires("id")
+    spec(O::PutBucketMetricsConfiguration, "PUT", Bucket, "metrics").requires("id")
         .needs(&["s3:PutMetricsConfiguration"]).reads(16 << 10),
-    Row::new(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires("id")
+    spec(O::DeleteBucketMetricsConfiguration, "DELETE", Bucket, "metrics").requires("id")
         .needs(&["s3:PutMetricsConfiguration"]),
-    Row::new(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketAnalyticsConfiguration, "GET", Bucket, "analytics").selected_by(Mark::Parameter("id"))
         .needs(&["s3:GetAnalyticsConfiguration"]),
-    Row::new(O::ListBucketAnalyticsConfigurations, "GET", Bucket, "analytics")
+    spec(O::ListBucketAnalyticsConfigurations, "GET", Bucket, "analytics")
         .needs(&["s3:GetAnalyticsConfiguration"]),
-    Row::new(O::PutBucketAnalyticsConfiguration, "PUT", Bucket, "analytics").requires("id")
+    spec(O::PutBucketAnalyticsConfiguration, "PUT", Bucket, "analytics").requires("id")
         .needs(&["s3:PutAnalyticsConfiguration"]).reads(16 << 10),
-    Row::new(O::DeleteBucketAnalyticsConfiguration, "DELETE", Bucket, "analytics").requires("id")
+    spec(O::DeleteBucketAnalyticsConfiguration, "DELETE", Bucket, "analytics").requires("id")
         .needs(&["s3:PutAnalyticsConfiguration"]),
 
     // S3 rejects these too: a restore of an unarchived object, and features that it has closed to new accounts.
-    Row::new(O::RestoreObject, "POST", Object, "restore").needs(&["s3:RestoreObject"]).of_version(&["s3:RestoreObject"]),
-    Row::new(O::SelectObjectContent, "POST", Object, "select").needs(GET_OBJECT).takes(&[P::CustomerKey]),
-    Row::new(O::GetObjectTorrent, "GET", Object, "torrent").needs(GET_OBJECT),
+    spec(O::RestoreObject, "POST", Object, "restore").needs(&["s3:RestoreObject"]).of_version(&["s3:RestoreObject"]),
+    spec(O::SelectObjectContent, "POST", Object, "select").needs(GET_OBJECT).takes(&[P::CustomerKey]),
+    spec(O::GetObjectTorrent, "GET", Object, "torrent").needs(GET_OBJECT),
 
     // Configurations that no bucket can have yet.
-    Row::new(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs(&["s3:PutAccelerateConfiguration"])
+    spec(O::PutBucketAccelerateConfiguration, "PUT", Bucket, "accelerate").needs(&["s3:PutAccelerateConfiguration"])
         .reads(16 << 10),
-    Row::new(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs(&["s3:PutBucketRequestPayment"])
+    spec(O::PutBucketRequestPayment, "PUT", Bucket, "requestPayment").needs(&["s3:PutBucketRequestPayment"])
         .reads(16 << 10),
-    Row::new(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering")
+    spec(O::DeleteBucketIntelligentTieringConfiguration, "DELETE", Bucket, "intelligent-tiering")
         .needs(&["s3:PutIntelligentTieringConfiguration"]),
-    Row::new(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"]),
-    Row::new(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"]),
-    Row::new(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(Mark::Parameter("id"))
+    spec(O::GetBucketAccelerateConfiguration, "GET", Bucket, "accelerate").needs(&["s3:GetAccelerateConfiguration"]),
+    spec(O::GetBucketRequestPayment, "GET", Bucket, "requestPayment").needs(&["s3:GetBucketRequestPayment"]),
+    spec(O::GetBucketIntelligentTieringConfiguration, "GET", Bucket, "intelligent-tiering").selected_by(Mark::Parameter("id"))
         .needs(&["s3:GetIntelligentTieringConfiguration"]),
-    Row::new(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs(&["s3:GetIntelligentTieringConfiguration"]),
+    spec(O::ListBucketIntelligentTieringConfigurations, "GET", Bucket, "intelligent-tiering").needs(&["s3:GetIntelligentTieringConfiguration"]),
 
     // Not implemented yet.
-    Row::new(O::GetBucketDefaultStorageClass, "GET", Bucket, "default-storage-class"),
-    Row::new(O::PutBucketDefaultStorageClass, "PUT", Bucket, "default-storage-class"),
-    Row::new(O::PutBucketIntelligentTieringConfiguration, "PUT", Bucket, "intelligent-tiering"),
-    Row::new(O::UpdateBucketMetadataAnnotationTableConfiguration, "PUT", Bucket, "metadataAnnotationTable"),
-    Row::new(O::DeleteBucketMetadataConfiguration, "DELETE", Bucket, "metadataConfiguration"),
-    Row::new(O::GetBucketMetadataConfiguration, "GET", Bucket, "metadataConfiguration"),
-    Row::new(O::CreateBucketMetadataConfiguration, "POST", Bucket, "metadataConfiguration"),
-    Row::new(O::UpdateBucketMetadataInventoryTableConfiguration, "PUT", Bucket, "metadataInventoryTable"),
-    Row::new(O::UpdateBucketMetadataJournalTableConfiguration, "PUT", Bucket, "metadataJournalTable"),
-    Row::new(O::DeleteBucketMetadataTableConfiguration, "DELETE", Bucket, "metadataTable"),
-    Row::new(O::GetBucketMetadataTableConfiguration, "GET", Bucket, "metadataTable"),
-    Row::new(O::CreateBucketMetadataTableConfiguration, "POST", Bucket, "metadataTable"),
-    Row::new(O::CreateSession, "GET", Bucket, "session"),
+    spec(O::GetBucketDefaultStorageClass, "GET", Bucket, "default-storage-class"),
+    spec(O::PutBucketDefaultStorageClass, "PUT", Bucket, "default-storage-class"),
+    spec(O::PutBucketIntelligentTieringConfiguration, "PUT", Bucket, "intelligent-tiering"),
+    spec(O::UpdateBucketMetadataAnnotationTableConfiguration, "PUT", Bucket, "metadataAnnotationTable"),
+    spec(O::DeleteBucketMetadataConfiguration, "DELETE", Bucket, "metadataConfiguration"),
+    spec(O::GetBucketMetadataConfiguration, "GET", Bucket, "metadataConfiguration"),
+    spec(O::CreateBucketMetadataConfiguration, "POST", Bucket, "metadataConfiguration"),
+    spec(O::UpdateBucketMetadataInventoryTableConfiguration, "PUT", Bucket, "metadataInventoryTable"),
+    spec(O::UpdateBucketMetadataJournalTableConfiguration, "PUT", Bucket, "metadataJournalTable"),
+    spec(O::DeleteBucketMetadataTableConfiguration, "DELETE", Bucket, "metadataTable"),
+    spec(O::GetBucketMetadataTableConfiguration, "GET", Bucket, "metadataTable"),
+    spec(O::CreateBucketMetadataTableConfiguration, "POST", Bucket, "metadataTable"),
+    spec(O::CreateSession, "GET", Bucket, "session"),
 ];
 
 #[cfg(test)]

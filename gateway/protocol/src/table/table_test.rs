@@ -94,7 +94,7 @@ const NOTES: &[(Operation, &str)] = &[
 ];
 
 /// Formats the request that selects a row's operation.
-fn request(row: &Row) -> String {
+fn request(row: &OperationSpec) -> String {
     let path = ["/", "/BUCKET", "/BUCKET/KEY"][row.level as usize];
     let marks = match row.mark {
         Mark::Parameter(name) => Some(name.to_owned()),
@@ -114,11 +114,11 @@ fn request(row: &Row) -> String {
 /// The generated part of `docs/reference/s3-compatibility.md`.
 fn generated_tables() -> String {
     let mut page = "\n| operation | request | Cairn |\n| --- | --- | --- |\n".to_owned();
-    let mut rows: Vec<&Row> = ROWS.iter().collect();
+    let mut rows: Vec<&OperationSpec> = ROWS.iter().collect();
     rows.sort_by_key(|row| row.operation.as_str());
     for row in rows {
         // Detect configurations that can be read but not set.
-        let is_set_by = |other: &&Row| (other.method, other.subresource) == ("PUT", row.subresource);
+        let is_set_by = |other: &&OperationSpec| (other.method, other.subresource) == ("PUT", row.subresource);
         let setter = ROWS.iter().filter(|other| other.level == row.level).find(is_set_by);
         let is_never_there = row.level == Level::Bucket && !row.subresource.is_empty();
         let is_never_there = is_never_there && setter.is_some_and(|setter| !setter.is_built());

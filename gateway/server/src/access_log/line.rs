@@ -9,7 +9,7 @@ use cairn_gateway_core::request::SignatureFacts;
 use cairn_gateway_protocol::error::Code;
 use cairn_gateway_protocol::operation::{Level, Operation as O};
 use cairn_gateway_protocol::origin::Origin;
-use cairn_gateway_protocol::table::Row;
+use cairn_gateway_protocol::table::OperationSpec;
 use cairn_gateway_protocol::url_encoding::url_encode;
 use http::{HeaderValue, Method, Uri};
 use time::OffsetDateTime;
@@ -42,7 +42,7 @@ const LOGGED_PARAMETERS: &[&str] = &[
 
 /// The fields of an access log line that are known when a request starts or once it has been authenticated.
 pub struct Seen {
-    pub row: &'static Row,
+    pub row: &'static OperationSpec,
     pub method: Method,
     pub uri: Uri,
     pub protocol: http::Version,

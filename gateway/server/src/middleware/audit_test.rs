@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use cairn_gateway_core::audit::{Audit, Destinations};
 use cairn_gateway_core::settings::Settings;
+use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, presign};
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_base::types::now_ms;
-use http::Method;
+use http::{HeaderValue, Method};
 use http_body_util::Full;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -31,7 +32,7 @@ impl Logged {
 
     /// Flushes the log and returns it both as text and as parsed lines.
     async fn read(self) -> (String, Vec<Value>) {
-        let audit = self.setup.service.0.gateway.settings().audit.clone();
+        let audit = self.setup.service.state.gateway.settings().audit.clone();
         audit.finish(Duration::from_secs(10)).await;
         let text = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
         let lines = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

@@ -1,7 +1,8 @@
 use std::net::IpAddr;
 
 use cairn_gateway_core::settings::Settings;
-use http::Request;
+use http::header::{CONTENT_SECURITY_POLICY, LOCATION, SET_COOKIE};
+use http::{HeaderValue, Request};
 use http_body_util::Full;
 
 use super::*;
@@ -102,7 +103,7 @@ async fn a_page_shows_what_its_reader_may_see() {
         assert_eq!(browse(&setup, "GET", page, &ben, "", "").await.status, StatusCode::FORBIDDEN, "{page}");
     }
     setup.fake.0.lock().users.retain(|user| user.name != "anna");
-    setup.service.0.gateway.refresh_users().await;
+    setup.service.state.gateway.refresh_users().await;
     assert_eq!(browse(&setup, "GET", "/objects?bucket=annas", &anna, "", "").await.status, StatusCode::FORBIDDEN);
 }
 
@@ -152,17 +153,6 @@ async fn over_tls_a_sibling_host_cannot_plant_a_login_cookie() {
     assert_eq!(seen.status, StatusCode::FORBIDDEN);
 }
 
-#[test]
-fn a_plaintext_origin_is_rejected_over_tls() {
-    for (origin, over_tls, in_clear) in [(OWN, false, true), (OWN_SECURE, true, true)] {
-        let mut headers = HeaderMap::new();
-        headers.insert(HOST, HeaderValue::from_static("localhost:9000"));
-        headers.insert(ORIGIN, HeaderValue::from_static(origin));
-        let told = (check_origin(&headers, true).is_ok(), check_origin(&headers, false).is_ok());
-        assert_eq!(told, (over_tls, in_clear), "{origin}");
-    }
-}
-
 #[tokio::test]
 async fn login_attempts_are_rate_limited() {
     let setup = setup_with(Settings::default());
@@ -186,8 +176,14 @@ async fn every_response_has_the_security_headers() {
         ("/nothing", &anna),
     ] {
         let seen = browse(&setup, "GET", path, cookie, "", "").await;
-        for (name, _) in HEADERS {
-            assert!(seen.headers.contains_key(*name), "{path} {name}");
+        for name in [
+            "cache-control",
+            "referrer-policy",
+            "x-content-type-options",
+            "x-frame-options",
+            "cross-origin-resource-policy",
+        ] {
+            assert!(seen.headers.contains_key(name), "{path} {name}");
         }
         assert!(seen.headers[CONTENT_SECURITY_POLICY].to_str().unwrap().contains("default-src 'none'"));
     }
@@ -200,19 +196,4 @@ async fn a_disabled_console_is_not_served() {
         let seen = browse(&setup, "GET", path, "", "", "").await;
         assert!(seen.status == StatusCode::FORBIDDEN && seen.body.contains("AccessDenied"), "{}", seen.body);
     }
-}
-
-#[test]
-fn objects_other_than_pdfs_are_sandboxed() {
-    let policy = |kind: &'static str| {
-        let mut response = Response::new(Body::empty());
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-        sandbox(&mut response);
-        response.headers().get(CONTENT_SECURITY_POLICY).map(|policy| policy.to_str().unwrap().to_owned())
-    };
-    for kind in ["text/html", "image/svg+xml", "text/xml", "application/pdf, text/html", "application/pdf;a", ""] {
-        let policy = policy(kind).unwrap();
-        assert!(policy.starts_with("sandbox") && !policy.contains("allow-same-origin"), "{kind}");
-    }
-    assert_eq!(policy("application/pdf"), None);
 }

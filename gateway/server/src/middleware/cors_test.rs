@@ -4,7 +4,7 @@ use cairn_storage_api::meta::record::Setting;
 use http::StatusCode;
 use http_body_util::{BodyExt, Full};
 
-use super::super::{Hooks, Service};
+use super::{Hooks, Service};
 
 const RULES: &str = r#"[{"id": null, "origins": ["http://*.example"], "methods": ["GET", "PUT"], "headers": ["x-*"],
     "exposed": ["ETag"], "max_age_seconds": 60}]"#;

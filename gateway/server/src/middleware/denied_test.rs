@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, UNSIGNED_PAYLOAD, Unsigned, sign_headers};
 use cairn_gateway_protocol::operation::Level;
-use cairn_gateway_protocol::table::{Mark, ROWS, Row};
+use cairn_gateway_protocol::operation::{Operation, Version};
+use cairn_gateway_protocol::table::{Mark, OperationSpec, ROWS};
 use cairn_gateway_testing::Fake;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, UserRights};
 use futures::future::join_all;
+use http::HeaderValue;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -92,7 +95,7 @@ async fn world() -> SocketAddr {
 }
 
 /// Builds a request for a table row: method, path, query and the distinguishing header.
-fn request(row: &Row) -> (http::Method, &'static str, String, Option<&'static str>) {
+fn request(row: &OperationSpec) -> (http::Method, &'static str, String, Option<&'static str>) {
     let path = match row.level {
         Level::Service => "/",
         Level::Bucket => "/annas",
@@ -115,7 +118,7 @@ fn request(row: &Row) -> (http::Method, &'static str, String, Option<&'static st
 }
 
 /// Sends a row's request headers, never the body, and returns the response status.
-async fn send_operation(address: SocketAddr, row: &Row, sender: Sender) -> u16 {
+async fn send_operation(address: SocketAddr, row: &OperationSpec, sender: Sender) -> u16 {
     send(address, request(row), sender).await
 }
 

@@ -7,13 +7,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::extract::Request;
+use axum::response::Response;
 use bytes::Bytes;
 use cairn_gateway_protocol::body::TooSlow;
+use cairn_storage_base::request_context::{Phase, Timer};
+use http::{HeaderValue, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 
-use crate::pace::Pace;
+use super::around::Inner;
+use crate::exchange::{BodyState, Exchange};
+use crate::pace::{Pace, SHUTDOWN_STALL_TIMEOUT};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -32,6 +38,8 @@ pub(crate) struct Inbound<B: Body + Unpin> {
     inner: Option<B>,
     body_handle: BodyHandle<B>,
     pace: Pace,
+    /// Set while the reader waits for the client.
+    waiting: Option<Timer>,
 }
 
 /// The middleware's handle to an [`Inbound`] body. The handle gets the body back when the operation drops the body.
@@ -44,16 +52,50 @@ struct Shared<B> {
     received: AtomicU64,
 }
 
-/// The state of a request body after the operation has finished.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BodyState {
-    /// Fully read: the connection can be reused.
-    Finished,
-    /// The client is waiting for `100 Continue` and has sent no body bytes. It may still send the body without waiting
-    /// any longer.
-    NotBegun,
-    /// At most this many bytes of the body are still unread.
-    Unread(u64),
+/// The layer that wraps a request's body in an [`Inbound`], and drains what the handler leaves unread.
+pub(super) fn pace_and_drain<S: Inner>(
+    exchange: Exchange,
+    mut request: Request,
+    inner: &mut S,
+) -> impl Future<Output = Response> + use<S> {
+    let expects_continue = request.headers().get(header::EXPECT).is_some_and(|value| !value.is_empty());
+    let has_body = !request.body().is_end_stream();
+    // hyper sends no `100 Continue` for an empty body. The AWS CLI would then take this response's status for that of
+    // its next upload on the connection, and hang until its timeout.
+    let mut must_close = expects_continue && !has_body && request.version() == Version::HTTP_11;
+    let upload = has_body.then(|| {
+        let limits = &exchange.server.hooks.limits;
+        let pace = Pace::new(limits.min_rate, limits.read_window)
+            .with_shutdown(exchange.server.closing.clone(), SHUTDOWN_STALL_TIMEOUT);
+        let (inbound, handle) = Inbound::new(std::mem::take(request.body_mut()), pace);
+        *request.body_mut() = axum::body::Body::new(inbound);
+        Upload { exchange, handle }
+    });
+    let response = inner.call(request);
+    async move {
+        let Ok(mut response) = response.await;
+        if let Some(upload) = &upload {
+            let body_state = upload.handle.settle(expects_continue).await;
+            upload.exchange.facts().body_state = body_state;
+            must_close |= body_state != BodyState::Finished;
+        }
+        if must_close {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+}
+
+/// Records the bytes that were read of a body when dropped, so also if the request is cancelled.
+struct Upload {
+    exchange: Exchange,
+    handle: BodyHandle<axum::body::Body>,
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.exchange.facts().received = self.handle.received();
+    }
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Inbound<B> {
@@ -65,7 +107,7 @@ impl<B: Body<Data = Bytes> + Unpin> Inbound<B> {
             received: AtomicU64::new(0),
         };
         let body_handle = BodyHandle(Arc::new(shared));
-        (Self { inner: Some(body), body_handle: BodyHandle(body_handle.0.clone()), pace }, body_handle)
+        (Self { inner: Some(body), body_handle: BodyHandle(body_handle.0.clone()), pace, waiting: None }, body_handle)
     }
 }
 
@@ -87,10 +129,12 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Inbound<B> {
         let polled = Pin::new(inner).poll_frame(cx);
         this.body_handle.0.polled.store(true, Ordering::Relaxed);
         let Poll::Ready(frame) = polled else {
+            this.waiting.get_or_insert_with(|| Timer::start(Phase::Client));
             ready!(this.pace.poll_wait(cx));
             this.body_handle.0.timed_out.store(true, Ordering::Relaxed);
             return Poll::Ready(Some(Err(TooSlow.into())));
         };
+        this.waiting = None;
         let len = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
         this.body_handle.0.received.fetch_add(len as u64, Ordering::Relaxed);
         this.pace.moved(len);
@@ -133,6 +177,7 @@ impl<B: Body<Data = Bytes> + Unpin> BodyHandle<B> {
         if body.size_hint().lower() > DRAIN_LIMIT || self.0.timed_out.load(Ordering::Relaxed) {
             return rest(&body);
         }
+        let _timer = Timer::start(Phase::Client);
         match tokio::time::timeout(time, drain(&mut body)).await {
             Ok(true) => BodyState::Finished,
             Ok(false) | Err(_) => rest(&body),

@@ -3,20 +3,23 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::sync::LazyLock;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_gateway_core::audit::{End, Trail};
+use cairn_gateway_core::audit::End;
+use cairn_gateway_core::trace::Endless;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::operation::Operation;
+use cairn_storage_base::request_context::{Phase, Timer};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
-use http::{HeaderMap, HeaderName, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::access_log::Entry;
+use crate::exchange::Exchange;
 
 // Looked up once rather than for each request: the recorder is installed before the first one.
 static IN_FLIGHT: LazyLock<Gauge> = LazyLock::new(|| metrics::gauge!("cairn_s3_requests_in_flight"));
@@ -29,40 +32,34 @@ thread_local! {
 /// Request counters and latency histograms, by status and operation.
 type RequestMetrics = BTreeMap<(u16, &'static str), (Counter, Histogram)>;
 
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
+const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
+
 /// The body type of every response.
 pub struct Outbound {
     inner: axum::body::Body,
+    status: StatusCode,
     sent: u64,
-    failed: bool,
+    /// Why producing the rest of the body failed, which aborts the connection.
+    failure: Option<String>,
     ended: bool,
+    is_endless: bool,
     /// Memory reserved from the response budget for an in-memory body, held until the client has received it.
-    room: Option<ResponseReservation>,
-    account: RequestRecord,
-}
-
-/// The facts about a request that are known when its response starts. They are written to logs and metrics when the
-/// response ends.
-pub(super) struct RequestRecord {
-    pub(super) id: Arc<str>,
-    pub(super) operation: &'static str,
-    pub(super) bucket: String,
-    pub(super) status: StatusCode,
-    /// Request body bytes received.
-    pub(super) received: u64,
-    pub(super) started: Instant,
-    pub(super) trail: Trail,
-    pub(super) entry: Option<Box<Entry>>,
-    pub(super) _in_flight: InFlight,
+    reservation: Option<ResponseReservation>,
+    /// Runs from one frame until the connection requests the next.
+    waiting_for_client: Timer,
+    exchange: Exchange,
+    _in_flight: InFlight,
 }
 
 /// Records the response's status, version and object size in the request's access log entry.
-pub(super) fn note(entry: &mut Entry, status: StatusCode, headers: &HeaderMap, received: u64, elapsed: Duration) {
+fn note(entry: &mut Entry, status: StatusCode, headers: &HeaderMap, received: u64, elapsed: Duration) {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let is_good = status.is_success();
     let ended = &mut entry.ended;
     ended.status = Some(status.as_u16());
     ended.turn_around_ms = milliseconds(elapsed);
-    ended.version = text(HeaderName::from_static("x-amz-version-id")).map(str::to_owned);
+    ended.version = text(VERSION_ID).map(str::to_owned);
     ended.object_len = match entry.seen.row.operation {
         Operation::PutObject | Operation::PostObject | Operation::UploadPart if is_good => Some(received),
         Operation::GetObject | Operation::HeadObject if is_good => {
@@ -95,8 +92,35 @@ impl Drop for InFlight {
 }
 
 impl Outbound {
-    pub(super) fn new(inner: axum::body::Body, room: Option<ResponseReservation>, account: RequestRecord) -> Self {
-        Self { inner, sent: 0, failed: false, ended: false, room, account }
+    /// Gives a response its request id, and a body that logs the request when it ends.
+    pub(super) fn wrap(
+        mut response: Response<axum::body::Body>,
+        exchange: Exchange,
+        in_flight: InFlight,
+    ) -> Response<Self> {
+        if let Ok(id) = HeaderValue::from_str(exchange.id()) {
+            response.headers_mut().insert(REQUEST_ID, id);
+        }
+        let (status, mut facts) = (response.status(), exchange.facts());
+        facts.trail.version(response.headers().get(VERSION_ID));
+        let (received, reservation) = (facts.received, facts.reservation.take());
+        if let Some(entry) = &mut facts.access_log {
+            note(entry, status, response.headers(), received, exchange.started.elapsed());
+        }
+        drop(facts);
+        let is_endless = response.extensions().get::<Endless>().is_some();
+        response.map(|inner| Self {
+            inner,
+            status,
+            sent: 0,
+            failure: None,
+            ended: false,
+            is_endless,
+            reservation,
+            waiting_for_client: Timer::default(),
+            exchange,
+            _in_flight: in_flight,
+        })
     }
 }
 
@@ -104,25 +128,20 @@ impl Body for Outbound {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        match Pin::new(&mut self.inner).poll_frame(cx) {
-            Poll::Ready(Some(Ok(frame))) => {
-                self.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
-                let held = frame.map_data(|data| match self.room.take() {
-                    Some(room) => room.hold(data),
-                    None => data,
-                });
-                Poll::Ready(Some(Ok(held)))
-            }
-            Poll::Ready(Some(Err(error))) => {
-                self.failed = true;
-                Poll::Ready(Some(Err(error)))
-            }
-            other => {
-                self.ended |= other.is_ready();
-                other
-            }
-        }
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let this = self.get_mut();
+        this.waiting_for_client = Timer::default();
+        let frame = ready!(this.exchange.context.enter(|| Pin::new(&mut this.inner).poll_frame(cx)));
+        this.waiting_for_client = this.exchange.context.timer(Phase::Client);
+        this.ended |= frame.is_none();
+        Poll::Ready(frame.map(|frame| {
+            let frame = frame.inspect_err(|error| this.failure = Some(error.to_string()))?;
+            this.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
+            Ok(frame.map_data(|data| match this.reservation.take() {
+                Some(reservation) => reservation.hold(data),
+                None => data,
+            }))
+        }))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -136,41 +155,38 @@ impl Body for Outbound {
 
 impl Drop for Outbound {
     fn drop(&mut self) {
-        let elapsed = self.account.started.elapsed();
-        if let Some(mut entry) = self.account.entry.take() {
+        let (elapsed, mut facts) = (self.exchange.started.elapsed(), self.exchange.facts());
+        if let Some(entry) = &mut facts.access_log {
             (entry.ended.sent, entry.ended.total_ms) = (self.sent, milliseconds(elapsed));
         }
-        let account = &self.account;
-        let status = account.status.as_u16();
-        account.trail.ended(&End {
-            operation: account.operation,
-            status,
-            received: account.received,
-            sent: self.sent,
-            is_whole: self.ended || self.inner.is_end_stream(),
-        });
-        count(account.operation, status, elapsed);
-        RECEIVED.increment(account.received);
-        SENT.increment(self.sent);
-        cairn_gateway_core::traffic::count(account.operation, status, (account.received, self.sent), elapsed);
+        let (operation, status, received, sent) = (facts.operation, self.status.as_u16(), facts.received, self.sent);
+        let is_whole = self.ended || self.inner.is_end_stream();
+        facts.trail.ended(&End { operation, status, received, sent, is_whole });
+        count(operation, status, elapsed);
+        RECEIVED.increment(received);
+        SENT.increment(sent);
+        cairn_gateway_core::traffic::count(operation, status, (received, sent), elapsed);
         tracing::debug!(
-            request_id = &*account.id,
-            operation = account.operation,
-            bucket = account.bucket,
+            request_id = self.exchange.id(),
+            operation,
+            bucket = facts.bucket,
             status,
-            received = account.received,
-            sent = self.sent,
+            received,
+            sent,
             duration_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX),
-            // True if producing the rest of the body failed and the connection was aborted.
-            failed = self.failed,
+            failed = self.failure.is_some(),
             "request"
         );
+        facts.interruption = match self.failure.take() {
+            Some(failure) => Some(format!("the response was aborted: {failure}")),
+            None => (!is_whole && !self.is_endless).then(|| "the connection ended during the response".to_owned()),
+        };
     }
 }
 
 fn count(operation: &'static str, status: u16, elapsed: Duration) {
-    REQUEST_METRICS.with_borrow_mut(|answers| {
-        let (requests, seconds) = answers.entry((status, operation)).or_insert_with(|| {
+    REQUEST_METRICS.with_borrow_mut(|metrics| {
+        let (requests, seconds) = metrics.entry((status, operation)).or_insert_with(|| {
             (
                 metrics::counter!("cairn_s3_requests_total", "operation" => operation, "status" => status.to_string()),
                 metrics::histogram!("cairn_s3_request_seconds", "operation" => operation),

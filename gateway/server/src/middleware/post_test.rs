@@ -2,12 +2,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cairn_gateway_testing::{Cluster, content};
+use cairn_storage_base::types::now_ms;
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
+use http_body_util::BodyExt;
 use http_body_util::Full;
 
-use super::super::{Hooks, Service};
 use super::*;
+use super::{Hooks, Service};
 
 /// The response to a form posted to the bucket `bucket`.
 struct TestResponse {

@@ -1,11 +1,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_gateway_core::settings::Settings;
+use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{Credentials, Unsigned, payload_hash, presign, sign_headers};
+use cairn_gateway_protocol::xml;
 use cairn_gateway_testing::Fake;
 use cairn_storage_api::meta::record::DirectoryState;
 use cairn_storage_base::types::now_ms;
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 
 use super::*;
@@ -76,7 +78,7 @@ impl Setup {
         body: &str,
         more: &[(&'static str, &str)],
     ) -> TestResponse {
-        let region = self.service.0.gateway.settings().region.clone();
+        let region = self.service.state.gateway.settings().region.clone();
         self.signed_request_in(&region, user, method, uri, body, more).await
     }
 

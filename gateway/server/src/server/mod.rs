@@ -31,11 +31,14 @@ use self::lifetime::Lifetime;
 use self::slots::{Slot, Slots};
 use self::stream::{Active, ConnectionState, ErrorRenderer, Phase, Stream};
 use crate::accept::{OverflowTasks, accept_freeing};
-use crate::middleware::inbound::{BodyState, MAX_BODY};
-use crate::middleware::{Dropped, Handled, Outbound, Port, Service};
+use crate::api::s3::Dropped;
+use crate::exchange::{BodyState, ServiceLevel};
+use crate::middleware::inbound::MAX_BODY;
+use crate::middleware::{Handled, Outbound, Service};
 use crate::options::{Hooks, Limits};
 use crate::pace::Closing;
 use crate::socket::Socket;
+use crate::state::Port;
 use crate::tls::{ClientCertificate, Opened, Tls};
 
 /// Bucket upper bounds, in seconds, for the `cairn_s3_request_seconds` histogram. Used to build the metrics recorder.
@@ -169,33 +172,23 @@ struct Shared {
     closing: Closing,
 }
 
-/// The level of service that a connection gets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ServiceLevel {
-    Full,
-    /// The connection limit was reached, so the connection serves one request, and only if that is a health check.
-    HealthOnly,
-    /// The client does not use TLS on a TLS port, so the connection serves one request and rejects it.
-    NotSecure,
-}
-
 /// Serves one connection to its end.
 async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: Option<&Slot>) {
     metrics::counter!("cairn_s3_connections_total").increment(1);
-    let manner = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
+    let level = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
     let Shared { limits, idle_timeout, .. } = shared;
     let lifetime = Lifetime { head_timeout: limits.head_timeout, idle_timeout, slot, closing: shared.closing.clone() };
     let Some(opened) = Box::pin(open(stream, peer, &shared, &lifetime)).await else { return };
     let is_refused = shared.tls.is_some() && !opened.secure;
-    let manner = if is_refused { ServiceLevel::NotSecure } else { manner };
+    let level = if is_refused { ServiceLevel::NotSecure } else { level };
     let Shared { service, slots, closing, .. } = shared;
     let (peer_info, certificate) = (Peer { address: peer.ip(), secure: opened.secure }, opened.certificate.clone());
     if opened.http2 {
         let tls_version = opened.version;
         metrics::counter!("cairn_s3_http2_connections_total").increment(1);
-        let answer = move |mut request: http::Request<_>, manner| {
+        let answer = move |mut request: http::Request<_>, level| {
             describe_connection(&mut request, peer_info, tls_version);
-            respond(service.clone(), request, certificate.clone(), manner).map(|answer| answer.response)
+            respond(&service, request, certificate.clone(), level).map(|answer| answer.response)
         };
         let connection = http2::Connection { address: peer.ip(), slot, slots, limits, idle_timeout, closing };
         return Box::pin(connection.serve(opened.stream, answer)).await;
@@ -204,16 +197,16 @@ async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: O
         let service = service.clone();
         Box::new(move |status| service.refusal(status, peer_info))
     };
-    let answer = move |request| respond(service.clone(), request, certificate.clone(), manner);
-    serve_http1(opened, peer, refusal, answer, limits, lifetime, manner).await;
+    let answer = move |request| respond(&service, request, certificate.clone(), level);
+    serve_http1(opened, peer, refusal, answer, limits, lifetime, level).await;
 }
 
-async fn respond<B>(
-    service: Service,
+fn respond<B>(
+    service: &Service,
     mut request: http::Request<B>,
     certificate: Option<Arc<ClientCertificate>>,
-    manner: ServiceLevel,
-) -> Handled
+    level: ServiceLevel,
+) -> impl Future<Output = Handled> + use<B>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: std::error::Error + Send + Sync,
@@ -221,11 +214,7 @@ where
     if let Some(certificate) = certificate {
         request.extensions_mut().insert(certificate);
     }
-    match manner {
-        ServiceLevel::Full => service.handle(request).await,
-        ServiceLevel::HealthOnly => service.handle_health_only(request).await,
-        ServiceLevel::NotSecure => service.reject_plaintext(request).await,
-    }
+    service.serve(request.map(axum::body::Body::new), level)
 }
 
 /// Performs the TLS handshake, if TLS is configured. Returns `None` if the handshake fails or exceeds `head_timeout`,
@@ -261,7 +250,7 @@ async fn serve_http1<F: Future<Output = Handled>>(
     answer: impl Fn(http::Request<Incoming>) -> F,
     limits: Limits,
     lifetime: Lifetime<'_>,
-    manner: ServiceLevel,
+    level: ServiceLevel,
 ) {
     let peer_info = Peer { address: peer.ip(), secure: opened.secure };
     let tls_version = opened.version;
@@ -292,7 +281,7 @@ async fn serve_http1<F: Future<Output = Handled>>(
         .header_read_timeout(None)
         .max_buf_size(limits.head_bytes.saturating_mul(2).max(BUFFER_BYTES))
         .max_headers(limits.headers.saturating_add(EXTRA_HEADERS))
-        .keep_alive(manner == ServiceLevel::Full)
+        .keep_alive(level == ServiceLevel::Full)
         .serve_connection(io, answer);
     let mut served = Box::pin(served);
     if let Err(error) = lifetime.run(served.as_mut(), &state, |served| served.graceful_shutdown()).await {

@@ -477,7 +477,7 @@ fn lifetime() -> Lifetime<'static> {
 fn in_memory() -> tokio::io::DuplexStream {
     let ((client, server), limits) = (tokio::io::duplex(64), Limits::default());
     let service = Service::new(Fake::default().gateway(), hooks(limits));
-    let handler = move |request| respond(service.clone(), request, None, ServiceLevel::Full);
+    let handler = move |request| respond(&service, request, None, ServiceLevel::Full);
     let (peer, refusal) = (([127, 0, 0, 1], 1).into(), Box::new(|_| Bytes::new()));
     tokio::spawn(serve_http1(Opened::plain(server), peer, refusal, handler, limits, lifetime(), ServiceLevel::Full));
     client

@@ -154,6 +154,16 @@ impl Endpoint {
         self.send(call.request, RESPONSE_TIMEOUT).await
     }
 
+    /// Like [`Self::call`], but returns the response as soon as it begins. Its body may go on for any time.
+    pub async fn stream<R>(&self, call: Call<R>) -> Result<reqwest::Response> {
+        const ENDLESS: Duration = Duration::from_secs(10 * 365 * 86_400);
+        let (store, request) = (self.connect()?, RawRequest::from(call.request));
+        let within = self.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into);
+        let response = tokio::time::timeout(within, store.send_raw(&request, ENDLESS, self.region.is_none())).await;
+        let late = |_| anyhow!("{} did not respond within {}", self.endpoint, humantime::format_duration(within));
+        response.map_err(late)?.map_err(|error| explain(error, &self.endpoint, within))
+    }
+
     /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
     ///
     /// # Errors

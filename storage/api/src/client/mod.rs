@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_storage_base::request_context::{Phase, Timer, note_failure};
 use cairn_storage_base::types::{
     BucketId, ChunkId, ClusterMap, DiskId, Epoch, GroupId, Level, Levels, NodeId, OperationId,
 };
@@ -276,12 +277,16 @@ impl Client {
         // Refuse a command above the cluster level: a node of an older release could not decode it.
         let allowed = self.level().require(envelope.command.level(), "this command");
         allowed.map_err(|error| ServiceError::Refused(error.to_string()))?;
-        self.meta.command(group, envelope).await
+        let _timer = Timer::start(Phase::Commit);
+        self.meta.command(group, envelope).await.inspect_err(|error| note_group_failure(group, error))
     }
 
     /// Runs a linearizable query on a group.
     pub async fn read<Q: TypedQuery>(&self, group: GroupId, query: Q) -> Result<Q::Response, ServiceError> {
-        Ok(Q::decode(self.meta.query(group, query.encode()).await?)?)
+        let _timer = Timer::start(Phase::Lookup);
+        Ok(Q::decode(
+            self.meta.query(group, query.encode()).await.inspect_err(|error| note_group_failure(group, error))?,
+        )?)
     }
 
     /// Returns for each of up to 10,000 chunks of a group whether an object or an upload needs it. At level 1 a chunk
@@ -348,6 +353,11 @@ impl Client {
     pub async fn overview(&self) -> Result<Overview, ServiceError> {
         self.disks.overview().await
     }
+}
+
+#[cold]
+fn note_group_failure(group: GroupId, error: &ServiceError) {
+    note_failure(format_args!("group {group}: {error}"));
 }
 
 /// The untyped forms of [`Client::read`], [`Client::submit`] and [`Client::submit_as`].

@@ -18,7 +18,7 @@ use super::connection::{Failure, describe};
 use super::pool::{Lane, Lease};
 use crate::wire::auth::SignedBody;
 use crate::wire::context::OLDER;
-use crate::wire::{self, Pieces, message, path};
+use crate::wire::{self, Pieces, message, path, request_id};
 
 /// Maximum length of an error text that is read, in bytes.
 pub(super) const MAX_TEXT_LEN: usize = 1024;
@@ -209,6 +209,7 @@ impl Remote {
             let request = Request::builder().method(&method).uri(target).body(body);
             let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
             lease.connection.signer.sign(request.headers_mut(), &method, target, signed, &context, now_ms());
+            request_id::insert_current(request.headers_mut());
             let sent = timeout_at(deadline, lease.connection.send(request, deadline)).await;
             match sent.map_err(|late| unreachable(&late))? {
                 Ok(response) => return Ok(Answer::new(response, deadline, lease)),

@@ -12,7 +12,7 @@ use super::connection::describe;
 use super::pool::Lane;
 use super::{CallError, Remote, bulk};
 use crate::wire::auth::SignedBody;
-use crate::wire::{Pieces, Protocol};
+use crate::wire::{Pieces, Protocol, request_id};
 
 impl Remote {
     /// Sends a chunk to `disk` at `address`. It may arrive twice, which is harmless because its name is its hash.
@@ -52,6 +52,7 @@ impl Remote {
         let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
         let context = self.context(None, Some(disk));
         connection.signer.sign(request.headers_mut(), &Method::PUT, target, SignedBody::Chunk, &context, now_ms());
+        request_id::insert_current(request.headers_mut());
         let exchange = timeout_at(deadline, peer.lost.run_until_cancelled(connection.transport.exchange(request)));
         let response = match exchange.await.map_err(|late| unreachable(&late))? {
             Some(Ok(response)) => response,

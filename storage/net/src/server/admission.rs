@@ -11,6 +11,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use cairn_storage_base::request_context::RequestContext;
 use cairn_storage_base::types::now_ms;
 use http::{StatusCode, header};
 
@@ -19,7 +20,7 @@ use super::listen::ConnectionPeer;
 use super::reply::Refusal;
 use crate::wire::auth::{SignedBody, SignedClaims};
 use crate::wire::level::caller_level;
-use crate::wire::{AuthError, Stale, Verifier, message, path};
+use crate::wire::{AuthError, Stale, Verifier, message, path, request_id};
 
 /// Timeout for receiving the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,7 +60,7 @@ pub(super) async fn chunk(State(state): State<Arc<super::State>>, request: Reque
     claims.check(SignedBody::Chunk).map_err(auth_refusal)?;
     admit(&state, &claims, &request)?;
     let _slot = state.chunks.try_take(peer_address(&request), 1).ok_or_else(Refusal::busy)?;
-    Ok(next.run(request).await)
+    Ok(run(request, next).await)
 }
 
 /// Returns the address from which a request arrived, if known.
@@ -93,7 +94,15 @@ async fn whole_body(
     let received = tokio::time::timeout(time, lane.receive(body, len)).await;
     let (body, _permit) = received.map_err(|_| Refusal::late("timed out reading the request body"))??;
     claims.check(SignedBody::Small(&body)).map_err(auth_refusal)?;
-    Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
+    Ok(run(Request::from_parts(parts, Body::from(body)), next).await)
+}
+
+/// Runs the handler of an admitted request. If it forwards the request to a leader, the client's request id goes along.
+async fn run(request: Request, next: Next) -> Response {
+    match request_id::read(request.headers()) {
+        Some(id) => RequestContext::new(id).scope(next.run(request)).await,
+        None => next.run(request).await,
+    }
 }
 
 /// Rejects callers whose release is too old, and callers of another cluster or generation (history of recoveries). The

@@ -13,6 +13,7 @@ mod chunks;
 mod groups;
 mod http3;
 mod lane;
+mod layers;
 mod listen;
 mod ranges;
 mod reply;
@@ -21,7 +22,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post, put};
 use bytes::Bytes;
 use cairn_storage_api::client::{Disks, MetaService, RepairService, ServiceError};
@@ -210,7 +210,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let chunk = Router::new()
         .route("/v1/disks/{disk}/chunks/{chunk}", put(chunks::store))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::chunk));
-    Router::new()
+    let routes = Router::new()
         .route(path::HEALTH, get(groups::health))
         .route(path::CHALLENGE, get(move || async move { challenge }))
         .merge(heartbeats)
@@ -218,10 +218,8 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         .merge(disks)
         .merge(raft)
         .merge(chunk)
-        .fallback(|| async { reply::Refusal::new(http::StatusCode::NOT_FOUND, "refused", message::UNKNOWN_ROUTE) })
-        // `admission` limits each body. axum's own limit of 2 MiB would reject large Raft messages.
-        .layer(DefaultBodyLimit::disable())
-        .with_state(state)
+        .fallback(|| async { reply::Refusal::new(http::StatusCode::NOT_FOUND, "refused", message::UNKNOWN_ROUTE) });
+    layers::apply(routes).with_state(state)
 }
 
 /// Builds the router of a node that waits for a cluster to form. It serves authenticated callers the node's ballot, its
@@ -245,7 +243,7 @@ pub fn waiting_router(ballot: Arc<Mutex<Ballot>>, secret: &Secret) -> Router {
         )
     };
     let challenge = get(move || async move { challenge });
-    Router::new().route(path::CHALLENGE, challenge).route(path::WAITING, get(answer)).fallback(refuse)
+    layers::apply(Router::new().route(path::CHALLENGE, challenge).route(path::WAITING, get(answer)).fallback(refuse))
 }
 
 #[cfg(test)]

@@ -109,8 +109,8 @@ impl Signer {
         let context = context.text();
         let signature = hex::encode(self.signature(method, target, [&time, &nonce, &body, &context]));
         let all = [(TIME, time), (NONCE, nonce), (BODY, body), (CONTEXT_HEADER, context), (SIGNATURE, signature)];
-        // Reserve room for four more headers: the challenge, the level, and the length and host that HTTP adds.
-        headers.reserve(all.len() + 4);
+        // Five more headers follow: the challenge, the level, the request id, and the length and host that HTTP adds.
+        headers.reserve(all.len() + 5);
         // The level header is not signed, because a node that supports only level 1 could not verify the signature
         // otherwise.
         headers.insert(LEVEL_HEADER, Level::NEWEST.0.into());

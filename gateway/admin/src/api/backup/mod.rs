@@ -10,11 +10,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cairn_gateway_admin_types::backup::{Backups, Completed, Export, NewSession, Partial, SealedKey, Session};
 use cairn_gateway_admin_types::call::Empty;
+use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::Routes;
+use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::backup::{self, BackupError, LEASE_MS, Source};
@@ -23,65 +25,41 @@ use cairn_storage_api::seal::{Keyring, SealError, transport};
 use cairn_storage_base::types::{ChunkId, GroupId};
 use http::{HeaderValue, Response, header};
 
-use crate::response::{json_response, no_content};
+use crate::response::{Json, JsonReply, no_content};
 
-/// Serves a request for `path`, the part after `backup/`.
-pub async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &str) -> Reply {
-    let client = gateway.client(pass);
-    let (method, segments) = (request.method.clone(), path.split('/').collect::<Vec<_>>());
-    match (method.as_str(), &segments[..]) {
-        ("GET", [""]) => status(client).await.map(json_response),
-        ("POST", ["sessions"]) => {
-            let document = request.read_document(gateway).await?;
-            let keys = sealed_keys(&gateway.settings().keyring, &document)?;
-            drop(document);
-            begin(client, keys).await.map(json_response)
-        }
-        ("GET", ["sessions", id, "groups", group, "frames", number]) => {
-            let source = parse(request.query.get("source").unwrap_or_default(), "source")?;
-            frame(gateway, client, session_id(id)?, (group_id(client, group)?, source), parse(number, "frame number")?)
-                .await
-        }
-        ("POST", ["sessions", id, "renew"]) => {
-            backup::renew(client, session_id(id)?).await.map_err(refusal)?;
-            Ok(json_response(Empty {}))
-        }
-        ("DELETE", ["sessions", id]) => {
-            end(client, id, &request.query).await?;
-            Ok(json_response(Empty {}))
-        }
-        ("GET", ["chunks", group, hash]) => {
-            let mut chunk = ChunkId { group: group_id(client, group)?, hash: [0; 32] };
-            hex::decode_to_slice(hash, &mut chunk.hash).map_err(|_| invalid("chunk hash"))?;
-            let len = parse(request.query.get("len").unwrap_or_default(), "chunk length")?;
-            chunks::respond(gateway, client, chunk, len).await
-        }
-        _ => Err(Code::MethodNotAllowed.into()),
-    }
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .bind(ROUTES.backups, status)
+        .bind(ROUTES.begin_backup, begin)
+        .bind(ROUTES.renew_backup, renew)
+        .bind(ROUTES.end_backup, end)
+        .bind(ROUTES.backup_frame, frame)
+        .bind(ROUTES.backup_chunk, chunk)
 }
 
-/// Returns whether a backup is running, and the records of earlier ones.
-///
-/// # Errors
-/// The root group does not respond.
-async fn status(client: &Client) -> Result<Backups, S3Error> {
-    let overview = backup::overview(client).await.map_err(refusal)?;
+async fn status(Cluster(client): Cluster) -> JsonReply<Backups> {
+    let overview = backup::overview(&client).await.map_err(refusal)?;
     let last_partial = overview.partial().map(|last| Partial {
         name: last.name.clone(),
         time: iso_8601(last.time_ms),
         lost_chunks: last.lost_chunks,
     });
     let backup::Overview { status, destinations } = overview;
-    Ok(Backups {
+    Ok(Json(Backups {
         running: !status.holds.is_empty(),
         last_completed: status.last_completed.map(|last| Completed { name: last.name, time: iso_8601(last.time_ms) }),
         last_partial,
         destinations: destinations.iter().map(|destination| hex::encode(destination.location)).collect(),
-    })
+    }))
 }
 
-async fn end(client: &Client, id: &str, query: &Params) -> Result<(), S3Error> {
-    let session = session_id(id)?;
+async fn renew(Cluster(client): Cluster, Path([id]): Path<1>) -> JsonReply<Empty> {
+    backup::renew(&client, session_id(&id)?).await.map_err(refusal)?;
+    Ok(Json(Empty {}))
+}
+
+async fn end(Cluster(client): Cluster, Path([id]): Path<1>, Query(query): Query) -> JsonReply<Empty> {
+    let session = session_id(&id)?;
     let completed = query.get("completed").map(backup_name).transpose()?;
     let partial = query.get("partial").map(backup_name).transpose()?;
     let record = match (query.get("destination"), completed, partial, query.get("lost-chunks")) {
@@ -95,21 +73,23 @@ async fn end(client: &Client, id: &str, query: &Params) -> Result<(), S3Error> {
     if let Some((destination, name, lost_chunks)) = record {
         let mut location = [0; 32];
         hex::decode_to_slice(destination, &mut location).map_err(|_| invalid("destination"))?;
-        backup::record_destination(client, location, name, lost_chunks).await.map_err(refusal)?;
+        backup::record_destination(&client, location, name, lost_chunks).await.map_err(refusal)?;
     }
-    backup::end(client, session, completed).await.map_err(refusal)?;
+    backup::end(&client, session, completed).await.map_err(refusal)?;
     tracing::info!(session = id, completed, partial, "backup session ended");
-    Ok(())
+    Ok(Json(Empty {}))
 }
 
-async fn begin(client: &Client, keys: SealedKey) -> Result<Session, S3Error> {
+async fn begin(gateway: Gateway, pass: Pass, mut request: Request) -> JsonReply<Session> {
+    let keys = sealed_keys(&gateway.settings().keyring, &request.read_document(&gateway).await?)?;
+    let client = gateway.client(pass);
     let session = backup::begin(client).await.map_err(refusal)?;
     let id = format!("{:016x}", session.id);
     tracing::info!(session = id, "backup session started");
     let groups = session.groups.iter().map(|(group, source)| Export { group: group.0, source: source.to_string() });
     let (map, level) = (client.map(), client.level().0);
     let (cluster, storage_rule) = (map.cluster.to_string(), map.storage_rule);
-    Ok(Session {
+    Ok(Json(Session {
         id,
         cluster,
         level,
@@ -119,7 +99,7 @@ async fn begin(client: &Client, keys: SealedKey) -> Result<Session, S3Error> {
         groups: groups.collect(),
         lease_ms: LEASE_MS,
         keys,
-    })
+    }))
 }
 
 /// Seals the cluster's portable key to the public key in the body of a request for a session.
@@ -138,12 +118,21 @@ fn sealed_keys(keyring: &Keyring, body: &[u8]) -> Result<SealedKey, S3Error> {
     }
 }
 
-async fn frame(gateway: &Gateway, client: &Client, id: u64, source: (GroupId, Source), number: u64) -> Reply {
-    let Some(frame) = backup::frame(client, id, source, number).await.map_err(refusal)? else {
+async fn frame(gateway: Gateway, pass: Pass, Path([id, group, number]): Path<3>, Query(query): Query) -> Reply {
+    let (client, source) = (gateway.client(pass), parse::<Source>(query.get("source").unwrap_or_default(), "source")?);
+    let (id, group, number) = (session_id(&id)?, group_id(client, &group)?, parse(&number, "frame number")?);
+    let Some(frame) = backup::frame(client, id, (group, source), number).await.map_err(refusal)? else {
         return Ok(no_content());
     };
     let reservation = gateway.data().reserve_backup_response(frame.len() as u64).await.ok_or(Code::SlowDown)?;
     Ok(binary_response(Body::from(reservation.hold(frame))))
+}
+
+async fn chunk(gateway: Gateway, pass: Pass, Path([group, hash]): Path<2>, Query(query): Query) -> Reply {
+    let client = gateway.client(pass);
+    let mut chunk = ChunkId { group: group_id(client, &group)?, hash: [0; 32] };
+    hex::decode_to_slice(hash, &mut chunk.hash).map_err(|_| invalid("chunk hash"))?;
+    chunks::respond(&gateway, client, chunk, parse(query.get("len").unwrap_or_default(), "chunk length")?).await
 }
 
 fn binary_response(body: Body) -> Response<Body> {

@@ -7,6 +7,7 @@ mod removal;
 use cairn_gateway_admin_types::status::{Health, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::routing::extract::{Path, Query};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Rejection, commands};
@@ -17,6 +18,7 @@ use futures::future::BoxFuture;
 use self::removal::Loss;
 use super::health::status;
 use super::{capacity, config};
+use crate::response::{Json, JsonReply};
 
 /// A change to the state of disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,58 @@ pub enum Change {
 pub enum Target {
     Node(NodeId),
     Disk(DiskId),
+}
+
+impl Target {
+    /// `kind` is `nodes` or `disks`.
+    fn parse(kind: &str, id: &str) -> Result<Self, S3Error> {
+        let target = match kind {
+            "nodes" => id.parse().ok().map(|id| Self::Node(NodeId(id))),
+            _ => id.parse().ok().map(Self::Disk),
+        };
+        target.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The node or disk ID is not valid."))
+    }
+}
+
+/// Parses the names of a change and of its target.
+///
+/// # Errors
+/// `InvalidArgument` for a malformed id, `MethodNotAllowed` for an unknown action.
+pub fn parse_change(kind: &str, id: &str, action: &str, force: bool) -> Result<(Target, Change), S3Error> {
+    let target = Target::parse(kind, id)?;
+    let change = match action {
+        "drain" if force => Change::ForceDrain,
+        "drain" => Change::Drain,
+        "undrain" => Change::Undrain,
+        "remove" => Change::Remove { force },
+        _ => return Err(Code::MethodNotAllowed.into()),
+    };
+    Ok((target, change))
+}
+
+pub(super) async fn drain(
+    gateway: Gateway,
+    pass: Pass,
+    Path([kind, id]): Path<2>,
+    Query(query): Query,
+) -> JsonReply<Status> {
+    let drain = if query.has("force") { Change::ForceDrain } else { Change::Drain };
+    change(&gateway, pass, Target::parse(&kind, &id)?, drain).await.map(Json)
+}
+
+pub(super) async fn undrain(gateway: Gateway, pass: Pass, Path([kind, id]): Path<2>) -> JsonReply<Status> {
+    change(&gateway, pass, Target::parse(&kind, &id)?, Change::Undrain).await.map(Json)
+}
+
+pub(super) async fn remove(
+    gateway: Gateway,
+    pass: Pass,
+    Path([kind, id]): Path<2>,
+    Query(query): Query,
+) -> JsonReply<Status> {
+    let force = query.has("force");
+    let removal = if query.has("accept-data-loss") { Change::RemoveWithLoss } else { Change::Remove { force } };
+    change(&gateway, pass, Target::parse(&kind, &id)?, removal).await.map(Json)
 }
 
 /// Changes the cluster map and returns the resulting status.

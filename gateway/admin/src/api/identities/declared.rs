@@ -5,34 +5,28 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner};
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{AccessKey, MAX_IDENTITY_NAME_LEN};
 use cairn_storage_base::types::now_ms;
-use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::editor::Editor;
 use crate::identities::table;
 use crate::new_user::new_user;
 use crate::response::json_response;
 
-/// Returns the command for `PUT users/NAME`.
-pub(super) fn add_user(name: &str) -> Result<RootCommand, S3Error> {
-    let mut user = new_user(NewUser { name: name.to_owned(), display_name: None })?;
+pub(super) async fn add_user(Path([name]): Path<1>, editor: Editor) -> Reply {
+    let mut user = new_user(NewUser { name, display_name: None })?;
     user.access_key = format!("{NO_KEY_NOR_BUCKETS}{}", user.id);
-    Ok(RootCommand::AddUser { user })
+    editor.apply(RootCommand::AddUser { user }).await
 }
 
-/// Returns the command for `PUT keys/KEY`.
-pub(super) async fn put_key(
-    gateway: &Gateway,
-    pass: Pass,
-    request: &mut Request,
-    access_key: &str,
-) -> Result<RootCommand, S3Error> {
+pub(super) async fn put_key(Path([access_key]): Path<1>, mut editor: Editor) -> Reply {
     let DeclaredKey { user, secret_key: Secret(secret_key) } =
-        read_json(gateway, request, "\"user\" and \"secret_key\"").await?;
+        editor.json("The body must be JSON with the string fields \"user\" and \"secret_key\".").await?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@+=".contains(&byte);
     if !(3..=MAX_IDENTITY_NAME_LEN).contains(&access_key.len()) || !access_key.bytes().all(is_allowed) {
         let rule = "An access key must consist of 3 to 128 letters, digits and -_.@+= characters.";
@@ -42,20 +36,24 @@ pub(super) async fn put_key(
         let rule = "A secret key must have 8 to 128 bytes, and no control characters.";
         return Err(S3Error::with(Code::InvalidArgument, rule));
     }
-    let table = table(gateway, pass).await?;
+    let table = editor.table().await?;
     let user = table.users.iter().find(|known| known.name == user).ok_or(Code::NoSuchUser)?.id;
-    let access_key = access_key.to_owned();
-    match key_owner(&table, &access_key).map(|owner| owner.id) {
-        Some(owner) if owner == user => Ok(RootCommand::SetSecret { access_key, secret_key }),
-        Some(_) => Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
-        None => Ok(RootCommand::AddKey { key: AccessKey::new(user, access_key, secret_key, now_ms()) }),
-    }
+    let command = match key_owner(&table, &access_key).map(|owner| owner.id) {
+        Some(owner) if owner == user => RootCommand::SetSecret { access_key, secret_key },
+        Some(_) => return Err(S3Error::with(Code::EntityAlreadyExists, "The access key belongs to another user.")),
+        None => RootCommand::AddKey { key: AccessKey::new(user, access_key, secret_key, now_ms()) },
+    };
+    drop(table);
+    editor.apply(command).await
 }
 
-/// Handles `POST keys/KEY/verify`. A secret that this gateway cannot decrypt does not match.
-pub(super) async fn verify_secret(gateway: &Gateway, pass: Pass, request: &mut Request, access_key: &str) -> Reply {
-    let proof: Proof = read_json(gateway, request, "\"salt\" and \"sha256\"").await?;
-    let table = table(gateway, pass).await?;
+/// A secret that this gateway cannot decrypt does not match.
+pub(super) async fn verify_secret(gateway: Gateway, pass: Pass, Path([key]): Path<1>, mut request: Request) -> Reply {
+    // The parser's message is not passed on, because it may quote a secret.
+    let problem = "The body must be JSON with the string fields \"salt\" and \"sha256\".";
+    let proof: Proof = serde_json::from_slice(&request.read_document(&gateway).await?)
+        .map_err(|_| S3Error::with(Code::InvalidArgument, problem))?;
+    let (table, access_key) = (table(&gateway, pass).await?, key.as_str());
     request.trail.existing_key(&table, access_key);
     let first_keys = table.users.iter().map(|user| (&user.access_key, &user.secret_key));
     let mut keys = first_keys.chain(table.keys.iter().map(|key| (&key.access_key, &key.secret_key)));
@@ -67,11 +65,4 @@ pub(super) async fn verify_secret(gateway: &Gateway, pass: Pass, request: &mut R
     });
     let user = key_owner(&table, access_key).map(|user| user.name.clone());
     Ok(json_response(Verified { user, matches }))
-}
-
-/// Parses the request body. The parser's message is not passed on, because it may quote a secret.
-async fn read_json<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request, fields: &str) -> Result<T, S3Error> {
-    serde_json::from_slice(&request.read_document(gateway).await?).map_err(|_| {
-        S3Error::with(Code::InvalidArgument, format!("The body must be JSON with the string fields {fields}."))
-    })
 }

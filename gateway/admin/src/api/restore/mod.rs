@@ -10,10 +10,14 @@ mod steps;
 mod target;
 pub mod wire;
 
+use axum::middleware::{Next, from_fn};
 use cairn_gateway_admin_types::call::Empty;
+use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::Routes;
+use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::Level;
 use serde::de::DeserializeOwned;
@@ -21,37 +25,48 @@ use serde::de::DeserializeOwned;
 use self::target::Target;
 use crate::response::json_response;
 
-pub(super) async fn handle(gateway: &Gateway, pass: Pass, mut request: Request, path: &str) -> Reply {
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .bind(ROUTES.restore_chunk, put_chunk)
+        .bind(ROUTES.restore_key, agree_on_key)
+        .bind(ROUTES.begin_restore, begin_bucket)
+        .bind(ROUTES.restore_step, apply_step)
+        .bind(ROUTES.abandon_restore, abandon)
+        .layer(from_fn(require_level))
+}
+
+async fn require_level(gateway: Gateway, request: axum::extract::Request, next: Next) -> Reply {
     let allowed = gateway.level().require(Level::V4, "Restoring from a backup");
     allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))?;
-    let (method, segments) = (request.method.clone(), path.split('/').collect::<Vec<_>>());
-    if let ["buckets", name, ..] = &segments[..] {
-        request.trail.place(name, "");
-    }
-    match (method.as_str(), &segments[..]) {
-        ("PUT", ["chunks", group, hash]) => {
-            chunk::put(gateway, pass, request, group, hash).await?;
-            Ok(json_response(Empty {}))
-        }
-        ("POST", ["key"]) => {
-            Ok(json_response(key::agree(&gateway.settings().keyring, &read(gateway, &mut request).await?)?))
-        }
-        ("POST", ["buckets", name]) => {
-            let wanted = read(gateway, &mut request).await?;
-            Ok(json_response(Box::pin(begin::begin(gateway, pass, name, request.caller.owner, wanted)).await?))
-        }
-        ("POST", ["buckets", name, "steps"]) => {
-            let wire::StepOfRun { run, step } = read(gateway, &mut request).await?;
-            let target = Target::find(gateway, pass, name).await?.of_run(run)?;
-            Box::pin(steps::apply(target, step)).await
-        }
-        ("DELETE", ["buckets", name]) => {
-            Target::find(gateway, pass, name).await?.open().await?;
-            tracing::warn!(bucket = name, "the restore of a bucket was abandoned");
-            Ok(json_response(Empty {}))
-        }
-        _ => Err(Code::MethodNotAllowed.into()),
-    }
+    Ok(next.run(request).await)
+}
+
+async fn put_chunk(gateway: Gateway, pass: Pass, Path([group, hash]): Path<2>, request: Request) -> Reply {
+    chunk::put(&gateway, pass, request, &group, &hash).await?;
+    Ok(json_response(Empty {}))
+}
+
+async fn agree_on_key(gateway: Gateway, mut request: Request) -> Reply {
+    key::agree(&gateway.settings().keyring, &read(&gateway, &mut request).await?).map(json_response)
+}
+
+async fn begin_bucket(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
+    request.trail.place(&name, "");
+    let wanted = read(&gateway, &mut request).await?;
+    Box::pin(begin::begin(&gateway, pass, &name, request.caller.owner, wanted)).await.map(json_response)
+}
+
+async fn apply_step(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
+    request.trail.place(&name, "");
+    let wire::StepOfRun { run, step } = read(&gateway, &mut request).await?;
+    Box::pin(steps::apply(Target::find(&gateway, pass, &name).await?.of_run(run)?, step)).await
+}
+
+async fn abandon(gateway: Gateway, pass: Pass, Path([name]): Path<1>, request: Request) -> Reply {
+    request.trail.place(&name, "");
+    Target::find(&gateway, pass, &name).await?.open().await?;
+    tracing::warn!(bucket = name, "the restore of a bucket was abandoned");
+    Ok(json_response(Empty {}))
 }
 
 async fn read<T: DeserializeOwned>(gateway: &Gateway, request: &mut Request) -> Result<T, S3Error> {

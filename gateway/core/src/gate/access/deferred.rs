@@ -1,4 +1,4 @@
-//! Authorizes a request again when the values of its deferred condition keys (`Row::deferred`) become known. The values
+//! Authorizes a request again when the values of its deferred condition keys (`OperationSpec::deferred`) become known. The values
 //! come from the request's body, from the source of a copy or a rename, or from the multipart upload that the request
 //! adds to.
 

@@ -16,7 +16,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_gateway_protocol::params::Params;
-use cairn_gateway_protocol::table::{KeySet, Row, action_has_key};
+use cairn_gateway_protocol::table::{KeySet, OperationSpec, action_has_key};
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::{acl, lock};
 use cairn_storage_api::meta::record::{Author, Origin as EventOrigin};
@@ -201,7 +201,7 @@ impl RequestContext {
     }
 
     /// Builds a context that also has the condition keys of the request's operation.
-    pub fn of_operation(row: &Row, request: &Request, version: Version) -> Self {
+    pub fn of_operation(row: &OperationSpec, request: &Request, version: Version) -> Self {
         use cairn_gateway_protocol::operation::Operation as O;
         let headers = &*request.headers;
         let has_acl_header = || acl::Asked::from_headers(headers).is_ok_and(|acl| acl != acl::Asked::Nothing);

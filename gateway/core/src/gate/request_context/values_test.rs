@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use cairn_gateway_policy::{Asked, Kind, Policy, Principal, Verdict};
 use cairn_gateway_protocol::acl::Asked as AskedAcl;
 use cairn_gateway_protocol::operation::{Operation, Version, parse_query};
-use cairn_gateway_protocol::table::{ROWS, Row};
+use cairn_gateway_protocol::table::{OperationSpec, ROWS};
 use cairn_gateway_protocol::tags::Of;
 
 use super::*;
@@ -69,7 +69,7 @@ fn full() -> Request {
     request("prefix=p&delimiter=/&max-keys=1", &headers)
 }
 
-fn row(operation: Operation) -> &'static Row {
+fn row(operation: Operation) -> &'static OperationSpec {
     ROWS.iter().find(|row| row.operation == operation).unwrap()
 }
 
@@ -106,7 +106,7 @@ fn every_key_exists_for_exactly_the_operations_that_use_it() {
         let expected: BTreeSet<_> = operations.iter().flat_map(|names| names.split_whitespace()).collect();
         for key in keys.split(' ') {
             // An Allow also applies while a deferred key is open.
-            let has_key = |row: &&Row| {
+            let has_key = |row: &&OperationSpec| {
                 [Version::Current].into_iter().chain(row.versioned.then_some(Version::Null)).any(|version| {
                     let request_context = RequestContext::of_operation(row, &request, version.clone());
                     let is_present = |action: &&str| applies(&request_context, action, "Allow", ("Null", key, "false"));

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::unconstrained;
 
 use super::upload::{self, Upload};
-use crate::middleware::Dropped;
+use crate::api::s3::Dropped;
 use crate::options::Limits;
 use crate::pace::{Closing, Pace, SHUTDOWN_STALL_TIMEOUT};
 

@@ -1,0 +1,82 @@
+//! The two requests of an OpenID Connect console login: the login button's POST and the provider's callback.
+//!
+//! Both return a page that navigates onward by itself, because an HTTP redirect works for neither. `form-action`
+//! forbids redirecting a form to another host, and browsers withhold `SameSite=Strict` cookies after a redirect chain
+//! that started on another site.
+//!
+//! The flow uses the first client ID, with PKCE (S256), `state` and `nonce`. The client secret is sent by HTTP Basic
+//! authentication; without one, the console is a public client. The provider is not notified of a logout.
+//!
+//! The claims that policies can use must fit into about 11,000 bytes, or 2,500 at cluster level 1. Larger claims fail
+//! the login instead of being truncated, because a Deny might depend on a dropped group.
+
+use axum::body::Body;
+use cairn_gateway_admin::sts::{ATTEMPT_SECONDS, Attempt};
+use cairn_gateway_console as console;
+use cairn_gateway_console::language::t;
+use cairn_gateway_core::request::Reply;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use http::header::ORIGIN;
+use http::request;
+
+use super::cookies::{ATTEMPT, is_secure};
+use super::login::{HOME, complete_login, count_attempt, next_page, read_login};
+use crate::api::incoming::Incoming;
+use crate::exchange::Exchange;
+
+/// Maximum length, in bytes, of the return URL stored in the login attempt's cookie.
+const MAX_NEXT_LEN: usize = 2_000;
+
+/// Starts an OIDC login by sending the browser to the identity provider. A layer has checked the request's `Origin`.
+pub(super) async fn begin(exchange: Exchange, head: request::Parts, body: Body) -> Reply {
+    let (server, head) = (&exchange.server, &head);
+    let form = read_login(server, head, body).await?;
+    let next = Some(next_page(&form)).filter(|next| next.len() <= MAX_NEXT_LEN).unwrap_or(HOME);
+    let origin = head.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+    let begun = Attempt::begin(&server.gateway, format!("{origin}/_cairn/console/oidc"), next).await;
+    let (url, sealed) = begun.map_err(explained)?;
+    ATTEMPT.set(console::redirect_page(&url)?, &sealed, ATTEMPT_SECONDS, is_secure(server, head))
+}
+
+/// Handles the identity provider's callback. Accepts the authorization code only from the browser that started the
+/// login.
+pub(super) async fn finish(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
+    let (server, gateway, head, query) = (&exchange.server, &exchange.server.gateway, &head, &target.query);
+    exchange.set_operation("ConsoleLogin");
+    let denied = |why| S3Error::with(Code::AccessDenied, why);
+    // Anyone can send this request, so the warning is subject to the per-address login rate limit.
+    if let Some(error) = query.get("error")
+        && count_attempt(server, head).is_ok()
+    {
+        let error: String = error.chars().take(64).collect();
+        tracing::warn!(error, "identity provider returned an error for a console login");
+    }
+    // Some providers omit `state` when they deny a login.
+    let code = query.get("code").ok_or_else(|| denied(t("The identity provider did not let you in.")))?;
+    let open = |sealed| Attempt::open(&gateway.settings().keyring, sealed, query.get("state")?);
+    let attempt = ATTEMPT.values(server, head).into_iter().find_map(open);
+    let attempt =
+        attempt.ok_or_else(|| denied(t("This login was not begun in this browser, or took too long. Try again.")))?;
+    count_attempt(server, head)?;
+    let login = attempt.finish(gateway, code).await.map_err(explained)?;
+    let is_secure = attempt.redirect_uri.starts_with("https:");
+    let response = ATTEMPT.set(console::redirect_page(&attempt.next)?, "", 0, is_secure)?;
+    complete_login(&exchange, response, &login, is_secure).await.map_err(explained)
+}
+
+fn explained(error: S3Error) -> S3Error {
+    let message = match error.code {
+        Code::AccessDenied => t("The identity provider gives you no usable policy of this cluster."),
+        Code::IDPCommunicationError => {
+            t("The identity provider does not answer, or refuses this console. The server's log says more.")
+        }
+        Code::InvalidIdentityToken | Code::ExpiredTokenException => {
+            t("The identity provider's token is not valid for this login.")
+        }
+        Code::PackedPolicyTooLarge => {
+            t("The identity provider sent more claims about you than fit into the login cookie.")
+        }
+        _ => return error,
+    };
+    S3Error::with(error.code, message)
+}

@@ -1,0 +1,44 @@
+//! Translates S3 Control requests for bucket tags (`/v20180820/tags/ARN`) into requests on that bucket, before
+//! authorization. They are signed like ordinary S3 requests.
+
+use cairn_gateway_core::identity::ACCOUNT;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::Target;
+use cairn_gateway_protocol::table::RESOURCE_TAGS;
+use http::HeaderMap;
+
+const ACCOUNT_ID: &str = "x-amz-account-id";
+
+pub(in crate::api) fn is_control(target: &Target, headers: &HeaderMap) -> bool {
+    arn(target, headers).is_some()
+}
+
+/// Returns the ARN if this is an S3 Control tagging request. Clients prefix the host with the account id, which can
+/// look like a virtual-hosted bucket name.
+pub(super) fn arn<'a>(target: &'a Target, headers: &HeaderMap) -> Option<&'a str> {
+    let start = match (target.virtual_host, target.bucket.as_str()) {
+        (true, account) if account.len() == ACCOUNT.len() => "v20180820/tags/",
+        (false, "v20180820") => "tags/",
+        _ => return None,
+    };
+    target.key.strip_prefix(start).filter(|_| headers.contains_key(ACCOUNT_ID))
+}
+
+/// Rewrites an S3 Control request's target as a subresource of the bucket that `arn` names, so that it is routed like
+/// an S3 operation.
+///
+/// # Errors
+/// `AccessDenied` for another account, `InvalidURI` if the ARN does not name a bucket.
+pub(super) fn target(arn: &str, target: &Target, headers: &HeaderMap) -> Result<Target, S3Error> {
+    if headers.get(ACCOUNT_ID).is_none_or(|account| account != ACCOUNT) {
+        return Err(Code::AccessDenied.into());
+    }
+    let is_name = |name: &&str| name.starts_with(char::is_alphanumeric) && !name.contains('/');
+    let bucket = arn.strip_prefix("arn:aws:s3:::").filter(is_name);
+    let bucket = bucket.ok_or_else(|| {
+        S3Error::with(Code::InvalidURI, "The ARN does not identify a bucket. Use arn:aws:s3:::BUCKET.")
+    })?;
+    let mut query = target.query.clone();
+    query.0.push((RESOURCE_TAGS.to_owned(), String::new()));
+    Ok(Target { bucket: bucket.to_owned(), query, ..Target::default() })
+}

@@ -1,0 +1,356 @@
+//! Rejects request headers whose guarantee Cairn cannot provide. A client relies on such headers, so an unsupported one
+//! causes an error and is never silently ignored.
+//!
+//! The one exception is a checksum in the query of a presigned URL, which is signed but not compared with the body.
+
+use cairn_gateway_core::{encryption, storage_class};
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::table::{HeaderFamily as P, OperationSpec};
+use cairn_gateway_protocol::{checksum, lineage, replica};
+use http::HeaderMap;
+
+use super::content_range;
+
+/// Name prefixes of unimplemented headers.
+const UNIMPLEMENTED: &[&str] = &[
+    "x-amz-object-lock-event-hold",
+    "x-amz-mfa",
+    "x-amz-object-append",
+    // These belong to directory buckets and unimplemented operations.
+    "x-amz-if-match-initiated-time",
+    "x-amz-create-session-mode",
+    "x-amz-fwd-",
+    "x-amz-request-route",
+    "x-amz-request-token",
+    "x-amz-bucket-object-lock-token",
+];
+
+/// Name prefixes of encryption headers: all of them, SSE-C, and SSE-C for a copy's source.
+const ENCRYPTION: &str = "x-amz-server-side-encryption";
+const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-";
+const SOURCE_KEY: &str = "x-amz-copy-source-server-side-encryption-customer-";
+
+/// The `x-amz-*` headers that Cairn honors: in this module, in authentication, or in the operations that accept them.
+const READ: &[&str] = &[
+    "x-amz-acl",
+    "x-amz-bucket-namespace",
+    "x-amz-bucket-object-lock-enabled",
+    "x-amz-bypass-governance-retention",
+    "x-amz-checksum-algorithm",
+    "x-amz-checksum-mode",
+    "x-amz-checksum-type",
+    "x-amz-client-token",
+    "x-amz-copy-source",
+    "x-amz-copy-source-if-match",
+    "x-amz-copy-source-if-modified-since",
+    "x-amz-copy-source-if-none-match",
+    "x-amz-copy-source-if-unmodified-since",
+    "x-amz-copy-source-range",
+    "x-amz-expected-bucket-owner",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+    "x-amz-if-match-last-modified-time",
+    "x-amz-if-match-size",
+    "x-amz-max-parts",
+    "x-amz-meta-",
+    "x-amz-metadata-directive",
+    "x-amz-mp-object-size",
+    "x-amz-object-annotation-directive",
+    "x-amz-object-attributes",
+    "x-amz-object-if-match",
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
+    "x-amz-object-ownership",
+    "x-amz-part-number-marker",
+    "x-amz-rename-source",
+    "x-amz-rename-source-if-match",
+    "x-amz-rename-source-if-modified-since",
+    "x-amz-rename-source-if-none-match",
+    "x-amz-rename-source-if-unmodified-since",
+    "x-amz-sdk-checksum-algorithm",
+    "x-amz-source-expected-bucket-owner",
+    "x-amz-storage-class",
+    "x-amz-tagging",
+    "x-amz-tagging-directive",
+    "x-amz-transition-default-minimum-object-size",
+    "x-amz-website-redirect-location",
+    "x-amz-write-offset-bytes",
+];
+
+/// Checks that the operation supports every header that implies a guarantee.
+///
+/// # Errors
+/// `NotImplemented` for a header that Cairn does not support, at all or for this operation. `InvalidArgument` or
+/// `InvalidStorageClass` for input that S3 rejects too. `InvalidRequest` for an upload of a partial range.
+pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
+    for (name, value) in headers {
+        let name = name.as_str();
+        // Fast path: nearly every request has these headers, and they imply no guarantee.
+        if matches!(name, "authorization" | "host" | "user-agent" | "x-amz-content-sha256" | "x-amz-date") {
+            continue;
+        }
+        if !reads(row, name) {
+            // A read cannot choose the encryption, and S3 has a specific error for that.
+            let is_choice = name.starts_with(ENCRYPTION) && matches!(row.method, "GET" | "HEAD");
+            return Err(if is_choice { encryption::not_here(name) } else { not_implemented(name) });
+        }
+        if name == "content-range" {
+            content_range::check(row.operation, value, headers)?;
+        }
+        if !name.starts_with("x-amz-") {
+            continue;
+        }
+        match name {
+            "x-amz-acl" if row.promises.contains(&P::OwnersAcl) && !OWNERS_ACLS.contains(&value.as_bytes()) => {
+                return Err(not_implemented(name));
+            }
+            "x-amz-storage-class" => storage_class::check(value)?,
+            "x-amz-bucket-namespace" if value.as_bytes() != b"global" => return Err(not_implemented(name)),
+            // An empty tag set is the same as no tags.
+            "x-amz-tagging" if !value.is_empty() && !row.promises.contains(&P::Tags) => {
+                return Err(not_implemented(name));
+            }
+            _ if UNIMPLEMENTED.iter().any(|start| name.starts_with(start)) => return Err(not_implemented(name)),
+            _ if is_condition_or_checksum(name) && !is_read(name) => return Err(not_implemented(name)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns false if `name` is an operation-specific header that this operation would ignore (API Reference, the request
+/// syntax of each operation).
+fn reads(row: &OperationSpec, name: &str) -> bool {
+    use cairn_gateway_protocol::operation::Operation as O;
+    let (operation, changes_nothing) = (row.operation, matches!(row.method, "GET" | "HEAD"));
+    let takes = |promise| row.promises.contains(&promise);
+    match name {
+        // These operations do not receive the object's bytes, so they cannot verify a checksum of them.
+        _ if checksum::is_header(name) => {
+            !matches!(operation, O::CopyObject | O::UploadPartCopy | O::CreateMultipartUpload)
+        }
+        "x-amz-copy-source" => !matches!(operation, O::PostObject | O::RenameObject),
+        "if-match" | "if-none-match" => changes_nothing || takes(P::ETag),
+        "if-unmodified-since" => changes_nothing || takes(P::Rename),
+        "x-amz-object-if-match" => takes(P::ObjectETag),
+        "x-amz-client-token" => takes(P::Rename),
+        "x-amz-write-offset-bytes" => takes(P::Append),
+        "x-amz-acl" => takes(P::Acl) || takes(P::OwnersAcl),
+        "x-amz-copy-source-range" => takes(P::SourceRange),
+        "x-amz-mp-object-size" => takes(P::ObjectSize),
+        // MinIO's header for reading inside a ZIP file.
+        "x-minio-extract" => false,
+        lineage::IMPORT_MODIFIED => {
+            matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
+        }
+        lineage::IMPORT_ETAG => matches!(operation, O::PutObject | O::CompleteMultipartUpload),
+        _ if name.starts_with(lineage::IMPORT_PREFIX) => false,
+        _ if name.starts_with(replica::PREFIX) => {
+            matches!(operation, O::PutObject | O::CreateMultipartUpload | O::DeleteObject)
+                && (name == replica::REPLICA_OF || name == replica::REPLICA_MODIFIED)
+        }
+        _ if name.starts_with("x-amz-rename-source") => takes(P::Rename),
+        _ if name.starts_with("x-amz-grant-") => takes(P::Acl),
+        _ if name.starts_with("x-amz-object-lock-") => takes(P::Lock),
+        _ if name.starts_with(SOURCE_KEY) || name.starts_with("x-amz-copy-source-if-") => takes(P::Source),
+        _ if name.starts_with(CUSTOMER_KEY) => takes(P::Encryption) || takes(P::CustomerKey),
+        _ if name.starts_with(ENCRYPTION) => takes(P::Encryption),
+        _ if name.starts_with("x-amz-if-match-") => takes(P::SizeAndTime),
+        _ => true,
+    }
+}
+
+fn is_read(name: &str) -> bool {
+    let is_open = ["x-amz-meta-", ENCRYPTION, SOURCE_KEY].iter().any(|start| name.starts_with(start));
+    READ.contains(&name) || is_open || checksum::is_header(name)
+}
+
+/// Returns whether a header's name suggests a condition or a checksum, including those that S3 may add in future. Such
+/// a header must not be ignored, because a client would take success to mean that the check passed.
+fn is_condition_or_checksum(name: &str) -> bool {
+    name.starts_with("x-amz-checksum-") || name.split('-').any(|word| matches!(word, "if" | "expected"))
+}
+
+/// Canned ACLs that grant access to the owner only.
+const OWNERS_ACLS: &[&[u8]] = &[b"", b"private", b"bucket-owner-full-control"];
+
+fn not_implemented(header: &str) -> S3Error {
+    S3Error::new(Code::NotImplemented).detail("Header", header)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use cairn_gateway_protocol::operation::Operation;
+    use cairn_gateway_protocol::table::ROWS;
+    use http::HeaderValue;
+
+    use super::*;
+
+    fn row(operation: Operation) -> &'static OperationSpec {
+        ROWS.iter().find(|row| row.operation == operation).unwrap()
+    }
+
+    fn check_header(name: &'static str, value: &'static str) -> Result<(), Code> {
+        let headers = HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))]);
+        check(row(Operation::PutObject), &headers).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn an_operation_rejects_headers_that_it_would_ignore() {
+        use cairn_gateway_protocol::operation::Operation as O;
+        let by_etag = &[O::PutObject, O::CopyObject, O::DeleteObject, O::CompleteMultipartUpload, O::RenameObject];
+        let copies = &[O::CopyObject, O::UploadPartCopy];
+        let readers: &[(&str, bool, &[O])] = &[
+            ("if-match", true, by_etag),
+            ("if-none-match", true, by_etag),
+            ("if-unmodified-since", true, &[O::RenameObject]),
+            ("x-amz-rename-source-if-match", false, &[O::RenameObject]),
+            ("x-minio-extract", false, &[]),
+            ("x-cairn-replica-of", false, &[O::PutObject, O::CreateMultipartUpload, O::DeleteObject]),
+            ("x-cairn-replica-other", false, &[]),
+            ("x-amz-object-if-match", false, &[O::PutObjectAnnotation, O::DeleteObjectAnnotation]),
+            ("x-amz-client-token", false, &[O::RenameObject]),
+            ("x-amz-write-offset-bytes", false, &[O::PutObject]),
+            ("x-amz-copy-source-range", false, &[O::UploadPartCopy]),
+            ("x-amz-object-lock-mode", false, &[O::PutObject, O::CopyObject, O::CreateMultipartUpload]),
+            ("x-amz-copy-source-if-match", false, copies),
+            ("x-amz-copy-source-if-unmodified-since", false, copies),
+            ("x-amz-mp-object-size", false, &[O::CompleteMultipartUpload]),
+            ("x-amz-if-match-size", false, &[O::DeleteObject]),
+            ("x-amz-if-match-last-modified-time", false, &[O::DeleteObject]),
+        ];
+        let ask_of = |row: &OperationSpec, name: http::HeaderName| {
+            check(row, &HeaderMap::from_iter([(name, HeaderValue::from_static("x"))])).map_err(|error| error.code)
+        };
+        for row in ROWS.iter().filter(|row| row.is_built()) {
+            for (name, by_reads, readers) in readers {
+                let is_read = *by_reads && matches!(row.method, "GET" | "HEAD") || readers.contains(&row.operation);
+                let expected = if is_read { Ok(()) } else { Err(Code::NotImplemented) };
+                assert_eq!(ask_of(row, name.parse().unwrap()), expected, "{name} of {:?}", row.operation);
+            }
+        }
+        for header in checksum::ALGORITHMS.map(checksum::header) {
+            for operation in [O::CopyObject, O::UploadPartCopy, O::CreateMultipartUpload] {
+                assert_eq!(ask_of(row(operation), header.clone()), Err(Code::NotImplemented), "{header}");
+            }
+            for operation in [O::PutObject, O::UploadPart, O::CompleteMultipartUpload, O::DeleteObjects] {
+                assert_eq!(ask_of(row(operation), header.clone()), Ok(()), "{header}");
+            }
+        }
+    }
+
+    #[test]
+    fn unimplemented_headers_are_rejected() {
+        for (name, value) in [
+            ("x-amz-copy-source-server-side-encryption-customer-algorithm", "AES256"),
+            ("x-amz-storage-class", "GLACIER"),
+            ("x-amz-mfa", "x"),
+            ("x-amz-if-match-initiated-time", "x"),
+            ("x-amz-bucket-namespace", "account-regional"),
+            ("x-amz-checksum-md17", "x"),
+            ("x-amz-if-some-day", "x"),
+            ("x-amz-expected-region", "x"),
+        ] {
+            assert_eq!(check_header(name, value), Err(Code::NotImplemented), "{name}");
+        }
+        let headers = HeaderMap::from_iter([("x-amz-acl".parse().unwrap(), HeaderValue::from_static("private"))]);
+        let result = check(row(Operation::GetObject), &headers).map_err(|error| error.code);
+        assert_eq!(result, Err(Code::NotImplemented), "a read cannot set an ACL");
+        let headers = HeaderMap::from_iter([("x-amz-tagging".parse().unwrap(), HeaderValue::from_static("a=b"))]);
+        let result = |operation| check(row(operation), &headers).map_err(|error| error.code);
+        assert_eq!(result(Operation::UploadPart), Err(Code::NotImplemented), "tags are set when the upload is created");
+        assert_eq!(result(Operation::CreateMultipartUpload), Ok(()));
+        assert_eq!(check_header("x-amz-storage-class", "BAD"), Err(Code::InvalidStorageClass));
+    }
+
+    #[test]
+    fn supported_and_harmless_headers_are_accepted() {
+        for (name, value) in [
+            ("x-amz-acl", "private"),
+            ("x-amz-acl", "bucket-owner-full-control"),
+            ("x-amz-storage-class", "REDUCED_REDUNDANCY"),
+            ("x-amz-website-redirect-location", "/x"),
+            ("x-amz-bypass-governance-retention", "true"),
+            ("x-amz-tagging-directive", "COPY"),
+            ("x-amz-tagging", ""),
+            ("x-amz-tagging", "a=b"),
+            ("x-amz-meta-server-side-encryption", "x"),
+            ("x-amz-date", "x"),
+            ("x-other", "x"),
+        ] {
+            assert_eq!(check_header(name, value), Ok(()), "{name}");
+        }
+    }
+
+    /// Headers that are safe to ignore, because they make no difference to any implemented feature.
+    const HARMLESS: &[&str] = &[
+        // Cairn never asks for this confirmation.
+        "x-amz-confirm-remove-self-bucket-access",
+        // No object is ever being restored.
+        "x-amz-optional-object-attributes",
+        // There is no billing.
+        "x-amz-request-payer",
+        // Destinations are not probed.
+        "x-amz-skip-destination-validation",
+    ];
+
+    /// The names of all S3 request headers, from botocore's API model (see the top of that file).
+    const ALL: &str = include_str!("request_headers.txt");
+
+    #[test]
+    fn every_header_of_s3_is_read_or_refused_or_harmless() {
+        let names: Vec<&str> = ALL.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        assert!(names.len() > 100);
+        for name in names.iter().filter(|name| name.starts_with("x-amz-")) {
+            let name = *name;
+            let refused = UNIMPLEMENTED.iter().any(|start| name.starts_with(start));
+            // Unimplemented checksum algorithms are rejected too.
+            let refused = refused || name.starts_with("x-amz-checksum-") && !is_read(name);
+            let read = is_read(name) || READ.contains(&name);
+            let classes = [read, refused, HARMLESS.contains(&name)].into_iter().filter(|is| *is).count();
+            assert_eq!(classes, 1, "{name} is in {classes} categories");
+            let header: http::HeaderName = name.parse().unwrap();
+            let headers = HeaderMap::from_iter([(header, HeaderValue::from_static("x"))]);
+            let result = check(row(Operation::PutObject), &headers).map_err(|e| e.code);
+            assert!(!refused || result == Err(Code::NotImplemented), "{name}: {result:?}");
+        }
+        for name in READ.iter().chain(HARMLESS) {
+            assert!(names.contains(name), "{name} is not an S3 header");
+        }
+    }
+
+    /// Also covers the few headers without the `x-amz-` prefix that imply a check.
+    #[test]
+    fn every_header_listed_as_read_appears_in_the_code() {
+        let mut code = String::new();
+        let mut directories = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
+        while let Some(directory) = directories.pop() {
+            for entry in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+                let name = entry.to_string_lossy().into_owned();
+                if entry.ends_with("testing") || entry.ends_with("tests") {
+                    continue;
+                }
+                if entry.is_dir() {
+                    directories.push(entry);
+                } else if name.ends_with(".rs") && !name.ends_with("_test.rs") && !name.ends_with("header_support.rs") {
+                    let text = std::fs::read_to_string(&entry).unwrap();
+                    code.push_str(text.split("#[cfg(test)]").next().unwrap());
+                }
+            }
+        }
+        let here = ["x-amz-bucket-namespace", "x-amz-storage-class"];
+        for name in READ.iter().filter(|name| !here.contains(name)) {
+            assert!(code.contains(&format!("\"{name}\"")), "{name} is listed in READ, but no code reads it");
+        }
+        for name in
+            ["IF_MATCH", "IF_NONE_MATCH", "IF_MODIFIED_SINCE", "IF_UNMODIFIED_SINCE", "RANGE", "\"content-md5\""]
+        {
+            assert!(code.contains(name), "{name}");
+        }
+    }
+}

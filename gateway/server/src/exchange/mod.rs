@@ -1,0 +1,180 @@
+//! One request and its response, as the layers and the APIs share them: the id, and the facts for errors, logs, metrics
+//! and traces.
+
+pub(crate) mod render;
+mod trace;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use cairn_gateway_core::audit::Trail;
+use cairn_gateway_core::routing::extract::extension;
+use cairn_gateway_data::ResponseReservation;
+use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::origin::Peer;
+use cairn_storage_base::request_context::{RequestContext, RequestId};
+use http::{HeaderMap, Response, request};
+use parking_lot::{Mutex, MutexGuard};
+
+pub(crate) use self::render::ErrorFormat;
+use crate::access_log::Entry;
+use crate::cors::CrossOrigin;
+use crate::state::ServerState;
+
+/// The level of service that a connection gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ServiceLevel {
+    Full,
+    /// The connection limit was reached, so the connection serves one request, and only if that is a health check.
+    HealthOnly,
+    /// The client does not use TLS on a TLS port, so the connection serves one request and rejects it.
+    NotSecure,
+}
+
+/// The state of a request body after the operation has finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BodyState {
+    /// Fully read: the connection can be reused.
+    Finished,
+    /// The client is waiting for `100 Continue` and has sent no body bytes. It may still send the body without waiting
+    /// any longer.
+    NotBegun,
+    /// At most this many bytes of the body are still unread.
+    Unread(u64),
+}
+
+/// An extension of every request, and an extractor. Cheap to clone.
+///
+/// The request is logged and traced when the last clone is dropped, so also if its client disconnects.
+#[derive(Clone)]
+pub(crate) struct Exchange(Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub server: Arc<ServerState>,
+    pub level: ServiceLevel,
+    pub context: RequestContext,
+    pub started: Instant,
+    facts: Mutex<Facts>,
+}
+
+/// What is known about a request so far.
+pub(crate) struct Facts {
+    pub trail: Trail,
+    pub operation: &'static str,
+    /// Set only after authentication, to keep arbitrary bucket names out of the log.
+    pub bucket: String,
+    /// The `Resource` of an error response.
+    pub resource: String,
+    pub error_format: ErrorFormat,
+    /// The error that was rendered.
+    pub error: Option<Box<S3Error>>,
+    /// Why the response's body ended early.
+    pub interruption: Option<String>,
+    /// Set for cross-origin browser requests.
+    pub cross_origin: Option<Box<CrossOrigin>>,
+    /// Whether the client may not know the region yet.
+    pub is_discovery: bool,
+    /// Set if the bucket or a copy's source bucket may have logging enabled.
+    pub access_log: Option<Box<Entry>>,
+    /// The bytes of the request's body that were read, and the state of the rest.
+    pub received: u64,
+    pub body_state: BodyState,
+    /// The memory of a response body that is not streamed.
+    pub reservation: Option<ResponseReservation>,
+}
+
+impl Exchange {
+    pub fn begin(server: Arc<ServerState>, level: ServiceLevel, path: &str, from: (Option<Peer>, &HeaderMap)) -> Self {
+        let (id, started, settings) = (RequestId::random(), Instant::now(), server.gateway.settings());
+        let (audit, proxies) = (&settings.audit, &settings.trusted_proxies);
+        let (context, trail) = match server.gateway.tracer().is_active() {
+            true => (RequestContext::traced(id, started), audit.begin_traced(id.as_str(), from, proxies)),
+            false => (RequestContext::new(id), audit.begin(id.as_str(), from, proxies)),
+        };
+        let facts = Facts {
+            trail,
+            operation: "Unknown",
+            bucket: String::new(),
+            resource: path.to_owned(),
+            error_format: ErrorFormat::Xml,
+            error: None,
+            interruption: None,
+            cross_origin: None,
+            is_discovery: false,
+            access_log: None,
+            received: 0,
+            body_state: BodyState::Finished,
+            reservation: None,
+        };
+        Self(Arc::new(Shared { server, level, context, started, facts: Mutex::new(facts) }))
+    }
+}
+
+impl Shared {
+    pub fn id(&self) -> &str {
+        self.context.id.as_str()
+    }
+
+    /// The other methods take the same lock, so do not call them while holding the result.
+    pub fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock()
+    }
+
+    pub fn trail(&self) -> Trail {
+        self.facts().trail.clone()
+    }
+
+    /// Sets the request's name in logs and metrics.
+    pub fn set_operation(&self, operation: &'static str) {
+        self.facts().operation = operation;
+    }
+
+    pub fn set_resource(&self, bucket: &str, key: &str) {
+        self.facts().resource = match (bucket, key) {
+            ("", _) => "/".to_owned(),
+            (bucket, "") => ["/", bucket].concat(),
+            (bucket, key) => ["/", bucket, "/", key].concat(),
+        };
+    }
+
+    /// Records an error for the logs, and renders it.
+    pub fn fail(&self, error: S3Error) -> Response<Body> {
+        let mut facts = self.facts();
+        facts.trail.failed(error.code);
+        if let Some(entry) = &mut facts.access_log {
+            entry.ended.error = Some(error.code);
+        }
+        let response = render::error(&error, facts.error_format, &facts.resource, self.id(), &self.server.host_id);
+        facts.error = Some(Box::new(error));
+        response
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let facts = self.facts.get_mut();
+        facts.trail.operation(facts.operation);
+        if let Some(breakdown) = self.context.breakdown() {
+            trace::publish(&self.server.gateway, facts, &breakdown, self.context.last_failure());
+        }
+    }
+}
+
+impl Deref for Exchange {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+impl FromRequestParts<()> for Exchange {
+    type Rejection = S3Error;
+
+    async fn from_request_parts(parts: &mut request::Parts, (): &()) -> Result<Self, S3Error> {
+        extension(&parts.extensions)
+    }
+}

@@ -1,0 +1,112 @@
+//! The layers that complete a response: errors in the format of the API, the memory of its body, and CORS headers.
+
+use std::any::Any;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use cairn_gateway_console::InMemory;
+use cairn_gateway_core::request::Reply;
+use cairn_gateway_core::routing::into_reply;
+use cairn_gateway_ops::deferred::Deferred;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::Operation;
+use cairn_gateway_protocol::xml;
+use cairn_storage_base::request_context::current_id;
+use http::{HeaderValue, Method, StatusCode, header};
+
+use super::around::Inner;
+use crate::api::s3::compatibility;
+use crate::exchange::Exchange;
+
+/// In-memory response bodies up to this many bytes count as connection overhead, not against the memory budget for
+/// responses.
+const SMALL_RESPONSE_LEN: u64 = 16 << 10;
+
+pub(super) fn add_cors_headers<S: Inner>(
+    exchange: Exchange,
+    request: Request,
+    inner: &mut S,
+) -> impl Future<Output = Response> + use<S> {
+    let response = inner.call(request);
+    async move {
+        let Ok(mut response) = response.await;
+        let cross_origin = exchange.facts().cross_origin.take();
+        // Do not spend a bucket lookup on a client that is being throttled.
+        if let Some(cross_origin) = cross_origin.filter(|_| response.status() != StatusCode::SERVICE_UNAVAILABLE) {
+            Box::pin(cross_origin.add_headers(&exchange.server.gateway, response.headers_mut())).await;
+        }
+        response
+    }
+}
+
+/// Renders the error that a response carries, or reserves the memory of its body.
+pub(super) fn render<S: Inner>(
+    exchange: Exchange,
+    request: Request,
+    inner: &mut S,
+) -> impl Future<Output = Response> + use<S> {
+    let (is_head, response) = (request.method() == Method::HEAD, inner.call(request));
+    async move {
+        let Ok(response) = response.await;
+        let mut reply = into_reply(response);
+        if let Some(len) = reply.as_ref().ok().and_then(|response| len_to_reserve(&exchange, response)) {
+            match Box::pin(exchange.server.gateway.data().reserve_response(len)).await {
+                None => reply = Err(Code::SlowDown.into()),
+                reservation => exchange.facts().reservation = reservation,
+            }
+        }
+        complete(&exchange, reply, is_head)
+    }
+}
+
+fn complete(exchange: &Exchange, reply: Reply, is_head: bool) -> Response {
+    let mut response = reply.unwrap_or_else(|error| {
+        let error = {
+            let facts = exchange.facts();
+            compatibility::advise(&exchange.server.gateway, error, facts.operation, &facts.bucket)
+        };
+        exchange.fail(error)
+    });
+    if let Some(deferred) = response.extensions_mut().remove::<Deferred>() {
+        let exchange = exchange.clone();
+        let render = move |error: &S3Error| {
+            let mut facts = exchange.facts();
+            facts.trail.failed(error.code);
+            facts.error = Some(Box::new(error.clone()));
+            xml::error(error, &facts.resource, exchange.id(), &exchange.server.host_id)
+        };
+        *response.body_mut() = deferred.into_body(render).unwrap_or_default();
+    }
+    if exchange.facts().is_discovery {
+        compatibility::name_region(&exchange.server.rules, response.headers_mut());
+    }
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        // Only a rate limit knows when a retry will succeed. Otherwise clients back off from one second.
+        response.headers_mut().entry(header::RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
+    }
+    if is_head {
+        *response.body_mut() = Body::empty();
+    }
+    response
+}
+
+/// Returns the length of an in-memory body that counts against the response budget until the client has read it. Object
+/// data is accounted for in the read path instead.
+fn len_to_reserve(exchange: &Exchange, response: &Response) -> Option<u64> {
+    let is_object = || {
+        exchange.facts().operation == Operation::GetObject.as_str() && response.extensions().get::<InMemory>().is_none()
+    };
+    response.body().size_hint().exact().filter(|len| *len > SMALL_RESPONSE_LEN && !is_object())
+}
+
+/// Turns a panic into an `InternalError` for that request only.
+pub(super) fn for_panic(_: Box<dyn Any + Send>) -> Response {
+    let id = current_id();
+    tracing::error!(
+        request_id = id.as_ref().map(|id| id.as_str()),
+        "a request panicked; responding with InternalError"
+    );
+    metrics::counter!("cairn_s3_panics_total").increment(1);
+    S3Error::new(Code::InternalError).into_response()
+}

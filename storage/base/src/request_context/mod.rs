@@ -1,0 +1,178 @@
+//! The context of the client request that a task works for: its id, which internal requests pass on to storage nodes,
+//! and, while the request is traced, its [`Timeline`].
+//!
+//! The context is task-local, so that the code below the gateway needs no parameter for it. A task that is spawned for a
+//! request must [`inherit`] it.
+
+mod timeline;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tracing::{Instrument, Span};
+
+use self::timeline::Timeline;
+pub use self::timeline::{Breakdown, DiskCall, Phase};
+use crate::types::DiskId;
+
+tokio::task_local! {
+    static CURRENT: Option<RequestContext>;
+}
+
+/// Identifies a client's request in responses and logs, as 16 upper-case hexadecimal digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId([u8; 16]);
+
+impl RequestId {
+    pub fn random() -> Self {
+        let number = rand::random::<u64>();
+        Self(std::array::from_fn(|at| b"0123456789ABCDEF"[((number >> (4 * at)) & 15) as usize]))
+    }
+
+    /// Returns `None` unless `text` is an id, so that a header cannot put other text into a log.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let is_valid = text.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'A'..=b'F'));
+        text.try_into().ok().filter(|_| is_valid).map(Self)
+    }
+
+    pub fn as_str(&self) -> &str {
+        std::str::from_utf8(&self.0).unwrap_or_default()
+    }
+
+    /// Returns a span that adds this id to the log lines within it, at every log level.
+    pub fn span(&self) -> Span {
+        tracing::error_span!("request", request_id = %self)
+    }
+}
+
+impl fmt::Display for RequestId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.as_str())
+    }
+}
+
+/// The context of one request. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct RequestContext {
+    pub id: RequestId,
+    timeline: Option<Arc<Mutex<Timeline>>>,
+}
+
+impl RequestContext {
+    /// Creates a context whose timers do nothing.
+    pub fn new(id: RequestId) -> Self {
+        Self { id, timeline: None }
+    }
+
+    /// Creates a context that records where the time since `started` goes.
+    pub fn traced(id: RequestId, started: Instant) -> Self {
+        Self { id, timeline: Some(Arc::new(Mutex::new(Timeline::new(started)))) }
+    }
+
+    /// Makes this the current context while `future` is polled.
+    pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(Some(self.clone()), future)
+    }
+
+    /// Makes this the current context while `function` runs.
+    pub fn enter<T>(&self, function: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(Some(self.clone()), function)
+    }
+
+    /// Starts timing a wait of this request.
+    pub fn timer(&self, phase: Phase) -> Timer {
+        self.start(phase, None)
+    }
+
+    /// Returns where the time has gone so far, if the request is traced.
+    pub fn breakdown(&self) -> Option<Breakdown> {
+        Some(self.timeline.as_ref()?.lock().breakdown(Instant::now()))
+    }
+
+    /// Returns the last text given to [`note_failure`].
+    pub fn last_failure(&self) -> Option<String> {
+        self.timeline.as_ref()?.lock().last_failure.clone()
+    }
+
+    fn start(&self, phase: Phase, disk: Option<DiskId>) -> Timer {
+        Timer(self.timeline.clone().map(|timeline| {
+            let wait = timeline.lock().begin(phase, disk, Instant::now());
+            (timeline, wait)
+        }))
+    }
+}
+
+/// Returns the id of the request that the current task works for.
+pub fn current_id() -> Option<RequestId> {
+    CURRENT.try_with(|context| Some(context.as_ref()?.id)).ok()?
+}
+
+/// Records why a call to a group or a disk failed, if the current request is traced.
+pub fn note_failure(failure: fmt::Arguments<'_>) {
+    if let Ok(Some(timeline)) = CURRENT.try_with(|context| context.as_ref()?.timeline.clone()) {
+        timeline.lock().last_failure = Some(failure.to_string());
+    }
+}
+
+/// Gives a future that is about to be spawned the current request's context and span.
+pub fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(CURRENT.try_with(Clone::clone).ok().flatten(), future.in_current_span())
+}
+
+/// Times one wait of a traced request, until it is dropped.
+#[derive(Debug, Default)]
+#[must_use = "the wait ends when this is dropped"]
+pub struct Timer(Option<(Arc<Mutex<Timeline>>, u64)>);
+
+impl Timer {
+    /// Starts timing a wait of the current request.
+    pub fn start(phase: Phase) -> Self {
+        Self::of_current(phase, None)
+    }
+
+    /// Starts timing the current request's read or write of a chunk on `disk`.
+    pub fn disk(disk: DiskId) -> Self {
+        Self::of_current(Phase::Chunks, Some(disk))
+    }
+
+    fn of_current(phase: Phase, disk: Option<DiskId>) -> Self {
+        CURRENT.try_with(|context| Some(context.as_ref()?.start(phase, disk))).ok().flatten().unwrap_or_default()
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        if let Some((timeline, wait)) = &self.0 {
+            timeline.lock().end(*wait, Instant::now());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_id_parses_as_one() {
+        let id = RequestId::random();
+        assert_eq!(RequestId::parse(id.as_str().as_bytes()), Some(id));
+        for text in ["", "0123456789ABCDE", "0123456789ABCDEF0", "0123456789abcdef", "0123456789ABCD\n "] {
+            assert_eq!(RequestId::parse(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_spawned_task_has_the_context_only_if_it_inherits_it() {
+        let context = RequestContext::traced(RequestId::random(), Instant::now());
+        let call = |disk| async move {
+            drop(Timer::disk(DiskId([disk; 16])));
+            current_id()
+        };
+        assert_eq!(context.scope(async { tokio::spawn(call(1)).await.unwrap() }).await, None);
+        assert_eq!(context.breakdown().unwrap().slowest_call, None);
+        assert_eq!(context.scope(async { tokio::spawn(inherit(call(2))).await.unwrap() }).await, Some(context.id));
+        assert_eq!(context.breakdown().unwrap().slowest_call.unwrap().disk, DiskId([2; 16]));
+    }
+}

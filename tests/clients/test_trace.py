@@ -1,0 +1,272 @@
+"""`cairn trace` and `mc admin trace` show a gateway's requests. `tests/trace.rs` tests them with a slow disk."""
+
+import base64
+import contextlib
+import hashlib
+import json
+import os
+import queue
+import subprocess
+import threading
+import time
+from urllib.parse import quote
+
+import pytest
+from account import Account, policy, statement
+from conftest import BINARY, Cluster, Keys
+from test_mc import Mc
+from tools import eventually, run, wait_for_log
+from urllib3 import encode_multipart_formdata
+from wire import Request, begin_response, connect, head, send
+
+PAUSE = 0.6
+
+
+@pytest.fixture(scope="module")
+def account(tmp_path_factory):
+    account = Account(tmp_path_factory.mktemp("trace"))
+    for bucket in ["one", "two"]:
+        account.s3().create_bucket(Bucket=f"bucket-{bucket}")
+    yield account
+    account.server.kill()
+
+
+def environment(keys):
+    return os.environ | {"CAIRN_ROOT_ACCESS_KEY": keys.access_key, "CAIRN_ROOT_SECRET_KEY": keys.secret_key}
+
+
+class Viewer:
+    def __init__(self, child):
+        self.child, self.lines = child, queue.Queue()
+        threading.Thread(target=lambda: [self.lines.put(line) for line in child.stdout], daemon=True).start()
+
+    def line(self):
+        return self.lines.get(timeout=30).removesuffix("\n")
+
+    def request(self, response):
+        """Skips to the line of the request that got `response`."""
+        while (found := json.loads(self.line())["request"])["id"] != dict(response.headers)["x-amz-request-id"]:
+            pass
+        return found
+
+
+@contextlib.contextmanager
+def viewing(command, variables):
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    child = subprocess.Popen(command, env=variables, text=True, **pipes)
+    try:
+        yield Viewer(child)
+    finally:
+        child.kill()
+        child.wait()
+
+
+@contextlib.contextmanager
+def trace(url, keys, *options):
+    with viewing([BINARY, "trace", "--endpoint", url, *options], environment(keys)) as viewer:
+        assert viewer.child.stderr.readline().startswith("Tracing")
+        yield viewer
+
+
+def longest_phase(request):
+    assert abs(sum(request["phases"].values()) - request["duration_us"]) < 10
+    return max(request["phases"], key=request["phases"].get)
+
+
+def test_a_line_describes_the_request(account):
+    with trace(account.url, account.root, "--json") as viewer:
+        put = send(account.server.port, Request("PUT", "/bucket-one/a/b", account.root, os.urandom(100_000)))
+        found = viewer.request(put)
+        expected = {"operation": "PutObject", "bucket": "bucket-one", "key": "a/b", "user": "root", "status": 200}
+        assert found.items() >= (expected | {"received": 100_000, "reason": None, "address": "127.0.0.1"}).items()
+        assert found["phases"]["commit_us"] > 0 and found["phases"]["chunks_us"] > 0
+        found = viewer.request(send(account.server.port, Request("GET", "/bucket-one/a/b", account.root)))
+        assert (found["sent"], found["phases"]["commit_us"]) == (100_000, 0) and found["phases"]["lookup_us"] > 0
+
+
+def test_a_refusal_shows_its_reason(account):
+    _, keys = account.user(
+        statement("Deny", "s3:PutObject", Sid="NoUploads"),
+        statement("Allow", "s3:ListBucket"),
+        statement("Allow", "s3:DeleteObject", "arn:aws:s3:::bucket-one/other"),
+    )
+    with trace(account.url, account.root, "--errors") as viewer:
+        send(account.server.port, Request("PUT", "/bucket-one/k", keys, b"x"))
+        line = viewer.line()
+        assert " 403 PutObject /bucket-one/k " in line and "AccessDenied: " in line and "NoUploads" in line, line
+        send(account.server.port, Request("GET", "/bucket-one/k", Keys(keys.access_key, "wrong")))
+        line = viewer.line()
+        assert f" key:{keys.access_key} 403 " in line and " SignatureDoesNotMatch: " in line, line
+        send(
+            account.server.port, Request("PUT", "/bucket-one/k", account.root, headers={"x-amz-copy-source": "gone/k"})
+        )
+        assert " 404 CopyObject /bucket-one/k from gone/k " in viewer.line()
+        account.s3(keys).delete_objects(Bucket="bucket-one", Delete={"Objects": [{"Key": "a"}, {"Key": "b"}]})
+        assert viewer.line().endswith(") 2 of its keys failed, the first with AccessDenied")
+        send(account.server.port, b"nonsense\r\n\r\n")
+        assert "parsing the HTTP request" in viewer.line()
+
+
+def test_each_filter_selects_only_its_requests(account):
+    name, keys = account.user(attached="readwrite")
+    account.s3().put_object(Bucket="bucket-one", Key="there", Body=b"x")
+    for options, selected in [
+        (["--errors"], Request("GET", "/bucket-one/missing", account.root)),
+        (["--bucket", "s3://bucket-two/"], Request("HEAD", "/bucket-two", account.root)),
+        (["--user", name], Request("GET", "/", keys)),
+    ]:
+        with trace(account.url, account.root, "--json", *options) as viewer:
+            for headers in [{}, {"if-none-match": "*"}]:
+                send(account.server.port, Request("GET", "/bucket-one/there", account.root, headers=headers))
+            response = send(account.server.port, selected)
+            found = json.loads(viewer.line())["request"]
+            assert found["id"] == dict(response.headers)["x-amz-request-id"], options
+
+
+@pytest.mark.parametrize("size", [1_000, 1 << 20], ids=["inline", "chunks"])
+def test_a_slow_upload_blames_the_client(account, size):
+    request = Request("PUT", "/bucket-one/slow", account.root, os.urandom(size))
+    with trace(account.url, account.root, "--json", "--min-duration", "1s", "--bucket", "bucket-one") as viewer:
+        send(account.server.port, Request("HEAD", "/bucket-one", account.root))
+        with connect(account.server.port) as connection:
+            connection.sendall(head(request))
+            for piece in [request.body[: size // 2], request.body[size // 2 :]]:
+                time.sleep(PAUSE)
+                connection.sendall(piece)
+            assert begin_response(connection).status == 200
+        found = json.loads(viewer.line())["request"]
+        assert (found["operation"], longest_phase(found)) == ("PutObject", "client_us"), found
+
+
+def test_a_slow_download_blames_the_client_and_an_abandoned_one_is_an_error(account):
+    account.s3().put_object(Bucket="bucket-two", Key="large", Body=os.urandom(24 << 20))
+    with trace(account.url, account.root, "--json", "--bucket", "bucket-two") as viewer:
+        for reads_all in [True, False]:
+            with connect(account.server.port, 64 << 10) as connection:
+                connection.sendall(head(Request("GET", "/bucket-two/large", account.root)))
+                with begin_response(connection) as response:
+                    if reads_all:
+                        time.sleep(3 * PAUSE)
+                        assert len(response.read()) == 24 << 20
+            found = json.loads(viewer.line())["request"]
+            if reads_all:
+                assert (longest_phase(found), found["reason"]) == ("client_us", None), found
+            else:
+                assert found["reason"] == "the connection ended during the response" and found["sent"] < 24 << 20
+
+
+def form_upload(account, condition):
+    """A browser's upload whose form does not meet this condition of its policy."""
+    fields = account.s3().generate_presigned_post("bucket-one", "k", Conditions=[condition])["fields"]
+    body, content_type = encode_multipart_formdata(fields | {"file": ("name", b"x")})
+    return Request("POST", "/bucket-one", None, body, {"content-type": content_type})
+
+
+def test_no_secret_or_body_is_shown_and_odd_keys_are_text(account):
+    secret, root = "Hidden" + "0" * 26, account.root
+    customer_key = {
+        "x-amz-server-side-encryption-customer-algorithm": "AES256",
+        "x-amz-server-side-encryption-customer-key": base64.b64encode(secret.encode()).decode(),
+        "x-amz-server-side-encryption-customer-key-md5": base64.b64encode(hashlib.md5(b"").digest()).decode(),
+    }
+    requests = [
+        Request("GET", f"/bucket-one/k?note={secret}", root, presigned=True),
+        Request("GET", "/bucket-one/k", Keys(secret, "swapped")),
+        Request("GET", "/bucket-one/k", root, headers={"x-amz-security-token": secret}),
+        Request("GET", "/bucket-one/k", headers={"authorization": secret, "cookie": secret}),
+        Request("PUT", "/bucket-one/k", root, secret.encode(), customer_key),
+        Request("PUT", "/bucket-one?policy", root, policy(statement(secret, "s3:*")).encode()),
+        Request("POST", "/_cairn/admin/v1/replication/approve/bucket-one", root, json.dumps(secret).encode()),
+        form_upload(account, {"x-amz-meta-token": secret}),
+        Request("GET", f"/?Action={secret}", root, service="sts"),
+        Request("GET", "/bucket-one/" + quote("a b\n\x1b[2J\u202e"), root),
+    ]
+    options = ["--errors", "--min-duration", "0s"]
+    with trace(account.url, root, *options) as text, trace(account.url, root, *options, "--json") as as_json:
+        responses = [send(account.server.port, request) for request in requests]
+        assert all(secret.encode() in response.body for response in responses[6:8]), "these errors quote the body"
+        for viewer in [text, as_json]:
+            lines = [viewer.line()]
+            while dict(responses[-1].headers)["x-amz-request-id"] not in lines[-1]:
+                lines.append(viewer.line())
+            assert len(lines) >= len(requests) and all(line.isprintable() for line in lines)
+            for hidden in [secret, "X-Amz", root.secret_key, *customer_key.values()]:
+                assert hidden not in "".join(lines), lines
+        assert json.loads(lines[-1])["request"]["key"] == "a b\n\x1b[2J\u202e"
+
+
+@pytest.mark.parametrize("change", ["rights", "secret"])
+def test_a_viewer_needs_the_right_and_loses_the_trace_with_it(account, change):
+    name, keys = account.user(attached="readwrite")
+    refused = run(BINARY, "trace", "--endpoint", account.url, env=environment(keys), ok=False)
+    assert "admin:ServerTrace" in refused.stderr
+    account.set_policy(name, statement("Allow", "admin:ServerTrace"))
+    with trace(account.url, keys) as viewer:
+        account.admin(
+            f"DELETE users/{name}/inline/test" if change == "rights" else f"POST keys/{keys.access_key}/secret"
+        )
+        assert viewer.child.wait(30) == 1
+        assert "could not be authorized again: AccessDenied" in viewer.child.stderr.read()
+
+
+def test_a_viewer_that_does_not_read_delays_nobody_and_is_told_what_it_lost(account):
+    count, port = 8_000, account.server.port
+    with connect(port, 4 << 10) as viewer, connect(port) as client:
+        viewer.sendall(head(Request("GET", "/_cairn/admin/v1/trace?bucket=unread", account.root)))
+        stream = begin_response(viewer)
+        request = head(Request("HEAD", f"/unread/{'k' * 1000}", headers={"authorization": "nonsense"}))
+        for _ in range(count):
+            client.sendall(request)
+            assert client.recv(4096).startswith(b"HTTP/1.1 400")
+        shown = lost = 0
+        deadline = time.monotonic() + 30
+        while shown + lost < count and time.monotonic() < deadline:
+            line = json.loads(stream.readline().strip() or "{}")
+            shown, lost = shown + ("request" in line), lost + line.get("count", 0)
+        stream.close()
+    assert shown + lost == count and lost > 0
+
+
+def test_mc_reads_the_same_trace(account, tmp_path):
+    mc = Mc(account.service, account.root, tmp_path)
+    for options in [[], ["--verbose", "--errors", "--response-duration", "1.5us"]]:
+        with viewing(["mc", "admin", "trace", "c", *options], mc.environment) as viewer:
+            request = Request("GET", "/bucket-one/%1B", account.root)
+            eventually(lambda: send(account.server.port, request) and not viewer.lines.empty())  # noqa: B023
+            lines = viewer.line()
+            while not ("404 Not Found" in lines and "s3.GetObject" in lines and "/bucket-one/%1B" in lines):
+                lines += viewer.line()
+    _, keys = account.user(attached="readwrite")
+    Mc(account.service, keys, tmp_path)("admin", "trace", "c", ok=False, timeout=30)
+
+
+def test_a_server_error_names_the_group_that_failed(tmp_path):
+    cluster = Cluster(tmp_path, disks=1)
+    try:
+        send(cluster.gateway.port, Request("PUT", "/bucket", cluster.root))
+        with trace(cluster.gateway.url, cluster.root, "--errors") as viewer:
+            cluster.server.kill()
+            assert send(cluster.gateway.port, Request("PUT", "/bucket/key", cluster.root, b"x")).status == 503
+            assert "the metadata group has no reachable leader)" in viewer.line()
+    finally:
+        cluster.gateway.kill()
+        cluster.server.kill()
+
+
+def test_the_request_id_reaches_the_nodes_log_and_shutdown_ends_the_trace(tmp_path):
+    cluster = Cluster(tmp_path, disks=1, RUST_LOG="info,openraft=error,cairn_storage_net::server=debug")
+    try:
+        port = cluster.gateway.port
+        send(port, Request("PUT", "/bucket", cluster.root))
+        with trace(cluster.gateway.url, cluster.root) as viewer:
+            put = send(port, Request("PUT", "/bucket/key", cluster.root, os.urandom(9 << 20), presigned=True))
+            request_id = dict(put.headers)["x-amz-request-id"]
+            assert request_id in viewer.line()
+            log = wait_for_log(cluster.server.log, f'request_id={request_id} path="/v1/groups/')
+            assert log.count(f'request_id={request_id} path="/v1/disks/') >= 2
+            assert cluster.gateway.stop() == 0
+            assert viewer.child.wait(30) == 1 and "shutting down" in viewer.child.stderr.read()
+        assert "X-Amz-Signature" not in cluster.gateway.log.read_text()
+    finally:
+        cluster.gateway.kill()
+        cluster.server.kill()
