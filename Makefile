@@ -111,6 +111,7 @@ lint: deps-build deps-lint
 	$(CARGO) fmt --all --check
 	scripts/lint
 	scripts/check-features
+	scripts/check-dependencies
 	$(CARGO_DEV) clippy --workspace --all-targets -- -D warnings
 
 deps-build:

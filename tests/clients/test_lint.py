@@ -95,3 +95,25 @@ def test_a_missing_tool_is_a_failure(repository):
     result = lint(repository, {}, VENV=str(repository / "absent"))
     assert result.returncode == 1
     assert "Run scripts/install-lint-dependencies" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("manifest", "patterns", "finding"),
+    [
+        ("", 'used = { fast = "used::fast" }', None),
+        ("spare.workspace = true", 'used = { fast = "used::fast" }', "Cargo.toml: spare is not used"),
+        ("", "", "add a pattern for the use of used's feature fast"),
+        ("", 'used = { fast = "used::other" }', "used's feature fast is not used"),
+        ("", 'used = { fast = "used::fast", gone = "" }', "used's feature gone is not enabled"),
+    ],
+)
+def test_an_unused_dependency_or_feature_is_found(repository, manifest, patterns, finding):
+    workspace = '[workspace]\nmembers = []\ndependencies = { used = { features = ["fast"] } }\n'
+    files = {
+        "Cargo.toml": f'{workspace}[package]\nname = "own"\n[dependencies]\nused.workspace = true\n{manifest}\n',
+        "src/main.rs": "// spare::run();\nfn main() { used::fast(); }\n",
+        "scripts/lint.d/features.toml": patterns,
+    }
+    result = lint(repository, files, SCRIPTS / "check-dependencies")
+    assert (result.returncode, len(result.stderr.splitlines())) == ((1, 1) if finding else (0, 0)), result.stderr
+    assert (finding or "") in result.stderr
