@@ -164,6 +164,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} dropped log lines: its log is full or blocked."
 
+      - alert: CairnTaskFailed
+        expr: increase(cairn_task_panics_total[15m]) > 0 or cairn_task_stuck > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The task {{ $labels.task }} on {{ $labels.instance }} has panicked or is stuck."
+
       # Every gateway exports the backlog of the whole cluster.
       - alert: CairnReplicationLagging
         expr: max by (target) (cairn_replication_lag_seconds) > 900

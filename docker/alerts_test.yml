@@ -194,6 +194,21 @@ tests:
             exp_annotations: {summary: "a dropped log lines: its log is full or blocked."}
       - {alertname: CairnLogLinesDropped, eval_time: 45m}
 
+  - name: one task panics, and another is stuck for a while
+    interval: 1m
+    input_series:
+      - {series: 'cairn_task_panics_total{instance="a",task="scrub"}', values: 0x2 1x20}
+      - {series: 'cairn_task_stuck{instance="b",task="repair"}', values: 1x5 0x17}
+    alert_rule_test:
+      - alertname: CairnTaskFailed
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, task: scrub}
+            exp_annotations: {summary: "The task scrub on a has panicked or is stuck."}
+          - exp_labels: {severity: warning, instance: b, task: repair}
+            exp_annotations: {summary: "The task repair on b has panicked or is stuck."}
+      - {alertname: CairnTaskFailed, eval_time: 20m}
+
   - name: one target falls behind, as two gateways report, and another recovers
     interval: 1m
     input_series:

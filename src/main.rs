@@ -23,6 +23,7 @@ mod master_key;
 mod memory;
 mod metrics;
 mod options;
+mod process;
 mod provision;
 mod readiness;
 mod ready_file;

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use axum::Router;
 use axum::routing::get;
 use cairn_cli_common::log_output;
+use cairn_storage::supervisor::tasks;
 use http::header;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tower::limit::GlobalConcurrencyLimitLayer;
@@ -29,8 +30,7 @@ pub fn record() -> Result<PrometheusHandle> {
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), DURATION_BUCKETS)?
         .install_recorder()?;
     describe();
-    let upkeep = handle.clone();
-    tokio::spawn(async move {
+    tasks::METRICS_UPKEEP.spawn(handle.clone(), |upkeep| async move {
         loop {
             publish_dropped_lines();
             tokio::time::sleep(UPKEEP).await;
@@ -77,6 +77,6 @@ pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Res
     };
     let router =
         Router::new().route("/metrics", get(render)).layer(GlobalConcurrencyLimitLayer::new(MAX_CONCURRENT_SCRAPES));
-    tokio::spawn(cairn_gateway::server::serve_auxiliary(listener, router));
+    tasks::METRICS_LISTENER.spawn(cairn_gateway::server::serve_auxiliary(listener, router));
     Ok(())
 }

@@ -12,6 +12,7 @@ use cairn_cli_common::log_output;
 use cairn_cli_common::shutdown::Shutdown;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
+use cairn_storage::supervisor::tasks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -28,9 +29,9 @@ impl Rejoin {
     pub fn watch(client: Client, settings: &Settings, credentials: Arc<Credentials>) -> Self {
         let due = CancellationToken::new();
         let rejoin = Self(due.clone());
-        let mistake = remote::seeds::watch(client, settings.join.clone(), credentials, settings.calls.protocol);
-        tokio::spawn(async move {
-            let Some(problem) = mistake.await else { return };
+        let (state, protocol) = ((client, settings.join.clone(), credentials, due), settings.calls.protocol);
+        tasks::SEED_COMPARISON.spawn(state, move |(client, seeds, credentials, due)| async move {
+            let Some(problem) = remote::seeds::watch(client, seeds, credentials, protocol).await else { return };
             tracing::error!(cause = problem.cause, action = problem.action, "restarting to leave the wrong cluster");
             due.cancel();
         });

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::endpoint::ConnectOptions;
 use cairn_cli_common::shutdown::Shutdown;
+use cairn_gateway::admin::export_metrics;
 use cairn_gateway::audit::{Audit, Destinations};
 use cairn_gateway::data::{DataPath, DataSettings};
 use cairn_gateway::events::Events;
@@ -22,6 +23,7 @@ use cairn_storage::descriptors;
 use cairn_storage::memory::{self, Part};
 use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
+use cairn_storage::supervisor::tasks;
 use cairn_storage::types::ClusterSettings;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -36,7 +38,7 @@ use crate::provision::Provisioning;
 use crate::ready_file::ReadyFile;
 use crate::rejoin::Rejoin;
 use crate::self_signed::SelfSigned;
-use crate::{banner, listeners, logging, metrics, readiness};
+use crate::{banner, listeners, logging, metrics, process, readiness};
 
 /// Timeout for preparing the self-signed certificate, in case its disk hangs.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +65,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
 pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral: bool) -> Result<()> {
-    let shutdown = Shutdown::listen()?;
+    let (shutdown, recorded) = process::start()?;
     let Some(first_start) = shutdown.unless(FirstStart::prepare(&directories, &settings)).await else { return Ok(()) };
     let first_start = first_start?;
     let buckets: Vec<_> = settings.startup.buckets.iter().cloned().chain(first_start.buckets()).collect();
@@ -72,7 +74,6 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         let root = credentials::root()?.map(|root| root.credentials).or(first_start.root.clone());
         provisioning.check_first_start(&directories, root.as_ref()).await?;
     }
-    let recorded = metrics::record()?;
     install_budgets(&settings, Process { serves_s3: true, disks: directories.len() })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let (listener, mut endpoints) = listeners::bind(&settings).await?;
@@ -123,7 +124,8 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         limits: limits(&settings),
         tls,
     };
-    let _renewing = self_signed.clone().map(|own| AbortOnDropHandle::new(tokio::spawn(own.renew())));
+    let _renewing =
+        self_signed.clone().map(|own| AbortOnDropHandle::new(tasks::SELF_SIGNED_RENEWAL.spawn(own, SelfSigned::renew)));
     if let (Some(root), _) = node.root_credentials() {
         gateway.set_status_credentials(root)?;
     }
@@ -177,7 +179,7 @@ async fn serve_after(
     serving: BoxFuture<'static, ()>,
     shutdown: &Shutdown,
 ) -> Result<()> {
-    let serving = tokio::spawn(serving);
+    let serving = tasks::S3_LISTENER.spawn(serving);
     let started = shutdown.unless(Box::pin(startup)).await.unwrap_or(Ok(()));
     if started.is_err() {
         shutdown.request();
@@ -211,8 +213,7 @@ fn render_banner(endpoints: &Endpoints, node: &Node, directories: &[PathBuf]) ->
 /// # Errors
 /// As [`server`].
 pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()> {
-    let shutdown = Shutdown::listen()?;
-    let recorded = metrics::record()?;
+    let (shutdown, recorded) = process::start()?;
     install_budgets(&settings, Process { serves_s3: false, disks: directories.len() })?;
     metrics::serve(settings.metrics, recorded).await?;
     let Some(options) = shutdown.unless(node_options(directories, &settings)).await else { return Ok(()) };
@@ -240,12 +241,11 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     if settings.tls == TlsCertificates::SelfSigned {
         bail!("a gateway has no directory for a self-signed certificate: use --tls-certificate and --tls-key");
     }
-    let shutdown = Shutdown::listen()?;
+    let (shutdown, recorded) = process::start()?;
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &settings.startup.buckets)?;
     // Without declared state, root's keys are only status credentials, so an incomplete or invalid pair is ignored.
     let root = if provisioning.is_some() { credentials::root()? } else { credentials::root().ok().flatten() };
     let root = root.map(|root| root.credentials);
-    let recorded = metrics::record()?;
     install_budgets(&settings, Process { serves_s3: true, disks: 0 })?;
     metrics::serve(settings.metrics, recorded.clone()).await?;
     let tls = configured_certificates(&settings).await?;
@@ -401,8 +401,9 @@ fn build_gateway(
     // Load the users early, to learn before the first request whether their secrets can be decrypted.
     let known = gateway.clone();
     tokio::spawn(async move { known.refresh_users().await });
-    tokio::spawn(cairn_gateway::inventory::run(gateway.clone(), settings.lifecycle_day));
-    tokio::spawn(cairn_gateway::admin::export_metrics(gateway.clone(), client.clone()));
+    let day = settings.lifecycle_day;
+    tasks::INVENTORY.spawn(gateway.clone(), move |gateway| cairn_gateway::inventory::run(gateway, day));
+    tasks::HEALTH_METRICS.spawn((gateway.clone(), client.clone()), |(gateway, client)| export_metrics(gateway, client));
     Ok((gateway.clone(), Sender::start(gateway, client, links)))
 }
 

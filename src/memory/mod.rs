@@ -26,6 +26,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_storage::memory::{self, Part};
+use cairn_storage::supervisor::tasks;
 use metrics::gauge;
 
 use self::host::Host;
@@ -61,7 +62,7 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
     if settings.body_pool.is_none() {
         memory::allow_lending();
     }
-    tokio::spawn(watch(total));
+    tasks::MEMORY_MONITOR.spawn(total, watch);
     Ok(())
 }
 

@@ -31,6 +31,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
 use cairn_storage_api::seal::Keyring;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ROOT_GROUP, Stamp, UserId, now_ms};
 use tokio::sync::{Notify, watch};
@@ -117,7 +118,7 @@ pub struct Users {
     client: Client,
     shared: Arc<Shared>,
     /// The polling task, started on first use.
-    task: OnceLock<AbortOnDropHandle<()>>,
+    task: OnceLock<[AbortOnDropHandle<()>; 2]>,
 }
 
 #[derive(Default)]
@@ -365,10 +366,12 @@ impl Users {
     /// Triggers a poll, and waits until the state satisfies `is_wanted` or the timeout expires.
     async fn wait(&self, max_wait: Duration, is_wanted: impl FnMut(&State) -> bool) {
         self.task.get_or_init(|| {
-            let (client, shared) = (self.client.clone(), self.shared.clone());
-            AbortOnDropHandle::new(tokio::spawn(async move {
-                tokio::join!(poll_users(&client, &shared), listen(&client, &shared));
-            }))
+            let state = || (self.client.clone(), self.shared.clone());
+            let poll =
+                tasks::USERS.spawn(state(), |(client, shared)| async move { poll_users(&client, &shared).await });
+            let changes =
+                tasks::USER_CHANGES.spawn(state(), |(client, shared)| async move { listen(&client, &shared).await });
+            [poll, changes].map(AbortOnDropHandle::new)
         });
         self.shared.wanted.notify_one();
         let _ = timeout(max_wait, self.shared.state.subscribe().wait_for(is_wanted)).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::Command;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -54,7 +55,7 @@ impl RepairReporter {
         }
         state.pending.insert(chunk, known);
         if !std::mem::replace(&mut state.running, true) {
-            tokio::spawn(self.clone().report());
+            tasks::REPAIR_REPORTS.spawn(self.clone(), Self::report);
         }
     }
 

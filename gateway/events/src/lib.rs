@@ -13,13 +13,12 @@ pub mod route;
 mod target;
 pub mod webhook;
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::GroupId;
-use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -61,8 +60,8 @@ impl Events {
     /// Starts delivery. Must be called inside a Tokio runtime if there are any targets.
     pub fn start(&self, client: &Client) {
         if let Some(inner) = &self.0 {
-            let follow = follow_groups(client.clone(), inner.targets.clone(), inner.woken.subscribe());
-            inner.tasks.lock().spawn(follow);
+            let state = (client.clone(), inner.targets.clone(), inner.woken.subscribe());
+            inner.tasks.lock().spawn(tasks::EVENT_GROUPS.run(state, follow_groups));
         }
     }
 
@@ -89,7 +88,7 @@ impl Events {
 }
 
 /// Starts a delivery task for every pair of Raft group and target, including groups that are added later.
-async fn follow_groups(client: Client, targets: Vec<Arc<Target>>, woken: watch::Receiver<()>) {
+async fn follow_groups((client, targets, woken): (Client, Vec<Arc<Target>>, watch::Receiver<()>)) {
     let server = rand::random();
     let mut routes = JoinSet::new();
     let mut known: Vec<GroupId> = Vec::new();
@@ -100,20 +99,11 @@ async fn follow_groups(client: Client, targets: Vec<Arc<Target>>, woken: watch::
             }
             known.push(group);
             for target in &targets {
-                let (client, target, woken) = (client.clone(), target.clone(), woken.clone());
-                let name = target.name.clone();
-                let follow = move || Route::new(client.clone(), group, target.clone(), server).follow(woken.clone());
-                routes.spawn(supervise(follow, group, name));
+                let state = (client.clone(), target.clone(), woken.clone());
+                let follow = move |(client, target, woken)| Route::new(client, group, target, server).follow(woken);
+                routes.spawn(tasks::EVENT_DELIVERY.run(state, follow));
             }
         }
-        tokio::time::sleep(GROUP_POLL_INTERVAL).await;
-    }
-}
-
-/// Runs a delivery task, and restarts it if it panics.
-async fn supervise<F: Future<Output = ()>>(follow: impl Fn() -> F, group: GroupId, target: String) {
-    while AssertUnwindSafe(follow()).catch_unwind().await.is_err() {
-        tracing::error!(%group, target, "event delivery task panicked; restarting it");
         tokio::time::sleep(GROUP_POLL_INTERVAL).await;
     }
 }
@@ -140,16 +130,5 @@ mod tests {
             assert!(events.target(arn).unwrap_err().ends_with("not well formed"), "{arn}");
         }
         assert!(Events::default().target("arn:cairn:sqs::primary:webhook").is_err());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_delivery_task_is_restarted_after_a_panic() {
-        let begun = std::sync::atomic::AtomicU32::new(0);
-        let follow = async || {
-            let before = begun.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            assert!(before >= 2, "simulated panic");
-        };
-        supervise(follow, GroupId(1), "one:webhook".to_owned()).await;
-        assert_eq!(begun.into_inner(), 3);
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_storage_api::meta::replication::Backlog;
 use cairn_storage_api::meta::{commands, queries};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{BucketId, GroupId, Level};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
@@ -37,15 +38,12 @@ const SCAN_LIMIT: u32 = 500;
 /// Runs a watcher for every metadata group, including groups that are added later, until shutdown.
 pub(crate) async fn follow_all(shared: Arc<Shared>) {
     let mut watchers = JoinSet::new();
-    let mut groups: HashMap<Id, GroupId> = HashMap::new();
+    let mut groups = HashSet::new();
     while !shared.stop.is_cancelled() {
-        // A watcher ends early only by a panic. It is then started again.
-        while let Some(ended) = watchers.try_join_next_with_id() {
-            groups.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
-        }
         for group in shared.client.map().metadata_groups() {
-            if !groups.values().any(|known| *known == group) {
-                groups.insert(watchers.spawn(Watcher::new(shared.clone(), group).follow()).id(), group);
+            if groups.insert(group) {
+                watchers
+                    .spawn(tasks::REPLICATION.run(shared.clone(), move |shared| Watcher::new(shared, group).follow()));
             }
         }
         let interval = if groups.is_empty() { HOLDER_POLL_INTERVAL } else { UNUSED_POLL_INTERVAL };

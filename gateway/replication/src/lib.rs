@@ -59,6 +59,7 @@ use std::time::Duration;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::{Comparer, Targets};
 use cairn_storage_api::client::Client;
+use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -86,7 +87,11 @@ impl Sender {
         let links = links.into_iter().map(Arc::new).collect();
         let shared = Arc::new(Shared { gateway, client, links, server: rand::random(), stop: stop.clone() });
         let verifier = Verifier::register(&shared);
-        Self { stop, _verifier: verifier, task: AbortOnDropHandle::new(tokio::spawn(group::follow_all(shared))) }
+        Self {
+            stop,
+            _verifier: verifier,
+            task: AbortOnDropHandle::new(tasks::REPLICATION_GROUPS.spawn(shared, group::follow_all)),
+        }
     }
 
     /// Starts no more transfers, and gives those in flight `timeout` to finish and be reported. The rest stay queued.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use cairn_storage_base::supervisor::{self, tasks};
 use rustix::io::Errno;
 
 /// The most bytes, and the most entries, that wait for one stream.
@@ -90,7 +91,7 @@ impl Queue {
         let (entries, receiver) = mpsc::sync_channel(QUEUE_ENTRIES);
         let queue = Self { entries, counts: Arc::default() };
         let counts = queue.counts.clone();
-        std::thread::Builder::new().name("log".to_owned()).spawn(move || drain(&receiver, stream.as_fd(), &counts))?;
+        tasks::LOG.spawn_thread(move || drain(&receiver, stream.as_fd(), &counts))?;
         Ok(queue)
     }
 
@@ -114,6 +115,8 @@ impl Queue {
 fn drain(entries: &mpsc::Receiver<Entry>, stream: BorrowedFd<'_>, counts: &Counts) {
     let (mut reported, mut is_mid_line) = (0, false);
     for entry in entries {
+        // A blocked stream shows as dropped lines, not as a stuck task.
+        supervisor::idle();
         let lines = match entry {
             Entry::Lines(lines) => lines,
             Entry::Flush(done) => {

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::sync::mpsc;
 
 use anyhow::{Context, Result};
+use cairn_storage_base::supervisor::tasks;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -73,7 +74,7 @@ pub fn exit_unflushed(status: u8) -> ! {
 
 fn run(requested: &CancellationToken, listens: &mpsc::Sender<io::Result<()>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    runtime.block_on(async {
+    let listen = async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut next = async || {
@@ -94,5 +95,8 @@ fn run(requested: &CancellationToken, listens: &mpsc::Sender<io::Result<()>>) ->
         tracing::warn!(target: LOG_TARGET, "received a second shutdown signal; exiting immediately");
         log_output::flush();
         Ok(kill_process(getpid(), Signal::KILL)?)
-    })
+    };
+    let mut result = Ok(());
+    runtime.block_on(tasks::SIGNALS.run(Box::pin(async { result = listen.await })));
+    result
 }

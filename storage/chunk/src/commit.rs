@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::supervisor;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
 use tokio::sync::{mpsc, oneshot};
 
@@ -77,7 +78,9 @@ pub fn run(shared: &Shared, mut ops: mpsc::Receiver<Op>) {
     while ops.blocking_recv_many(&mut pending, BATCH) > 0 {
         let stop = pending.iter().position(|op| matches!(op, Op::Stop));
         pending.truncate(stop.unwrap_or(pending.len()));
+        supervisor::working();
         commit(shared, &mut pending);
+        supervisor::idle();
         if stop.is_some() {
             return;
         }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_storage_base::descriptors;
+use cairn_storage_base::supervisor;
 
 use crate::error::ChunkError;
 use crate::file::{SegmentFile, Space, segment_name};
@@ -39,7 +40,9 @@ pub fn run(shared: &Shared) {
         let first = std::mem::take(&mut reap_now);
         let every =
             if shared.room.is_far_from_full() { SPACE_CHECK_INTERVAL_FAR_FROM_FULL } else { SPACE_CHECK_INTERVAL };
+        supervisor::idle();
         let rung = shared.bell.wait(if first { Duration::ZERO } else { every });
+        supervisor::working();
         if rung.stop {
             return;
         }
@@ -114,6 +117,7 @@ pub fn check_disk(shared: &Shared) {
 /// Removes empty segments, and punches holes over the records of deleted or replaced chunks.
 pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
     for number in shared.segments.empty() {
+        supervisor::working();
         if let Err(error) = remove_segment(shared, number) {
             tracing::warn!(disk = %shared.options.label, segment = number, %error, "failed to remove an empty segment");
         }
@@ -126,6 +130,7 @@ pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
         let mut changes = Changes::default();
         let mut punched = BTreeSet::new();
         for freed in &freed {
+            supervisor::working();
             match reclaim_record(shared, freed)? {
                 Reclaimed::Punched => drop(punched.insert(freed.location.segment)),
                 Reclaimed::Already => {}
@@ -135,6 +140,7 @@ pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
         }
         // Sync the holes first: a crash that undid a hole after its entry was deleted would leak the space.
         for segment in punched {
+            supervisor::working();
             sync_holes(shared, segment)?;
         }
         // Not synced: entries that a crash restores are simply punched again.

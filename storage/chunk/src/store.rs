@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService};
+use cairn_storage_base::supervisor::{StopDisk, Task, tasks};
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, UnixMillis};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -136,9 +137,9 @@ impl ChunkStore {
         let writer = Writer::new(shared.clone(), ops.clone(), next);
         let (for_commit, for_keeper) = (shared.clone(), shared.clone());
         let threads = Threads {
-            writer: spawn("chunk-write", move || writer.run(job_queue))?,
-            committer: spawn("chunk-commit", move || commit::run(&for_commit, op_queue))?,
-            keeper: spawn("chunk-keep", move || maintenance::run(&for_keeper))?,
+            writer: spawn(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
+            committer: spawn(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
+            keeper: spawn(tasks::CHUNK_KEEP, &shared, move || maintenance::run(&for_keeper))?,
         };
         let (reads, threads) = (Arc::new(Semaphore::new(READS)), Mutex::new(Some(threads)));
         Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), threads }))
@@ -428,8 +429,14 @@ pub fn hashes_to(id: &ChunkId, data: &[Bytes]) -> bool {
     cairn_storage_base::shard::is_intact(id, data)
 }
 
-fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ChunkError> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(body).map_err(ChunkError::io("failed to start a thread"))
+fn spawn(
+    task: Task<StopDisk>,
+    shared: &Arc<Shared>,
+    body: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, ChunkError> {
+    let shared = shared.clone();
+    task.spawn_thread(shared.options.label.clone(), body, move |panicked| shared.fail("internal error", &panicked))
+        .map_err(ChunkError::io("failed to start a thread"))
 }
 
 fn bounded(ids: &[ChunkId]) -> Result<(), DiskError> {

@@ -9,6 +9,7 @@ use cairn_storage_api::client::DiskError;
 use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::queue::Jobs;
+use cairn_storage_base::supervisor;
 use cairn_storage_base::types::ChunkId;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
@@ -76,11 +77,13 @@ impl Writer {
             let next = match waiting.len() {
                 0 if jobs.is_empty() => {
                     self.commit_group();
+                    supervisor::idle();
                     jobs.blocking_recv().ok_or(TryRecvError::Disconnected)
                 }
                 count if count < jobs.max_capacity() => jobs.try_recv(),
                 _ => Err(TryRecvError::Empty),
             };
+            supervisor::working();
             match next {
                 Ok(Job::Put(job)) => waiting.push(job.data.iter().map(Bytes::len).sum(), job),
                 Ok(Job::Stop) | Err(TryRecvError::Disconnected) => break,

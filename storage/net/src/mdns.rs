@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use cairn_storage_base::supervisor::tasks;
 use mdns_sd::{Error, ServiceDaemon, ServiceEvent, ServiceInfo};
 use parking_lot::Mutex;
 
@@ -68,7 +69,7 @@ pub fn announced() -> Vec<String> {
 fn listen(heard: &'static Mutex<BTreeMap<String, String>>) -> Result<(), Error> {
     let daemon = ServiceDaemon::new()?;
     let events = daemon.browse(SERVICE)?;
-    tokio::spawn(async move {
+    tasks::MDNS.spawn((daemon, events), move |(daemon, events)| async move {
         // The daemon ends when it is dropped.
         let _daemon = daemon;
         while let Ok(event) = events.recv_async().await {

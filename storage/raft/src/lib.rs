@@ -27,6 +27,7 @@ mod lease;
 mod log_cache;
 mod log_store;
 mod proposer;
+mod replica_tasks;
 mod settings;
 mod sole_voter;
 mod state_machine;

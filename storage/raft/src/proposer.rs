@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cairn_storage_api::meta::{Batch, Envelope, Outcome, Rejection};
 use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId, now_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -17,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::consensus::{Consensus, Proposal, codec};
 use crate::lease::{Leases, WriteGuard};
 use crate::log_store::Log;
+use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
@@ -91,7 +93,7 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    pub(crate) fn start(group: GroupId, raft: Raft, log: Log, settings: &Settings) -> Self {
+    pub(crate) fn start(group: GroupId, raft: Raft, log: Log, settings: &Settings, owner: &ReplicaTasks) -> Self {
         let (queue, receiver) = mpsc::channel(settings.queued_commands);
         let statistics = Arc::new(ProposerStatistics::default());
         let leases = log.leases().clone();
@@ -107,7 +109,7 @@ impl Proposer {
             figures: ProposerMetrics::new(group),
             statistics: statistics.clone(),
         };
-        tokio::spawn(task.run());
+        owner.spawn(tasks::RAFT_PROPOSER, Box::pin(task.run()));
         let bytes = Arc::new(AtomicUsize::new(0));
         // A queued command is held both encoded and decoded.
         memory::meter(Part::Queues, &bytes, |bytes| 2 * bytes.load(Ordering::Relaxed));

@@ -29,6 +29,7 @@ mod world;
 
 use std::sync::Arc;
 
+use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 
 pub use options::RepairOptions;
@@ -43,14 +44,14 @@ pub use world::World;
 /// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], and [`maintain_ranges`] or, under rendezvous
 /// hashing, [`walk_disk`].
 pub fn start(world: &Arc<dyn World>, options: &RepairOptions, stop: &CancellationToken) {
-    spawn(stop, pressure::run(world.clone()));
-    spawn(stop, collect::run(world.clone()));
-    spawn(stop, buckets::run(world.clone(), options.clone()));
-    spawn(stop, expire::run(world.clone(), options.clone()));
-    spawn(stop, heal::run(world.clone(), options.clone()));
-}
-
-fn spawn(stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
-    let stop = stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(work).await });
+    let state = || (world.clone(), options.clone());
+    for task in [
+        tasks::SPACE_PRESSURE.run(world.clone(), pressure::run),
+        tasks::GARBAGE_COLLECTION.run(world.clone(), collect::run),
+        tasks::BUCKET_CLEANUP.run(state(), |(world, options)| buckets::run(world, options)),
+        tasks::LIFECYCLE.run(state(), |(world, options)| expire::run(world, options)),
+        tasks::REPAIR.run(state(), |(world, options)| heal::run(world, options)),
+    ] {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+    }
 }

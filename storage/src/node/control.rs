@@ -15,7 +15,7 @@ use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
 use cairn_storage_raft::{Origin, ReplicaStatus};
-use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 
 use super::disk::LocalDisk;
 use super::form::{self, SettleError};
@@ -141,20 +141,20 @@ pub async fn spread_leaders(view: Arc<View>) {
 
 /// Brings the membership of each Raft group that this node leads in line with the cluster map. Runs until cancelled.
 pub async fn lead(view: Arc<View>) {
-    let busy: Arc<Mutex<HashSet<GroupId>>> = Arc::default();
+    let mut changes: HashMap<GroupId, JoinHandle<()>> = HashMap::new();
     let mut epoch = view.inner.epoch.subscribe();
     loop {
         for group in view.inner.map().groups.iter().filter(|group| view.inner.leads(group.id)) {
-            if !busy.lock().insert(group.id) {
+            if changes.get(&group.id).is_some_and(|change| !change.is_finished()) {
                 continue;
             }
-            let (view, group, busy) = (view.clone(), group.clone(), busy.clone());
-            tokio::spawn(async move {
+            let (view, id, group) = (view.clone(), group.id, group.clone());
+            let change = tokio::spawn(async move {
                 if let Err(error) = reconcile_membership(&view, &group).await {
                     tracing::debug!(group = %group.id, %error, "failed to reconcile group membership; will retry");
                 }
-                busy.lock().remove(&group.id);
             });
+            changes.insert(id, change);
         }
         let _ = tokio::time::timeout(timer::until_next(RECONCILE_INTERVAL), epoch.changed()).await;
     }

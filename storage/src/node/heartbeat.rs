@@ -19,6 +19,7 @@ use cairn_storage_net::wire::context::OLDER;
 use cairn_storage_net::wire::map_delta::differ_only_in_rows;
 use futures::future::join_all;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::inner::{Inner, View};
@@ -27,8 +28,8 @@ use super::{control, form};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum gap between heartbeat rounds, even if one is requested immediately.
 const MIN_HEARTBEAT_GAP: Duration = Duration::from_millis(50);
-/// The number of heartbeat rounds between lookups of the `--join` host names.
-const RESOLVE_ROUNDS: u32 = 10;
+/// The time between lookups of the `--join` host names.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the cluster map is fetched from the root group.
 const MAP_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before saving a changed cluster map, since changes come in bursts.
@@ -69,8 +70,8 @@ pub async fn check_previous_address(inner: &Inner, cluster: ClusterId, node: &No
 /// that local disks are stale copies. A node that does not respond now still rejects a stale disk's messages, if it
 /// remembers a newer incarnation of that disk.
 pub async fn send_initial_heartbeats(inner: &Inner) {
+    let joins = tokio::time::timeout(FIRST_ROUND_TIMEOUT, resolve(&inner.options.join)).await.unwrap_or_default();
     let round = async {
-        let joins = resolve(&inner.options.join).await;
         let addresses = match begin_round(inner, &joins) {
             Some(targets) => targets.into_iter().map(|target| target.address).collect(),
             None => all_addresses(inner, &joins),
@@ -185,15 +186,24 @@ async fn send_beat(inner: Arc<Inner>, target: Target, beat: Beat, log_rejections
     (target.address, answer.err())
 }
 
-/// Sends heartbeats. Runs until cancelled.
-pub async fn run(inner: Arc<Inner>) {
+/// Publishes the addresses of `--join`. Runs until cancelled, and apart from the heartbeats: a name server that does not
+/// respond would delay them until every peer counted as down.
+pub async fn resolve_seeds((inner, seeds): (Arc<Inner>, watch::Sender<Vec<String>>)) {
+    loop {
+        let addresses = resolve(&inner.options.join).await;
+        if seeds.send_replace(addresses.clone()) != addresses {
+            inner.heartbeat_due.notify_one();
+        }
+        tokio::time::sleep(timer::until_next(RESOLVE_INTERVAL)).await;
+    }
+}
+
+/// Sends heartbeats, and waits for nothing but their responses. Runs until cancelled.
+pub async fn run((inner, seeds): (Arc<Inner>, watch::Receiver<Vec<String>>)) {
     let mut round = 0u32;
-    let mut joins = Vec::new();
     let mut beats = Beats::default();
     loop {
-        if round.is_multiple_of(RESOLVE_ROUNDS) {
-            joins = resolve(&inner.options.join).await;
-        }
+        let joins = seeds.borrow().clone();
         let log_rejections = round.is_multiple_of(LOG_REJECTION_ROUNDS);
         match begin_round(&inner, &joins) {
             Some(targets) => {

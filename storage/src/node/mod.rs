@@ -1,6 +1,7 @@
 //! A storage node: opens its disks, starts their replicas and background tasks, and wires the modules together. It
 //! holds no logic about chunks, commands or messages.
 
+mod background;
 mod control;
 mod disk;
 mod form;
@@ -30,6 +31,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::Background;
 use cairn_storage_api::client::{Client, Disks};
 pub use cairn_storage_api::cluster::StartError;
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
@@ -44,14 +46,9 @@ use cairn_storage_net::remote::Remote;
 use cairn_storage_net::server::{self, Server, Sockets};
 use cairn_storage_net::{mdns, wire};
 use cairn_storage_raft::Replicas;
-use cairn_storage_repair as repair;
-use cairn_storage_repair::World;
 use disk::{LocalDisk, Memory, Unusable};
 use futures::future::{BoxFuture, join_all};
 use inner::{Inner, Parts, View};
-use tokio::task::JoinHandle;
-use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::TaskTracker;
 
 pub use metadata_dir::{MetadataMove, MoveKind};
 pub use offline::{OfflineError, rebuild_index};
@@ -63,15 +60,10 @@ pub use status::{DiskStatus, NodeStatus};
 #[deprecated(note = "renamed to `SoleVoter`")]
 pub type Alone = SoleVoter;
 
-/// How long startup waits for the metadata groups before it continues without them.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a new cluster's first start waits for its Raft groups to form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long shutdown waits for requests from other processes.
 const SERVER_GRACE: Duration = Duration::from_secs(5);
-
-/// How long shutdown waits for background tasks, which stop at their next await.
-const TASKS_GRACE: Duration = Duration::from_secs(10);
 /// How long shutdown waits for operations that hold a database open. Changing a database's options alone takes about 20
 /// fsyncs.
 const DB_CLOSE_GRACE: Duration = Duration::from_secs(5);
@@ -84,12 +76,8 @@ pub struct Node {
     secret: Secret,
     root: Option<RootCredentials>,
     root_made: bool,
-    stop: CancellationToken,
-    /// The background tasks, which hold references to disks.
-    loops: TaskTracker,
+    background: Background,
     _announcement: Option<mdns::Announcement>,
-    /// Cancels the background tasks, however the node stops.
-    _stop_on_drop: DropGuard,
 }
 
 impl Node {
@@ -173,17 +161,14 @@ impl Node {
         for (path, why) in failed {
             view.inner.set_absent(path, why);
         }
-        let stop = CancellationToken::new();
         let node = Self {
             server: Server::start(&sockets, server::router(view.clone(), &secrets.cluster), credentials)?,
             view,
             secret: secrets.cluster,
             root: secrets.root,
             root_made: secrets.root_made,
-            stop: stop.clone(),
-            loops: TaskTracker::new(),
+            background: Background::default(),
             _announcement: announcement,
-            _stop_on_drop: stop.drop_guard(),
         };
         node.run(disks, forming).await
     }
@@ -200,35 +185,7 @@ impl Node {
             self.shutdown().await;
             return Err(error);
         }
-        if !forming {
-            let replicas = view.inner.replicas.clone();
-            self.spawn(async move { replicas.elect_local_groups().await });
-        }
-        for path in view.inner.options.directories.clone() {
-            let disk = started.iter().find(|disk| disk.path() == path).cloned();
-            self.spawn(supervise::supervise(view.clone(), path, disk));
-        }
-        self.spawn(heartbeat::run(view.inner.clone()));
-        self.spawn(heartbeat::follow_map(view.clone()));
-        self.spawn(heartbeat::keep(view.inner.clone()));
-        self.spawn(level::follow(view.clone()));
-        self.spawn(report::follow(view.inner.clone()));
-        self.spawn(formation::follow(view.clone()));
-        self.spawn(space::watch(view.inner.clone()));
-        self.spawn(control::follow(view.clone()));
-        let mut settle = self.spawn(form::settle(view.clone(), self.root.clone()));
-        if tokio::time::timeout(SETTLE_TIMEOUT, &mut settle).await.is_err() {
-            tracing::warn!("the metadata groups have no leader yet; continuing startup without them");
-        }
-        status::export_absent_disks(&view.inner);
-        self.spawn(control::lead(view.clone()));
-        self.spawn(root_leader::run(view.clone()));
-        self.spawn(control::spread_leaders(view.clone()));
-        self.spawn(replace::follow(view.clone()));
-        if !view.inner.options.is_restoring {
-            let world: Arc<dyn World> = view.clone();
-            repair::start(&world, &view.inner.options.repair, &self.stop);
-        }
+        self.background.start(&view, &started, self.root.clone(), forming).await;
         Ok(self)
     }
 
@@ -245,18 +202,6 @@ impl Node {
             Err(_) => "timed out waiting for the metadata groups to elect leaders".to_owned(),
         };
         Err(StartError::Metadata(text))
-    }
-
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        self.spawn_boxed(Box::pin(work))
-    }
-
-    /// Tokio's task code is compiled again for each type of future.
-    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        let stop = self.stop.clone();
-        self.loops.spawn(async move {
-            stop.run_until_cancelled(work).await;
-        })
     }
 
     /// Returns the client for this process's gateway. It calls local disks and replicas directly.
@@ -330,11 +275,7 @@ impl Node {
 
     async fn shutdown_unboxed(self) {
         self.server.stop(SERVER_GRACE).await;
-        self.stop.cancel();
-        self.loops.close();
-        if tokio::time::timeout(TASKS_GRACE, self.loops.wait()).await.is_err() {
-            tracing::warn!("timed out waiting for a background task to stop");
-        }
+        self.background.stop().await;
         let disks = self.view.inner.local_disks();
         for disk in &disks {
             disk.stop.cancel();

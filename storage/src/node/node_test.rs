@@ -10,6 +10,7 @@ use cairn_storage_api::meta::{Answer, Command, Outcome, Query, RootCommand};
 use cairn_storage_base::types::{BucketId, ChunkId, ClusterSettings, DiskId, ManifestId, ROOT_GROUP, UserId};
 use cairn_storage_net::remote;
 use cairn_storage_repair::RepairOptions;
+use cairn_storage_repair::{self as repair, World};
 use tempfile::TempDir;
 
 use super::*;

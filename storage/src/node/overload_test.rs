@@ -5,6 +5,7 @@ use cairn_storage_base::types::{ChunkId, DiskId, now_ms};
 use cairn_storage_net::remote::plain;
 use cairn_storage_net::wire::auth::{Challenge, SignedBody};
 use cairn_storage_net::wire::{Context, Signer, path};
+use cairn_storage_repair::World;
 use http::{HeaderMap, Method};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;

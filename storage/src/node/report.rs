@@ -8,8 +8,8 @@ use std::time::Duration;
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::report::{DiskReport, DiskWork, NodeReport, Unreachable};
 use cairn_storage_api::status::NodeNews;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, DiskState, Incarnation, NodeId};
+use cairn_storage_base::{supervisor, timer};
 use cairn_storage_net::cluster::{Sibling, directory};
 use cairn_storage_net::remote::CallError;
 use cairn_storage_net::wire::Stale;
@@ -70,7 +70,10 @@ pub fn has_metadata_directories(inner: &Inner) -> bool {
 pub fn own(inner: &Inner) -> NodeReport {
     let (disks, conflict) = (disks(inner), inner.formation.conflict());
     let unreachable = inner.reports.unreachable.lock().clone();
-    NodeReport { node: inner.node, disks, unreachable, conflict, lagging: inner.replicas.lagging_voters() }
+    // The threads of a hung disk are abandoned, and the disk itself is reported.
+    let is_up = |id: &String| inner.local_disks().iter().any(|disk| disk.is_up() && disk.id().to_string() == *id);
+    let tasks = supervisor::problems().into_iter().filter(|task| task.disk.as_ref().is_none_or(is_up)).collect();
+    NodeReport { node: inner.node, disks, unreachable, conflict, lagging: inner.replicas.lagging_voters(), tasks }
 }
 
 /// Reports on this node's open disks, the other disks that the cluster map expects here, and the configured directories

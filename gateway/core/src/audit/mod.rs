@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_gateway_policy::Network;
 use cairn_gateway_protocol::origin::{Origin, Peer};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use http::HeaderMap;
 use parking_lot::Mutex;
@@ -156,7 +157,8 @@ impl Inner {
     fn add(&mut self, name: &'static str, sink: impl Sink) {
         let queue = Arc::new(Queue::new(name));
         self.queues.push(queue.clone());
-        self.tasks.lock().spawn(run(queue, sink));
+        let delivery = Arc::new(tokio::sync::Mutex::new(Delivery { queue, sink, lines: VecDeque::new() }));
+        self.tasks.lock().spawn(tasks::AUDIT.run(delivery, run));
     }
 
     fn push(&self, line: Bytes) {
@@ -167,12 +169,23 @@ impl Inner {
     }
 }
 
+/// The state of a sink's task, which outlives a restart of that task.
+struct Delivery<S> {
+    queue: Arc<Queue>,
+    sink: S,
+    /// The lines that have left the queue, and are not yet delivered.
+    lines: VecDeque<Bytes>,
+}
+
 /// Delivers queued lines to a sink, with retries, until the queue is closed and empty.
-async fn run<S: Sink>(queue: Arc<Queue>, mut sink: S) {
-    while queue.wait(BATCH_LEN, S::LINGER).await {
-        let mut lines = queue.take(BATCH_LEN);
+async fn run<S: Sink>(delivery: Arc<tokio::sync::Mutex<Delivery<S>>>) {
+    let Delivery { queue, sink, lines } = &mut *delivery.lock().await;
+    while !lines.is_empty() || queue.wait(BATCH_LEN, S::LINGER).await {
+        if lines.is_empty() {
+            *lines = queue.take(BATCH_LEN);
+        }
         let mut pause = RETRY_DELAYS.0;
-        while let Err(error) = sink.send(&mut lines).await {
+        while let Err(error) = sink.send(lines).await {
             metrics::counter!("cairn_audit_failures_total", "sink" => queue.name).increment(1);
             if pause == RETRY_DELAYS.0 {
                 tracing::warn!(sink = queue.name, %error, "failed to deliver audit log lines; they stay queued and will be retried");
@@ -180,6 +193,7 @@ async fn run<S: Sink>(queue: Arc<Queue>, mut sink: S) {
             sleep(pause).await;
             pause = (2 * pause).min(RETRY_DELAYS.1);
         }
+        lines.clear();
         if pause != RETRY_DELAYS.0 {
             tracing::info!(sink = queue.name, "audit log delivery has resumed");
         }

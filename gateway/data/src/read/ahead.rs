@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use cairn_storage_base::supervisor::tasks;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -122,7 +123,7 @@ impl Sweeper {
     pub(super) fn register(self: &Arc<Self>) -> Arc<Parked> {
         let (parked, mut streams) = (Arc::default(), self.streams.lock());
         if streams.is_empty() {
-            tokio::spawn(self.clone().run());
+            tasks::READ_AHEAD_SWEEP.spawn(self.clone(), Self::run);
         }
         streams.push(Arc::downgrade(&parked));
         parked

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::traffic;
 use cairn_gateway_protocol::origin::Peer;
+use cairn_storage_base::supervisor::tasks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
@@ -95,11 +97,11 @@ async fn accept_connections(
     let data = gateway.data().clone();
     gateway.settings().keyring.follow_level(move || data.level());
     let (limits, tls) = (hooks.limits, hooks.tls.clone());
-    let _watching = tls.clone().map(|tls| AbortOnDropHandle::new(tokio::spawn(tls.watch())));
+    let _watching = tls.clone().map(|tls| AbortOnDropHandle::new(tasks::CERTIFICATES.spawn(tls, Tls::watch)));
     let slots = Slots::new(limits.connections, limits.connections_per_address);
     let closing = Arc::new(gateway.listeners().closing.clone());
     let _sampling =
-        gateway.settings().console.then(|| AbortOnDropHandle::new(tokio::spawn(cairn_gateway_core::traffic::sample())));
+        gateway.settings().console.then(|| AbortOnDropHandle::new(tasks::TRAFFIC.spawn((), |()| traffic::sample())));
     let Ports { s3: listener, console } = ports;
     for listener in console.iter().chain([&listener]) {
         if let Err(error) = SockRef::from(listener).listen(BACKLOG) {

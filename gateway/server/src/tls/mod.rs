@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::reload::PollTimer;
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -214,23 +215,23 @@ impl Tls {
     async fn watch_files(&self) {
         let (mut tried, mut seen) = (self.initial_fingerprint, self.initial_fingerprint);
         let mut refused = self.initial_fingerprint;
-        let mut next_notice = Instant::now();
+        let (mut next_notice, mut timer) = (Instant::now(), PollTimer::new(self.poll_interval));
         self.in_background(Served::show).await;
         loop {
             if Instant::now() >= next_notice {
                 self.served.warn_of_expiry();
                 next_notice = Instant::now() + DAY;
             }
-            tokio::time::sleep(self.poll_interval).await;
+            let is_requested = timer.wait().await;
             let Some(found) = self.in_background(|served| fingerprint(&served.files)).await else { continue };
             // The files are not written atomically together: the key may be new while the certificate is still old.
-            let is_settled = std::mem::replace(&mut seen, found) == found;
+            let is_settled = std::mem::replace(&mut seen, found) == found || is_requested;
             if !is_settled || found == tried {
                 continue;
             }
             let reloaded = self.in_background(Served::reload).await;
             // Rejected files are retried: they may become readable, or the clock may be corrected.
-            let is_new = std::mem::replace(&mut refused, found) != found;
+            let is_new = std::mem::replace(&mut refused, found) != found || is_requested;
             match reloaded {
                 None | Some(Err(_)) if !is_new => {}
                 None => tracing::warn!("failed to read the new TLS certificates; still serving the previous ones"),

@@ -2,6 +2,7 @@
 //!
 //! A report travels as JSON, and every field has a default, so that fields can be added without a cluster level.
 
+use cairn_storage_base::supervisor::TaskProblem;
 use cairn_storage_base::types::{ChunkId, ClusterId, DiskId, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,8 @@ pub struct NodeReport {
     pub conflict: Option<AddressConflict>,
     /// The voters that lag in the Raft groups which this node leads.
     pub lagging: Vec<LaggingVoter>,
+    /// The background tasks that are stuck or keep panicking.
+    pub tasks: Vec<TaskProblem>,
 }
 
 /// A voter that has lacked committed entries for several seconds.

@@ -8,6 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_storage_api::cluster::{Secret, StartError};
+use cairn_storage_base::reload::PollTimer;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::text_file::TextFile;
 use cairn_storage_base::types::{UnixMillis, now_ms};
 use parking_lot::Mutex;
@@ -61,7 +63,8 @@ impl Credentials {
         };
         let (tls, fingerprint) = files.load()?;
         let credentials = Arc::new(Self { secret, authority: None, current: Mutex::new((Arc::new(tls), now)) });
-        tokio::spawn(follow(Arc::downgrade(&credentials), files.clone(), fingerprint));
+        let state = (Arc::downgrade(&credentials), files.clone());
+        tasks::INTERNAL_CERTIFICATES.spawn(state, move |(credentials, files)| follow(credentials, files, fingerprint));
         Ok(credentials)
     }
 
@@ -94,8 +97,9 @@ impl Credentials {
 /// atomically together, so errors may be transient.
 async fn follow(credentials: Weak<Credentials>, files: CertificateFiles, mut loaded_fingerprint: blake3::Hash) {
     let mut is_failing = false;
+    let mut timer = PollTimer::new(RELOAD_INTERVAL);
     loop {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
+        timer.wait().await;
         let Some(credentials) = credentials.upgrade() else { return };
         let files = files.clone();
         let Ok(loaded) = tokio::task::spawn_blocking(move || files.load()).await else { continue };

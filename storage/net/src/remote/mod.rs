@@ -25,6 +25,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskService, Disks, RepairService, ServiceError};
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::status::{LevelReport, Overview};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{
     ClusterId, ClusterMap, DiskId, Epoch, Incarnation, Level, Levels, NodeId, Relation, Stamp,
 };
@@ -114,12 +115,12 @@ async fn connect_unboxed(
             }
         }
     }
-    tokio::spawn(refresh_periodically(Arc::downgrade(&remote), addresses.to_vec()));
+    tasks::CLUSTER_VIEW.spawn((Arc::downgrade(&remote), addresses.to_vec()), refresh_periodically);
     let cluster = Arc::new(Cluster(remote));
     Ok(Client::new(cluster.clone(), cluster))
 }
 
-async fn refresh_periodically(remote: Weak<Remote>, addresses: Vec<String>) {
+async fn refresh_periodically((remote, addresses): (Weak<Remote>, Vec<String>)) {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let Some(remote) = remote.upgrade() else { return };

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use cairn_storage_api::cluster::StartError;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use cairn_storage_base::{descriptors, memory};
 use hyper::server::conn::{http1, http2};
@@ -117,9 +118,9 @@ impl Server {
         let serving = AcceptState { router, credentials, stop: stop.clone(), bounds };
         let quic =
             futures::future::OptionFuture::from(endpoint.map(|endpoint| http3::accept(endpoint, serving.clone())));
-        let task = tokio::spawn(async move {
+        let task = tasks::INTERNAL_LISTENER.spawn(Box::pin(async move {
             tokio::join!(accept(listener, serving), quic);
-        });
+        }));
         Ok(Self { address: sockets.address, stop: stop.drop_guard(), task })
     }
 

@@ -11,6 +11,7 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use cairn_storage_base::memory;
+use cairn_storage_base::supervisor::{self, Panicked, tasks};
 use cairn_storage_base::types::DiskId;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, WriteBatch};
@@ -96,21 +97,6 @@ pub(crate) struct Writer {
     hang: AtomicBool,
 }
 
-/// Marks the disk as failed and closes the queue if the writer thread panics.
-struct PanicGuard<'a>(&'a Writer);
-
-impl Drop for PanicGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fail("the metadata writer panicked");
-        let abandoned = {
-            let mut queue = self.0.queue.lock();
-            queue.stopping = true;
-            mem::take(&mut queue.requests)
-        };
-        drop(abandoned);
-    }
-}
-
 impl Writer {
     pub(crate) fn start(disk: DiskId, db: Arc<DB>, promise: RecentPromise) -> io::Result<Arc<Self>> {
         let writer = Arc::new(Self {
@@ -129,14 +115,22 @@ impl Writer {
             #[cfg(test)]
             hang: Default::default(),
         });
-        let runner = writer.clone();
-        let thread = std::thread::Builder::new().name("meta-writer".to_owned()).spawn(move || {
-            let guard = PanicGuard(&runner);
-            runner.run(&db);
-            mem::forget(guard);
-        })?;
+        let (runner, owner) = (writer.clone(), writer.clone());
+        let stop_disk = move |panicked| owner.abandon(&panicked);
+        let thread = tasks::META_WRITER.spawn_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
         *writer.thread.lock() = Some(thread);
         Ok(writer)
+    }
+
+    /// Marks the disk as failed and closes the queue, after the thread has panicked.
+    fn abandon(&self, panicked: &Panicked) {
+        self.fail(&panicked.to_string());
+        let abandoned = {
+            let mut queue = self.queue.lock();
+            queue.stopping = true;
+            mem::take(&mut queue.requests)
+        };
+        drop(abandoned);
     }
 
     /// Waits until the queue has capacity. Call it before submitting large writes.
@@ -253,7 +247,9 @@ impl Writer {
             if requests.is_empty() && stopping {
                 return;
             }
+            supervisor::working();
             self.write_all(db, requests, &mut scratch);
+            supervisor::idle();
             if scratch.capacity() > SCRATCH_BYTES {
                 scratch = Vec::new();
             }

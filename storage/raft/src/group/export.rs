@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{ExportAnswer, ExportRequest, ExportStep, PausedAt};
 use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, ReplicaId, now_ms};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -161,7 +162,7 @@ async fn open_reader(
     if !is_intact || !leader.exports.insert(id, attempt, frames) {
         return Ok(ExportAnswer::Interrupted);
     }
-    tokio::spawn(watch_hold(Arc::downgrade(leader), id, attempt));
+    tasks::BACKUP_HOLD.spawn(Arc::downgrade(leader), move |leader| watch_hold(leader, id, attempt));
     Ok(ExportAnswer::Done)
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use openraft::ServerState;
@@ -17,6 +18,7 @@ use tokio::sync::mpsc;
 
 use super::replica::Replica;
 use super::replicas::{Inner, Replicas};
+use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
@@ -46,9 +48,10 @@ pub(crate) struct HeartbeatState {
 }
 
 impl HeartbeatState {
-    pub(crate) fn start(raft: Raft) -> Self {
+    pub(crate) fn start(raft: Raft, owner: &ReplicaTasks) -> Self {
         let (beats, mut due) = mpsc::channel(1);
-        tokio::spawn(async move { while due.recv().await.is_some() && raft.trigger().heartbeat().await.is_ok() {} });
+        let send = async move { while due.recv().await.is_some() && raft.trigger().heartbeat().await.is_ok() {} };
+        owner.spawn(tasks::RAFT_HEARTBEATS, Box::pin(send));
         Self { beats, trust: 0.into(), quiet: 0.into() }
     }
 
@@ -97,7 +100,7 @@ impl Replicas {
 
 /// Drives the heartbeats of all groups until the replica set is dropped. Never waits for a replica. While all groups
 /// are quiescent, it runs only when `upkeep` wakes the process anyway.
-pub(crate) async fn run(inner: &Weak<Inner>) {
+pub(crate) async fn run(inner: Weak<Inner>) {
     while let Some(inner) = inner.upgrade() {
         let replicas = inner.all();
         let resting: usize = replicas.iter().map(|replica| beat(replica, &inner)).sum();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use cairn_storage_api::meta::query::ObjectQuery;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::ReplicaId;
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -20,6 +21,7 @@ use super::replica::Replica;
 use crate::consensus::{StoredMembership, Vote};
 use crate::log_store::Log;
 use crate::proposer::RequestFailure;
+use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
@@ -108,9 +110,9 @@ pub(crate) struct ReadRounds {
 }
 
 impl ReadRounds {
-    pub(crate) fn start(id: ReplicaId, raft: Raft, log: Log, settings: &Settings) -> Self {
+    pub(crate) fn start(id: ReplicaId, raft: Raft, log: Log, settings: &Settings, owner: &ReplicaTasks) -> Self {
         let (queue, receiver) = mpsc::channel(settings.queued_queries);
-        tokio::spawn(run(id, raft, log.clone(), settings.leases, receiver));
+        owner.spawn(tasks::RAFT_READS, Box::pin(run(id, raft, log.clone(), settings.leases, receiver)));
         Self { queue, log, lease_reads: metrics::counter!("cairn_raft_lease_reads_total") }
     }
 

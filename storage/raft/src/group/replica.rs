@@ -28,6 +28,7 @@ use crate::consensus::{Consensus, LogId, Snapshot, SnapshotMeta, StoredMembershi
 use crate::disk_db::DiskDb;
 use crate::log_store::Log;
 use crate::proposer::{Proposer, RequestFailure};
+use crate::replica_tasks::ReplicaTasks;
 use crate::state_machine::{Broken, Raft, SnapshotData};
 use crate::store::StateMachineStore;
 use crate::transfer::{Incoming, OutgoingSnapshots, Sent};
@@ -66,6 +67,7 @@ pub(crate) struct Replica {
     pub(crate) sending: Arc<OutgoingSnapshots>,
     pub(super) exports: Arc<Exports>,
     pub(crate) stopped: AtomicBool,
+    pub(crate) tasks: ReplicaTasks,
     pub(crate) pulse: HeartbeatState,
     pub(crate) rooms: Arc<SpaceLevels>,
 }
@@ -113,7 +115,7 @@ impl Replica {
         look(&self.raft.metrics().borrow_watched())
     }
 
-    /// Returns the cause if openraft has stopped on its own. A busy instance does not count as stopped.
+    /// Returns the cause if openraft has stopped on its own, or a task has panicked. A busy replica has not ended.
     pub(crate) fn has_ended(&self) -> Option<Ended> {
         if self.is_stopped() {
             // It was stopped deliberately.
@@ -132,7 +134,7 @@ impl Replica {
         let why = match stopped {
             Some(error) => error.to_string(),
             None if is_gone => "the Raft task panicked".to_owned(),
-            None => return None,
+            None => self.tasks.panicked()?.to_string(),
         };
         let broken = self.broken.get();
         let why = broken.cloned().unwrap_or(why);

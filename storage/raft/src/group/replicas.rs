@@ -7,13 +7,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_storage_api::meta::StoreError;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::{Mutex, RwLock};
 use tokio::task::AbortHandle;
 
-use super::heartbeat::HeartbeatState;
+use super::heartbeat::{self, HeartbeatState};
 use super::network::{Connections, RemoteTransport};
 use super::read::ReadRounds;
 use super::replica::{Ended, Replica, ReplicaStatus};
@@ -26,6 +27,7 @@ use crate::disk_db::{DiskDb, keys};
 use crate::lease::LEADER_LEASE;
 use crate::log_store::Log;
 use crate::proposer::Proposer;
+use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::{Raft, StateMachine};
 use crate::store::Stores;
@@ -82,7 +84,7 @@ pub(crate) struct Inner {
     disks: Mutex<HashMap<DiskId, DiskTasks>>,
     /// Replicas that should be running on this process's disks but are not.
     ended: Mutex<BTreeMap<(GroupId, ReplicaId), Ended>>,
-    upkeep: Mutex<Option<AbortHandle>>,
+    upkeep: Mutex<Vec<AbortHandle>>,
     pub(crate) rooms: Arc<SpaceLevels>,
     pub(super) lags: Mutex<super::lag::Lags>,
     /// Held while a disk's damaged metadata is repaired.
@@ -170,8 +172,10 @@ impl Replicas {
             lags: Mutex::default(),
             repair_turn: Arc::default(),
         });
-        let task = tokio::spawn(upkeep::run(Arc::downgrade(&inner)));
-        *inner.upkeep.lock() = Some(task.abort_handle());
+        *inner.upkeep.lock() = vec![
+            tasks::RAFT_TIMERS.spawn(Arc::downgrade(&inner), heartbeat::run).abort_handle(),
+            tasks::RAFT_UPKEEP.spawn(Arc::downgrade(&inner), upkeep::run).abort_handle(),
+        ];
         Ok(Self { inner })
     }
 
@@ -244,14 +248,15 @@ impl Replicas {
             None if log.is_damaged() => StartError::Lost { group, replica, why: error.to_string() },
             None => failed(error.to_string()),
         })?;
-        let settings = &self.inner.settings;
+        let (settings, tasks) = (&self.inner.settings, ReplicaTasks::default());
         let started = Arc::new(Replica {
             group,
             id: replica,
             disk: db.clone(),
-            proposer: Proposer::start(group, raft.clone(), log.clone(), settings),
-            rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings),
-            pulse: HeartbeatState::start(raft.clone()),
+            proposer: Proposer::start(group, raft.clone(), log.clone(), settings, &tasks),
+            rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings, &tasks),
+            pulse: HeartbeatState::start(raft.clone(), &tasks),
+            tasks,
             raft,
             log,
             store,
@@ -280,9 +285,8 @@ impl Replicas {
         if disks.contains_key(&disk) {
             return;
         }
-        let mut failure = db.failure();
         let inner: Weak<Inner> = Arc::downgrade(&self.inner);
-        let task = tokio::spawn(async move {
+        let task = tasks::DISK_FAILURE.spawn((inner, db.failure()), move |(inner, mut failure)| async move {
             if failure.wait_for(Option::is_some).await.is_ok()
                 && let Some(inner) = inner.upgrade()
             {
@@ -425,9 +429,7 @@ impl Replicas {
 
     /// Stops all replicas, then closes their disks' metadata databases.
     pub async fn shutdown(&self) {
-        if let Some(upkeep) = self.inner.upkeep.lock().take() {
-            upkeep.abort();
-        }
+        self.inner.upkeep.lock().drain(..).for_each(|task| task.abort());
         self.inner.stop_replicas(|_| true).await;
         let disks: Vec<DiskTasks> = self.inner.disks.lock().drain().map(|(_, disk)| disk).collect();
         disks.iter().for_each(|disk| disk.watch.abort());

@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 
-use super::heartbeat;
 use super::replica::Replica;
 use super::replicas::Inner;
 use super::space::SpaceLevel;
@@ -23,10 +22,6 @@ const ROUNDS_PER_PROMISE: u32 = 6;
 const ROUNDS_PER_METRICS: u32 = 2;
 
 pub(crate) async fn run(inner: Weak<Inner>) {
-    tokio::join!(heartbeat::run(&inner), maintain(&inner));
-}
-
-async fn maintain(inner: &Weak<Inner>) {
     let mut round = 0u32;
     let mut leaders: HashMap<GroupId, (u64, ReplicaId)> = HashMap::new();
     loop {

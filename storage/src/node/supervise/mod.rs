@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::meta::queries;
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{ballast, descriptors, timer};
 use cairn_storage_net::cluster::directory;
@@ -43,7 +44,19 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
 /// Supervises the directory until cancelled or the disk fails for good. `disk` is its open disk, if any.
-pub async fn supervise(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<LocalDisk>>) {
+pub async fn supervise(view: Arc<View>, path: PathBuf, disk: Option<Arc<LocalDisk>>) {
+    let Err(panicked) = tasks::DISK_MONITOR.run(Box::pin(monitor(view.clone(), path.clone(), disk))).await else {
+        return;
+    };
+    let inner = &view.inner;
+    let read_only = inner.read_only.write().extract_if(|_, disk| disk.path() == path).next().map(|(_, disk)| disk);
+    match inner.local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
+        Some(disk) => _ = take_down(inner, disk, DiskFault::Failed(panicked.to_string())).await,
+        None => inner.set_absent(path, panicked.to_string()),
+    }
+}
+
+async fn monitor(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<LocalDisk>>) {
     let (inner, mut repair) = (&view.inner, Repair::new());
     loop {
         let open = match disk.take() {
@@ -81,10 +94,11 @@ pub async fn supervise(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<Loca
 }
 
 fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
-    let world: Arc<dyn World> = view.clone();
-    let (id, store, walk, progress) = (disk.id(), disk.store.clone(), disk.walk.clone(), disk.ranges.clone());
-    let mut epoch = view.inner.epoch.subscribe();
-    let walk = async move {
+    let id = disk.id();
+    let state = (view.clone(), disk.store.clone(), disk.walk.clone(), disk.ranges.clone());
+    let placement = tasks::PLACEMENT.run(state, move |(view, store, walk, progress)| async move {
+        let mut epoch = view.inner.epoch.subscribe();
+        let world: Arc<dyn World> = view;
         // Epoch 0 is a placeholder, which does not tell how the cluster places chunks.
         let _ = epoch.wait_for(|epoch| epoch.0 > 0).await;
         let uses_ranges =
@@ -95,12 +109,12 @@ fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
             () = repair::walk_disk(world.clone(), id, store.clone(), walk.clone()) => {}
         }
         Box::pin(repair::maintain_ranges(repair::RangeDisk { world, id, store, walk, progress })).await;
-    };
-    let stop = disk.stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(walk).await });
-    let scrub = repair::scrub_disk(view.clone(), disk.id(), disk.store.clone(), disk.scrub.clone());
-    let stop = disk.stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(scrub).await });
+    });
+    let state = (view.clone(), disk.store.clone(), disk.scrub.clone());
+    let scrub = tasks::SCRUB.run(state, move |(view, store, scrub)| repair::scrub_disk(view, id, store, scrub));
+    for task in [placement, scrub] {
+        tokio::spawn(disk.stop.clone().run_until_cancelled_owned(task));
+    }
 }
 
 /// Checks the disk's health periodically, and returns the fault once the disk must be taken out of use.

@@ -25,11 +25,12 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::{Client, backup};
-use cairn_storage_api::cluster::diagnosis::Problem;
+use cairn_storage_api::cluster::diagnosis::{Problem, task_problem};
 use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
+use cairn_storage_base::supervisor;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
@@ -61,6 +62,8 @@ pub(super) struct Observation {
     examined: Examined,
     /// A problem of the responding gateway that makes its requests fail.
     own_problem: Option<Problem>,
+    /// The problems of the responding gateway that make the cluster degraded.
+    gateway_problems: Vec<Problem>,
     shortages: Vec<memory::Shortage>,
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
@@ -95,6 +98,12 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
     let own_problem = gateway.master_key_problem();
     let mut observation =
         Observation { own_problem, shortages, deleted_buckets, events, replication, backup, ..observation? };
+    // A server's tasks are in the report of its node.
+    if !client.map().disks.iter().any(|disk| client.is_local(disk.id)) {
+        observation
+            .gateway_problems
+            .extend(supervisor::problems().iter().map(|task| task_problem("this gateway", task)));
+    }
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
     let status = model::evaluate(&observation);
     let is_in_flight = status.queued_repairs == 0
@@ -151,6 +160,7 @@ impl Observation {
             level: Level::V1,
             examined: Examined::default(),
             own_problem: None,
+            gateway_problems: Vec::new(),
             shortages: Vec::new(),
             events: Vec::new(),
             replication: Vec::new(),

@@ -79,6 +79,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
             "Stop a node or disk only if another problem calls for it.",
         );
     }
+    findings.0.extend(seen.gateway_problems.iter().map(|problem| (Health::Degraded, problem.clone())));
     memory::add_problems(&mut findings, &seen.shortages);
     add_replication_problems(&mut findings, seen);
     if findings.has("data-unavailable") {

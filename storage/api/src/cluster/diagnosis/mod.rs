@@ -8,6 +8,7 @@ mod members;
 
 use std::fmt;
 
+use cairn_storage_base::supervisor::TaskProblem;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupId, NodeId, ReplicaId};
 use serde::Serialize;
 
@@ -66,6 +67,10 @@ impl<'a> Facts<'a> {
         let may_remove = !may_need_down_disks && self.may_remove();
         problems.extend(members::nodes(self, may_remove));
         problems.extend(members::disks(self, may_remove));
+        for report in self.reports.iter().filter(|report| self.is_node_up(report.node)) {
+            let process = || format!("node {}", self.address(report.node));
+            problems.extend(report.tasks.iter().map(|task| task_problem(&process(), task)));
+        }
         problems.extend(groups::voters(self));
         problems.extend(groups::lagging(self));
         problems.extend(members::redundancy(self));
@@ -205,6 +210,24 @@ pub fn address_conflict(address: &str, conflict: &AddressConflict) -> Problem {
              `cairn node remove {expected} --force`. If the new cluster is intended, stop the nodes of the old one."
         ),
     )
+}
+
+/// Builds the problem for a background task of `process`.
+pub fn task_problem(process: &str, TaskProblem { task, disk, panic, seconds }: &TaskProblem) -> Problem {
+    let disk = disk.as_ref().map(|disk| format!(" of disk {disk}")).unwrap_or_default();
+    let name = format!("The background task {task}{disk} on {process}");
+    match panic {
+        Some(message) => Problem::new(
+            "task-failing",
+            format!("{name} keeps panicking: {message}."),
+            "It is restarted automatically. Keep the log, and report this as a bug.",
+        ),
+        None => Problem::new(
+            "task-stuck",
+            format!("{name} has made no progress for {seconds} s."),
+            "Check that machine for a hung disk or mount. If there is none, restart the process, and report this as a bug.",
+        ),
+    }
 }
 
 fn join<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {

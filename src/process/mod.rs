@@ -1,0 +1,25 @@
+//! The first steps of every server process: signal handlers, the metrics recorder and the supervisor.
+
+mod hangup;
+mod task_faults;
+
+use anyhow::{Context, Result};
+use cairn_cli_common::shutdown::{self, Shutdown};
+use cairn_storage::supervisor;
+use metrics_exporter_prometheus::PrometheusHandle;
+
+/// The exit status after the panic of an essential task: `EX_SOFTWARE` of sysexits.h.
+const PANIC_STATUS: u8 = 70;
+
+/// Starts what all roles need. Must be called once, within the runtime.
+///
+/// # Errors
+/// A thread or a signal handler cannot be set up.
+pub fn start() -> Result<(Shutdown, PrometheusHandle)> {
+    let shutdown = Shutdown::listen()?;
+    hangup::listen().context("failed to handle SIGHUP")?;
+    let recorded = crate::metrics::record()?;
+    supervisor::start(|| shutdown::exit(PANIC_STATUS)).context("failed to start the supervisor")?;
+    task_faults::start();
+    Ok((shutdown, recorded))
+}

@@ -1,0 +1,263 @@
+//! The supervisor of a process's long-lived tasks and threads.
+//!
+//! [`tasks`] declares each one with the outcome of its panic. The outcome is the task's type, so no code can restart a
+//! writer or a state machine in place. A task that returns has finished, and dropping its future cancels it.
+//!
+//! A task is *stuck* if one poll, or one step of a thread, does not end, or if a periodic task stops waking up. A loop
+//! that keeps retrying is not stuck. openraft owns its tasks; `Replica::has_ended` detects their death.
+
+pub mod faults;
+mod registry;
+pub mod tasks;
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::OnceLock;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use self::faults::Fault;
+use self::registry::{Declaration, Registration, STABLE_AFTER};
+pub use self::registry::{TaskProblem, problems};
+
+const FIRST_RESTART_DELAY: Duration = Duration::from_millis(100);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+/// The most characters of a panic's message that are reported.
+const MAX_MESSAGE_CHARS: usize = 200;
+
+/// The task starts again after a backoff. It must rebuild its state from its arguments.
+pub enum Restart {}
+/// The task's disk is taken out of service until the process restarts.
+pub enum StopDisk {}
+/// The task's Raft replica stops, and its group replaces it.
+pub enum StopReplica {}
+/// The process exits, so that its service manager restarts it.
+pub enum Exit {}
+
+/// A kind of task, of which several may run at once.
+pub struct Task<OnPanic>(Declaration, PhantomData<OnPanic>);
+
+/// The panic that ended a task.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the task {task} panicked: {message}")]
+pub struct Panicked {
+    task: &'static str,
+    message: String,
+}
+
+static EXIT: OnceLock<fn() -> !> = OnceLock::new();
+
+thread_local! {
+    static CURRENT_THREAD: RefCell<Option<Registration>> = const { RefCell::new(None) };
+}
+
+/// Starts looking for stuck tasks, and sets the function that ends the process. Without this call, the panic of an
+/// [`Exit`] task unwinds like any other.
+///
+/// # Errors
+/// A thread cannot be created.
+#[expect(clippy::disallowed_methods, reason = "the watchdog has its own thread, so that it outlasts a blocked runtime")]
+pub fn start(exit: fn() -> !) -> io::Result<()> {
+    if EXIT.set(exit).is_err() {
+        return Ok(());
+    }
+    // `increase()` in an alert misses the first panic unless the series exists before it.
+    for name in tasks::NAMES {
+        metrics::counter!("cairn_task_panics_total", "task" => *name).increment(0);
+    }
+    tasks::WATCHDOG.spawn_thread(|| {
+        let mut stuck = Vec::new();
+        loop {
+            std::thread::sleep(crate::timer::until_next(registry::TICK));
+            idle();
+            registry::tick(&mut stuck);
+        }
+    })
+}
+
+impl Task<Restart> {
+    /// Runs `task(state)` until it returns, and again after each panic.
+    pub fn run<S, F>(self, state: S, task: impl Fn(S) -> F + Send + 'static) -> BoxFuture<'static, ()>
+    where
+        S: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        run_with_restarts(self.0, Box::new(move || Box::pin(task(state.clone()))))
+    }
+
+    /// Like [`Self::run`], on a Tokio task of its own.
+    pub fn spawn<S, F>(self, state: S, task: impl Fn(S) -> F + Send + 'static) -> JoinHandle<()>
+    where
+        S: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        spawn(self.run(state, task))
+    }
+}
+
+impl Task<StopReplica> {
+    /// Spawns `task`, and calls `stop_replica` if it panics.
+    pub fn spawn(self, task: BoxFuture<'static, ()>, stop_replica: impl FnOnce(Panicked) + Send + 'static) {
+        spawn(Box::pin(async move { run_once(self.0, task).await.unwrap_or_else(stop_replica) }));
+    }
+}
+
+impl Task<StopDisk> {
+    /// Runs `task` until it returns.
+    ///
+    /// # Errors
+    /// It panicked, and the caller must stop its disk.
+    pub fn run(self, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), Panicked>> {
+        run_once(self.0, task)
+    }
+
+    /// Runs `body` on a new thread, and calls `stop_disk` if it panics. `body` calls [`working`] and [`idle`].
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    pub fn spawn_thread(
+        self,
+        disk: String,
+        body: impl FnOnce() + Send + 'static,
+        stop_disk: impl FnOnce(Panicked) + Send + 'static,
+    ) -> io::Result<std::thread::JoinHandle<()>> {
+        spawn_thread(self.0, Some(disk), Box::new(body), Box::new(stop_disk))
+    }
+}
+
+impl Task<Exit> {
+    /// Runs `task` until it returns, and ends the process if it panics.
+    #[inline(never)]
+    pub fn run(self, task: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(async move { run_once(self.0, task).await.unwrap_or_else(exit) })
+    }
+
+    /// Like [`Self::run`], on a Tokio task of its own.
+    pub fn spawn(self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        spawn(self.run(task))
+    }
+
+    /// Runs `body` on a new thread, and ends the process if it panics.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    pub fn spawn_thread(self, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        spawn_thread(self.0, None, Box::new(body), Box::new(exit)).map(drop)
+    }
+}
+
+/// Records that this thread begins a step, which should end within a minute. Does nothing on an unsupervised thread.
+pub fn working() {
+    mark_thread(true);
+}
+
+/// Records that this thread may now wait for any length of time.
+pub fn idle() {
+    mark_thread(false);
+}
+
+fn mark_thread(is_busy: bool) {
+    CURRENT_THREAD.with_borrow(|current| {
+        let Some(registration) = current else { return };
+        registration.mark(is_busy);
+        if faults::apply(registration.name()) == Some(Fault::Stall) {
+            registration.mark(true);
+            loop {
+                std::thread::park();
+            }
+        }
+    });
+}
+
+/// Not generic, because Tokio's task code is compiled again for each type of future.
+#[inline(never)]
+fn spawn(task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+    tokio::spawn(task)
+}
+
+fn spawn_thread(
+    declaration: Declaration,
+    disk: Option<String>,
+    body: Box<dyn FnOnce() + Send>,
+    on_panic: Box<dyn FnOnce(Panicked) + Send>,
+) -> io::Result<std::thread::JoinHandle<()>> {
+    std::thread::Builder::new().name(declaration.name.to_owned()).spawn(move || {
+        CURRENT_THREAD.set(Some(Registration::new(declaration, disk)));
+        let result = catch_unwind(AssertUnwindSafe(body));
+        CURRENT_THREAD.set(None);
+        if let Err(payload) = result {
+            on_panic(record_panic(declaration.name, &*payload));
+        }
+    })
+}
+
+#[inline(never)]
+fn run_with_restarts(
+    declaration: Declaration,
+    mut create: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let registration = Registration::new(declaration, None);
+        let mut panics = 0u32;
+        loop {
+            let (started, create) = (Instant::now(), &mut create);
+            let Err(panicked) = watch(&registration, Box::pin(async move { create().await })).await else { return };
+            panics = if started.elapsed() < STABLE_AFTER { panics.saturating_add(1) } else { 1 };
+            let delay = FIRST_RESTART_DELAY.saturating_mul(2u32.saturating_pow(panics - 1)).min(MAX_RESTART_DELAY);
+            tracing::error!(task = declaration.name, panics, "a background task panicked; restarting it");
+            registration.record_panics(panics, panicked.message);
+            sleep(delay).await;
+        }
+    })
+}
+
+#[inline(never)]
+fn run_once(declaration: Declaration, task: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<(), Panicked>> {
+    Box::pin(async move { watch(&Registration::new(declaration, None), task).await })
+}
+
+/// Polls `task` to its end, and records each poll.
+async fn watch(registration: &Registration, mut task: BoxFuture<'_, ()>) -> Result<(), Panicked> {
+    let mut is_stalled = false;
+    let watched = poll_fn(|context| {
+        if is_stalled {
+            return Poll::Pending;
+        }
+        registration.set_waker(context.waker());
+        registration.mark(true);
+        let polled = catch_unwind(AssertUnwindSafe(|| {
+            is_stalled = faults::apply(registration.name()) == Some(Fault::Stall);
+            if is_stalled { Poll::Pending } else { task.as_mut().poll(context) }
+        }));
+        registration.mark(false);
+        match polled {
+            Ok(poll) => poll.map(Ok),
+            Err(payload) => Poll::Ready(Err(record_panic(registration.name(), &*payload))),
+        }
+    });
+    watched.await
+}
+
+fn record_panic(task: &'static str, payload: &(dyn Any + Send)) -> Panicked {
+    metrics::counter!("cairn_task_panics_total", "task" => task).increment(1);
+    let message = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
+    let message = message.unwrap_or("no message").chars().take_while(|char| !char.is_control());
+    Panicked { task, message: message.take(MAX_MESSAGE_CHARS).collect() }
+}
+
+fn exit(panicked: Panicked) {
+    let Some(exit) = EXIT.get() else { resume_unwind(Box::new(panicked.to_string())) };
+    tracing::error!(task = panicked.task, "an essential task panicked; exiting");
+    exit()
+}
+
+#[cfg(test)]
+mod supervisor_test;
