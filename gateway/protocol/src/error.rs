@@ -235,6 +235,9 @@ pub struct S3Error {
     pub headers: Vec<(http::HeaderName, http::HeaderValue)>,
 }
 
+/// The response header which tells a replicating cluster that the fault is its destination's, and not the version's.
+pub const DESTINATION_ERROR: http::HeaderName = http::HeaderName::from_static("x-cairn-destination-error");
+
 impl S3Error {
     pub fn new(code: Code) -> Self {
         Self { code, message: None, details: Vec::new(), headers: Vec::new() }
@@ -255,6 +258,11 @@ impl S3Error {
     pub fn header(mut self, name: http::HeaderName, value: http::HeaderValue) -> Self {
         self.headers.push((name, value));
         self
+    }
+
+    /// Marks the error with [`DESTINATION_ERROR`].
+    pub fn of_destination(self) -> Self {
+        self.header(DESTINATION_ERROR, http::HeaderValue::from_static("true"))
     }
 
     /// Returns the message that is sent to the client.

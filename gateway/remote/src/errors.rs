@@ -4,7 +4,11 @@
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Retry behavior"; Amazon S3 API Reference, "Error responses".
 
+use std::error::Error;
+use std::io;
+
 use http::StatusCode;
+use tokio_rustls::rustls;
 
 use crate::idle::Stalled;
 use crate::response::ErrorResponse;
@@ -51,8 +55,7 @@ pub fn is_transport_error(error: &anyhow::Error) -> bool {
 /// Returns whether the same request may succeed in a moment.
 pub fn is_transient(error: &anyhow::Error) -> bool {
     let Some(ErrorResponse { status, code, .. }) = error.downcast_ref() else {
-        let is_untrusted = error.root_cause().to_string().contains("invalid peer certificate");
-        return is_transport_error(error) && !is_untrusted;
+        return is_transport_error(error) && !error.chain().any(is_untrusted_certificate);
     };
     match *status {
         StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE => false,
@@ -61,9 +64,17 @@ pub fn is_transient(error: &anyhow::Error) -> bool {
     }
 }
 
+fn is_untrusted_certificate(error: &(dyn Error + 'static)) -> bool {
+    // `io::Error::source` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(wrapped) => is_untrusted_certificate(wrapped),
+        None => matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
+    }
+}
+
 /// Returns whether the store rejected the request for its key, headers or size, and would do so again.
 pub fn is_permanent(error: &anyhow::Error) -> bool {
-    let Some(ErrorResponse { status, code, message, .. }) = error.downcast_ref() else { return false };
+    let Some(ErrorResponse { status, code, concerns_destination, .. }) = error.downcast_ref() else { return false };
     // An error without an S3 code may come from a proxy, or from a web server at the wrong address.
     let is_of_store = *code != status.to_string();
     match *status {
@@ -72,9 +83,7 @@ pub fn is_permanent(error: &anyhow::Error) -> bool {
         | StatusCode::URI_TOO_LONG
         | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => true,
         StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if is_of_store => {
-            // Cairn reports an unsuitable bucket or cluster as `InvalidRequest`.
-            let concerns_setup = SETUP_CODE_PARTS.iter().any(|part| code.contains(part))
-                || ["versioning enabled", "cluster level"].iter().any(|words| message.contains(words));
+            let concerns_setup = *concerns_destination || SETUP_CODE_PARTS.iter().any(|part| code.contains(part));
             !concerns_setup && !is_transient(error)
         }
         _ => false,
@@ -83,6 +92,7 @@ pub fn is_permanent(error: &anyhow::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cairn_gateway_protocol::error::{Code, S3Error};
     use http::HeaderMap;
 
     use super::*;
@@ -111,5 +121,22 @@ mod tests {
             let error = ErrorResponse::parse(status, &HeaderMap::new(), body.as_bytes()).0.into();
             assert_eq!((is_transient(&error), is_permanent(&error)), expected, "{status} {code}");
         }
+    }
+
+    #[test]
+    fn an_error_that_is_marked_as_the_destinations_is_not_permanent_whatever_its_text() {
+        let marked = S3Error::with(Code::InvalidRequest, "").of_destination().headers.into_iter().collect();
+        let results = [marked, HeaderMap::new()].map(|headers| {
+            let body = b"<Error><Code>InvalidRequest</Code></Error>";
+            is_permanent(&ErrorResponse::parse(StatusCode::BAD_REQUEST, &headers, body).0.into())
+        });
+        assert_eq!(results, [false, true]);
+    }
+
+    #[test]
+    fn an_untrusted_certificate_is_recognized_by_its_type() {
+        let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        assert!(!is_untrusted_certificate(&io::Error::other(untrusted.to_string())));
+        assert!(is_untrusted_certificate(&io::Error::other(io::Error::other(untrusted))));
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use cairn_gateway_admin_types::call;
+use cairn_gateway_protocol::error::DESTINATION_ERROR;
 use cairn_gateway_protocol::xml::Reader;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::Response;
@@ -24,6 +25,8 @@ pub struct ErrorResponse {
     pub location: Option<String>,
     /// Whether the body has the form of an error of Cairn's admin API.
     pub is_of_admin_api: bool,
+    /// Whether a Cairn cluster refused a replica because of its bucket or its level, and not the replica itself.
+    pub concerns_destination: bool,
 }
 
 impl ErrorResponse {
@@ -35,7 +38,15 @@ impl ErrorResponse {
         let location = location.and_then(|to| to.to_str().ok()).map(str::to_owned);
         if let Ok(call::Error { code, message, mut details, .. }) = call::decode(body) {
             return (
-                Self { status, code, message, retry_after, location, is_of_admin_api: true },
+                Self {
+                    status,
+                    code,
+                    message,
+                    retry_after,
+                    location,
+                    is_of_admin_api: true,
+                    concerns_destination: false,
+                },
                 details.remove("Region"),
             );
         }
@@ -56,7 +67,10 @@ impl ErrorResponse {
         if code.is_empty() {
             code = status.to_string();
         }
-        (Self { status, code, message, retry_after, location, is_of_admin_api: false }, region)
+        // Releases up to 0.3.0 do not send the header.
+        let concerns_destination = headers.contains_key(DESTINATION_ERROR)
+            || ["versioning enabled", "cluster level"].iter().any(|words| message.contains(words));
+        (Self { status, code, message, retry_after, location, is_of_admin_api: false, concerns_destination }, region)
     }
 }
 

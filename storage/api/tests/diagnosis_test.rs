@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use cairn_storage_api::cluster::diagnosis::*;
+use cairn_storage_api::cluster::failure::FailureKind;
 use cairn_storage_api::cluster::report::{AddressConflict, DiskReport, NodeReport, Unreachable};
 use cairn_storage_api::status::{EndedNews, Overview};
 use cairn_storage_base::types::{ClusterId, ClusterMap, DiskState, GroupId, NodeId, ReplicaId};
@@ -50,6 +51,7 @@ impl State {
         let replica = ReplicaId(node as u64);
         let ended = |group| EndedNews { group: GroupId(group), replica, broken, why: "no record".to_owned() };
         self.overview.nodes[node - 1].disks[0].ended = vec![ended(0), ended(1)];
+        self.reports[node - 1].lost_replicas = Some(vec![(GroupId(0), replica), (GroupId(1), replica)]);
         self
     }
 
@@ -124,6 +126,21 @@ const CASES: &[Case] = &[
     (|it| it.map().disks[4].state = DiskState::Removed, "directory-unused", &["/d5 on n5", "undrain"], &["empty it"]),
     (|it| _ = it.end_voters(2, false), "voter-lost", &["/d2 on n2", "groups 0, 1", "No action"], &[]),
     (|it| it.end_voters(1, true).end_voters(2, true).stall(), "broken-group", &["/d1 on n1", "report"], &["recover"]),
+    (
+        |it| {
+            it.end_voters(1, false).end_voters(2, false).end_voters(3, false).stall();
+            it.reports.iter_mut().for_each(|report| report.lost_replicas = Some(Vec::new()));
+        },
+        "no-majority",
+        &["voters have stopped", "Restart"],
+        &["backup", "recover"],
+    ),
+    (
+        |it| it.fail(2, DAMAGED).reports[1].disks[0].down_kind = Some(FailureKind::Full),
+        "disk-down",
+        &["Free space"],
+        &["rebuilt"],
+    ),
     (|it| it.stall(), "no-leader", &["groups 0, 1", "`cairn status`"], &["recover"]),
     (
         |it| it.kill(1).kill(3).stall(),

@@ -6,10 +6,12 @@
 //! has every committed entry. With fewer survivors, the last committed entries may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId, UnixMillis};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -20,6 +22,7 @@ use openraft::vote::RaftLeaderId;
 
 use crate::consensus::{Consensus, Entry, LeaderId, LogId, Membership, Payload, Vote, codec};
 use crate::disk_db::DiskDb;
+use crate::disk_db::damage::is_corruption;
 use crate::group::message::{Address, Body, Message, Reply};
 use crate::group::network::RemoteTransport;
 use crate::log_store::Log;
@@ -37,6 +40,28 @@ pub struct AloneError {
     group: GroupId,
     replica: ReplicaId,
     why: String,
+    is_damage: bool,
+}
+
+impl AloneError {
+    /// Whether the replica's data is known to be damaged. After any other failure it may be intact.
+    pub fn is_damage(&self) -> bool {
+        self.is_damage
+    }
+
+    fn of_io(group: GroupId, replica: ReplicaId, error: &io::Error) -> Self {
+        let of_database = error.get_ref().and_then(|source| source.downcast_ref::<rocksdb::Error>());
+        let is_damage = error.kind() == io::ErrorKind::InvalidData
+            || of_database.is_some_and(|error| is_corruption(error.as_ref()));
+        Self { group, replica, why: error.to_string(), is_damage }
+    }
+
+    fn of_store(group: GroupId, replica: ReplicaId, error: StoreError) -> Self {
+        match error {
+            StoreError::Disk(why) => Self { group, replica, is_damage: is_corruption(&why), why },
+            StoreError::State(why) => Self { group, replica, is_damage: true, why },
+        }
+    }
 }
 
 /// A stopped replica's view of its group.
@@ -63,15 +88,12 @@ pub async fn knowledge(
     group: GroupId,
     replica: ReplicaId,
 ) -> Result<ReplicaView, AloneError> {
-    let failed = |why: String| AloneError { group, replica, why };
-    let io = |error: std::io::Error| failed(error.to_string());
+    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
     let mut log = Log::open(db.clone(), group, replica, &Settings::default()).map_err(io)?;
     let last = log.get_log_state().await.map_err(io)?.last_log_id;
     let applied = stores.open(db.database().clone(), group).and_then(|store| store.applied());
-    let mut membership = match applied.map_err(|error| failed(error.to_string()))? {
-        Some(marker) => {
-            codec::decode_marker(&marker).map_err(|error| failed(error.to_string()))?.1.membership().clone()
-        }
+    let mut membership = match applied.map_err(|error| AloneError::of_store(group, replica, error))? {
+        Some(marker) => codec::decode_marker(&marker).map_err(|error| io(error.into()))?.1.membership().clone(),
         None => Membership::default(),
     };
     let mut reader = log.get_log_reader().await;
@@ -123,8 +145,7 @@ pub fn make_only_voter(
 }
 
 async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<(), AloneError> {
-    let failed = |why: String| AloneError { group, replica, why };
-    let io = |error: std::io::Error| failed(error.to_string());
+    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
     let mut log = Log::open(db.clone(), group, replica, &Settings::default()).map_err(io)?;
     let state = log.get_log_state().await.map_err(io)?;
 
@@ -132,7 +153,8 @@ async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: Repli
     let term = log.vote().map_or(0, |vote| vote.leader_id.term).max(last_term) + TERM_GAP;
     let vote = Vote::new(term, replica);
     let members = BTreeMap::from([(replica, db.disk())]);
-    let alone = Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| failed(error.to_string()))?;
+    let alone =
+        Membership::new(vec![BTreeSet::from([replica])], members).map_err(|error| io(io::Error::other(error)))?;
     let index = state.last_log_id.map_or(0, |id| id.index() + 1);
     let entry = Entry { log_id: LogId::new(LeaderId::new(term, replica), index), payload: Payload::Membership(alone) };
     // Save the vote first: no entry may have a later term than the vote.
@@ -140,4 +162,17 @@ async fn make_only_voter_unboxed(db: Arc<DiskDb>, group: GroupId, replica: Repli
     log.append([entry], IOFlushed::noop()).await.map_err(io)?;
     // The writer preserves order, so fsyncing the vote again also fsyncs the entry.
     log.save_vote(&vote).await.map_err(io)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::codec::FormatError;
+
+    #[test]
+    fn an_unknown_error_is_not_damage() {
+        let is_damage = |error: io::Error| AloneError::of_io(GroupId(0), ReplicaId(1), &error).is_damage();
+        assert!(is_damage(FormatError::new("the log", "a key is damaged").into()));
+        assert!(!is_damage(io::Error::other("Resource busy")) && !is_damage(io::ErrorKind::OutOfMemory.into()));
+    }
 }

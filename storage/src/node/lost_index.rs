@@ -2,14 +2,17 @@
 
 use std::path::PathBuf;
 
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_chunk::needs_index_rebuild;
 use cairn_storage_net::cluster::Directory;
 use cairn_storage_net::cluster::peers::SavedState;
 
 use super::metadata_dir::MetadataDir;
 
-/// Why such a disk is absent, as the status shows it. `DiskReport::is_being_repaired` recognizes its last words.
-pub const REASON: &str = "its chunk index is being repaired";
+/// Returns why such a disk is absent. Older releases recognize the last three words.
+pub fn failure() -> DiskFailure {
+    FailureKind::Repairing.because("its chunk index is being repaired")
+}
 
 /// Splits `present` into the disks to open now and the paths of those that their supervisors open after the start.
 /// Defers nothing if no other disk, here or on another node, could serve meanwhile. Blocks the thread.

@@ -35,6 +35,7 @@ use background::Background;
 use cairn_storage_api::client::{Client, Disks};
 pub use cairn_storage_api::cluster::StartError;
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::{RootCredentials, Secret, secret};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ClusterMap, Epoch, GroupId, NodeEntry};
@@ -46,7 +47,7 @@ use cairn_storage_net::remote::Remote;
 use cairn_storage_net::server::{self, Server, Sockets};
 use cairn_storage_net::{mdns, wire};
 use cairn_storage_raft::Replicas;
-use disk::{LocalDisk, Memory, Unusable};
+use disk::{LocalDisk, Memory};
 use futures::future::{BoxFuture, join_all};
 use inner::{Inner, Parts, View};
 
@@ -139,24 +140,23 @@ impl Node {
         // Start even if no disk opened, as long as one of the damaged disks can be repaired.
         let unopened =
             unopened.filter(|_| !deferred.is_empty() || failed.iter().any(|(_, why)| is_repairable(why, &options)));
-        let is_damaged = failed.iter().any(|(_, why)| matches!(why, Unusable::MetadataLost(_)));
-        let failed: Vec<_> = failed.into_iter().map(|(path, why)| (path, why.to_string())).collect();
+        let is_damaged = failed.iter().any(|(_, why)| why.kind == FailureKind::MetadataLost);
         let Some(identity) = disks.first().map(|disk| disk.identity().clone()).or(unopened) else {
-            let causes = failed.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
+            let causes = failed.iter().map(|(_, why)| metadata_dir::with_advice(why)).collect::<Vec<_>>().join("; ");
             let advice = if is_damaged { ". Run `cairn recover` on the data directories to salvage it" } else { "" };
-            return Err(StartError::NoDisk(metadata_dir::with_advice(causes) + advice));
+            return Err(StartError::NoDisk(causes + advice));
         };
-        if let Some((path, message)) = failed.first().filter(|_| forming) {
-            return Err(StartError::Directory { path: path.clone(), message: message.clone() });
+        if let Some((path, why)) = failed.first().filter(|_| forming) {
+            return Err(StartError::Directory { path: path.clone(), message: why.to_string() });
         }
 
         let entry = NodeEntry { id: identity.node, address: reached_at, rack: options.rack.clone() };
         let view = wire(&identity, entry, known, options, memory, credentials.clone())?;
         for absent in absent {
-            view.inner.set_absent(absent.path, absent.reason);
+            view.inner.set_absent(absent.path, absent.kind.because(absent.reason));
         }
         for path in deferred {
-            view.inner.set_absent(path, lost_index::REASON.to_owned());
+            view.inner.set_absent(path, lost_index::failure());
         }
         for (path, why) in failed {
             view.inner.set_absent(path, why);
@@ -352,7 +352,7 @@ async fn open_disks(
     present: Vec<Directory>,
     options: &NodeOptions,
     memory: &Memory,
-) -> Result<(Vec<Arc<LocalDisk>>, Vec<(PathBuf, Unusable)>), StartError> {
+) -> Result<(Vec<Arc<LocalDisk>>, Vec<(PathBuf, DiskFailure)>), StartError> {
     let openings = present.into_iter().map(|directory| {
         let (options, memory) = (options.clone(), memory.clone());
         let path = directory.path.clone();
@@ -373,12 +373,12 @@ async fn open_disks(
 
 /// Whether `supervise` can repair a disk that failed to open: by rebuilding its chunk index from the segments, or its
 /// metadata from other nodes.
-fn is_repairable(why: &Unusable, options: &NodeOptions) -> bool {
-    match why {
-        Unusable::MetadataLost(_) => {
+fn is_repairable(why: &DiskFailure, options: &NodeOptions) -> bool {
+    match why.kind {
+        FailureKind::MetadataLost => {
             SavedState::load(&options.directories).is_some_and(|kept| kept.map.nodes.len() > 1)
         }
-        Unusable::Other(why) => cairn_storage_raft::is_corruption(why),
+        kind => kind == FailureKind::IndexDamaged,
     }
 }
 

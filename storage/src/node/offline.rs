@@ -7,7 +7,7 @@ use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkError, Report};
 use cairn_storage_net::cluster::identity::{self, Found};
 
-use super::metadata_dir::{MetadataDir, with_advice};
+use super::metadata_dir::{MetadataDir, failure_of, with_advice};
 
 /// Why an offline operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub fn rebuild_index(directory: &Path) -> Result<Report, OfflineError> {
         Found::Disk(_) => {
             let metadata = MetadataDir::locate(directory).map_err(|error| StartError::Directory {
                 path: directory.to_owned(),
-                message: with_advice(error.to_string()),
+                message: with_advice(&failure_of(error)),
             })?;
             Ok(chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default())?)
         }

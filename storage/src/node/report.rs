@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::Disks;
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::report::{DiskReport, DiskWork, NodeReport, Unreachable};
 use cairn_storage_api::status::NodeNews;
-use cairn_storage_base::types::{DiskId, DiskState, Incarnation, NodeId};
+use cairn_storage_base::types::{DiskId, DiskState, GroupId, Incarnation, NodeId, ReplicaId};
 use cairn_storage_base::{supervisor, timer};
 use cairn_storage_net::cluster::{Sibling, directory};
 use cairn_storage_net::remote::CallError;
@@ -73,22 +74,47 @@ pub fn own(inner: &Inner) -> NodeReport {
     // The threads of a hung disk are abandoned, and the disk itself is reported.
     let is_up = |id: &String| inner.local_disks().iter().any(|disk| disk.is_up() && disk.id().to_string() == *id);
     let tasks = supervisor::problems().into_iter().filter(|task| task.disk.as_ref().is_none_or(is_up)).collect();
-    NodeReport { node: inner.node, disks, unreachable, conflict, lagging: inner.replicas.lagging_voters(), tasks }
+    NodeReport {
+        node: inner.node,
+        disks,
+        unreachable,
+        conflict,
+        lagging: inner.replicas.lagging_voters(),
+        tasks,
+        lost_replicas: Some(lost_replicas(inner)),
+    }
+}
+
+/// Returns the replicas on open disks that a restart would not bring back.
+fn lost_replicas(inner: &Inner) -> Vec<(GroupId, ReplicaId)> {
+    let known = inner.replicas.ended();
+    let lost = inner.ended(&inner.map()).into_iter().filter(|(disk, ended)| {
+        match known.iter().find(|known| (known.group, known.replica) == (ended.group, ended.replica)) {
+            Some(known) => known.is_lost,
+            // The disk has no record of the replica, unless the failure of its database has just stopped it.
+            None => inner.open_disk(*disk).is_some_and(|disk| disk.db.failure().borrow().is_none()),
+        }
+    });
+    lost.map(|(_, ended)| (ended.group, ended.replica)).collect()
 }
 
 /// Reports on this node's open disks, the other disks that the cluster map expects here, and the configured directories
 /// that hold neither.
 pub fn disks(inner: &Inner) -> Vec<DiskReport> {
     let (reports, map, open, absent) = (&inner.reports, inner.map(), inner.local_disks(), inner.absent());
-    let entry = |disk: Option<DiskId>, path: &Path, down: Option<String>| DiskReport {
+    let entry = |disk: Option<DiskId>, path: &Path, failure: Option<DiskFailure>| DiskReport {
         disk,
         path: path.display().to_string(),
-        down,
+        down_kind: failure.as_ref().map(|failure| failure.kind),
+        down: failure.map(|failure| failure.why),
         ..DiskReport::default()
     };
     let mut disks = Vec::new();
     for disk in &open {
-        let down = (!disk.is_up()).then(|| disk.store.failure().unwrap_or("the disk does not respond").to_owned());
+        let down = (!disk.is_up()).then(|| match disk.store.failure() {
+            Some(why) => DiskFailure::of_system(why),
+            None => FailureKind::Hung.because("the disk does not respond"),
+        });
         let space = disk.space(inner.options.reserve_bytes);
         let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
         let metadata = disk.metadata_report();
@@ -107,11 +133,11 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
         }
         let replaced_by = open.iter().find(|open| reports.resolved(open.path()) == path).map(|open| open.id());
         let why = match (replaced_by, absent.iter().find(|(given, _)| reports.resolved(given) == path)) {
-            (Some(other), _) => format!("its directory now holds disk {other}"),
+            (Some(other), _) => FailureKind::Missing.because(format!("its directory now holds disk {other}")),
             (None, Some((_, why))) => why.clone(),
             // The node is still starting.
             (None, None) if reports.paths.values().any(|given| given == path) => continue,
-            (None, None) => "the node was started without this directory".to_owned(),
+            (None, None) => FailureKind::NotConfigured.because("the node was started without this directory"),
         };
         disks.push(DiskReport { replaced_by, ..entry(Some(*disk), path, Some(why)) });
     }

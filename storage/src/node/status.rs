@@ -49,7 +49,7 @@ pub fn status(inner: &Inner) -> NodeStatus {
                 usage: disk.store.usage(),
             })
             .collect(),
-        absent: inner.absent(),
+        absent: inner.absent().into_iter().map(|(path, failure)| (path, failure.why)).collect(),
         groups: inner.ready(),
         replicas: inner.replicas.local_replicas(),
     }

@@ -22,13 +22,13 @@ pub(crate) const REPLICATE_DELETE: &str = "s3:ReplicateDelete";
 /// Checks that the cluster's level allows replication.
 pub(crate) fn require_level(gateway: &Gateway) -> Result<(), S3Error> {
     let allowed = gateway.level().require(Level::V4, "Replication");
-    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
+    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()).of_destination())
 }
 
 /// The error for a replica whose bucket does not have versioning enabled. The state machine checks that again at commit,
 /// and returns `Rejection::Invalid`.
 pub(crate) fn not_versioned() -> S3Error {
-    S3Error::with(Code::InvalidRequest, "Destination bucket must have versioning enabled.")
+    S3Error::with(Code::InvalidRequest, "Destination bucket must have versioning enabled.").of_destination()
 }
 
 /// How a write is marked as the copy of a version from another store.
@@ -91,7 +91,7 @@ pub(crate) fn admit_import(access: &Access, request: &Request) -> Result<(), S3E
     check_signature(request)?;
     admit_to_admin_action(access.gateway(), request, Some(lineage::IMPORT_ACTION))?;
     let allowed = access.gateway().level().require(Level::V5, "Importing times and ETags");
-    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()))
+    allowed.map_err(|error| S3Error::with(Code::InvalidRequest, error.to_string()).of_destination())
 }
 
 /// Parses and authorizes the ETag that an imported version is to keep.

@@ -5,8 +5,10 @@
 pub mod controller;
 pub mod diagnosis;
 mod error;
+pub mod failure;
 pub mod fill_order;
 pub mod heartbeat_plan;
+mod older_peers;
 pub mod report;
 pub mod secret;
 pub mod space;

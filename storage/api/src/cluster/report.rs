@@ -6,7 +6,10 @@ use cairn_storage_base::supervisor::TaskProblem;
 use cairn_storage_base::types::{ChunkId, ClusterId, DiskId, GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
+use super::failure::FailureKind;
+use super::older_peers;
 use super::space::DiskSpace;
+use crate::status::EndedNews;
 
 /// Internal route, GET: the node's own [`NodeReport`].
 pub const PATH: &str = "/v1/report";
@@ -36,6 +39,18 @@ pub struct NodeReport {
     pub lagging: Vec<LaggingVoter>,
     /// The background tasks that are stuck or keep panicking.
     pub tasks: Vec<TaskProblem>,
+    /// The replicas on open disks that have lost their state. `None` from an older release.
+    pub lost_replicas: Option<Vec<(GroupId, ReplicaId)>>,
+}
+
+impl NodeReport {
+    /// Whether a replica of this node that is not running has lost its state. Otherwise a restart may run it again.
+    pub fn has_lost(&self, ended: &EndedNews) -> bool {
+        match &self.lost_replicas {
+            Some(lost) => lost.contains(&(ended.group, ended.replica)),
+            None => older_peers::is_replica_lost(&ended.why),
+        }
+    }
 }
 
 /// A voter that has lacked committed entries for several seconds.
@@ -74,6 +89,8 @@ pub struct DiskReport {
     pub path: String,
     /// Why the disk or directory is not in use; `None` if it is in use.
     pub down: Option<String>,
+    /// The kind of `down`. Older releases omit it, so read it through [`Self::failure`].
+    pub down_kind: Option<FailureKind>,
     /// The disk that has taken this disk's place at `path`.
     pub replaced_by: Option<DiskId>,
     /// Whether the disk may refuse chunks for lack of space.
@@ -96,15 +113,19 @@ pub struct MetadataReport {
 }
 
 impl DiskReport {
+    /// Returns why the disk is not in use; `None` if it is.
+    pub fn failure(&self) -> Option<FailureKind> {
+        self.down_kind.or_else(|| self.down.as_deref().map(older_peers::disk_failure))
+    }
+
     /// Whether the disk is present but cannot be opened because its metadata is damaged.
     pub fn has_damaged_metadata(&self) -> bool {
-        let is_damage = |why: &str| ["has lost writes", "Corruption", "No such file"].iter().any(|it| why.contains(it));
-        self.down.as_deref().is_some_and(|why| why.starts_with("the metadata at") && is_damage(why))
+        self.failure() == Some(FailureKind::MetadataLost)
     }
 
     /// Whether the node has taken the disk offline briefly to repair it.
     pub fn is_being_repaired(&self) -> bool {
-        self.down.as_deref().is_some_and(|why| why.ends_with("is being repaired"))
+        self.failure() == Some(FailureKind::Repairing)
     }
 }
 

@@ -11,6 +11,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{UserId, VersionId};
 
+use super::counter::less;
 use super::ledger::{Change, Holding};
 use super::objects::Content;
 use super::{Applied, Applier, decrease, increase, require};
@@ -54,7 +55,7 @@ impl Applier<'_> {
         if let Some(old) = old {
             self.overlay.delete(self.keys.annotation(set.id, name));
             self.release(&old.body)?;
-            set.count = set.count.saturating_sub(1);
+            set.count = less(set.count, 1);
             decrease(&mut set.bytes, old.size);
         }
         if let Some(content) = content {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use cairn_storage_api::meta::record::{AnnotationSet, Body, VersionRecord};
 use cairn_storage_base::types::{BucketId, ManifestId};
 
+use super::counter::less;
 use super::objects::Place;
 use super::{Applier, increase};
 use crate::error::MetaError;
@@ -230,7 +231,7 @@ impl Ledger<'_, '_> {
         let before = entry.holders;
         entry.holders = match change {
             Change::Hold => before.saturating_add(1),
-            Change::Release => before.saturating_sub(1),
+            Change::Release => less(before, 1),
         };
         Ok(before == 0 || entry.holders == 0)
     }

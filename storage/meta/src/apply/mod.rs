@@ -6,6 +6,7 @@ mod append;
 mod backup;
 mod bodies;
 mod buckets;
+mod counter;
 mod events;
 mod feeds;
 mod garbage;
@@ -30,6 +31,7 @@ use cairn_storage_api::meta::command::{Batch, Command, Envelope, MAX_AUTHORIZING
 use cairn_storage_api::meta::record::Versioning;
 use cairn_storage_base::types::{BucketId, GroupId, ROOT_GROUP, UnixMillis, VersionId};
 
+use self::counter::{decrease, increase};
 use crate::error::MetaError;
 use crate::overlay::{Overlay, Read};
 use crate::schema::Keys;
@@ -352,14 +354,4 @@ fn require(holds: bool) -> Result<(), Rejection> {
 
 fn check_key(key: &str) -> Result<(), Rejection> {
     require(!key.is_empty() && key.len() <= MAX_KEY_LEN)
-}
-
-/// Subtracts from a counter, saturating at zero: statistics must never fail an apply.
-fn decrease(count: &mut u64, by: u64) {
-    *count = count.saturating_sub(by);
-}
-
-/// Adds to a counter, saturating like [`decrease`].
-fn increase(count: &mut u64, by: u64) {
-    *count = count.saturating_add(by);
 }

@@ -8,6 +8,7 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_base::types::{BucketId, ManifestId, UnixMillis, UploadId, UserId};
 
+use super::counter::less;
 use super::objects::{Content, Place};
 use super::{Applied, Applier, check_key, decrease, increase, require};
 use crate::error::MetaError;
@@ -248,7 +249,7 @@ impl Applier<'_> {
         self.overlay.delete(slot);
         self.overlay.delete(self.keys.upload_handle(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {
-            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(count.saturating_sub(1)))?;
+            self.overlay.put(self.keys.upload_count(bucket), &UploadCount(less(count, 1)))?;
         }
         if let Some(user) = self.overlay.load::<UserId>(&self.keys.upload_user(upload))? {
             self.overlay.delete(self.keys.upload_user(upload));

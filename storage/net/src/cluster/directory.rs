@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::StartError;
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::report::OLD_COPY;
 use cairn_storage_base::types::{
     ClusterId, ClusterMap, DiskId, DiskState, GroupId, Incarnation, Level, Levels, NodeId, ROOT_GROUP, ReplicaId,
@@ -19,6 +20,7 @@ use super::recovery::Recovery;
 
 /// The lock file that gives one process exclusive use of a directory.
 pub const LOCK_FILE: &str = "lock";
+const NO_DIRECTORY: &str = "the directory does not exist";
 const EMPTY: &str = "it is empty; is it mounted?";
 
 /// A data directory, locked by this process until this value is dropped.
@@ -48,6 +50,7 @@ impl Directory {
 pub struct Absent {
     pub path: PathBuf,
     pub reason: String,
+    pub kind: FailureKind,
 }
 
 /// The data directories of a node: the usable ones, which are locked, and the unusable ones.
@@ -202,7 +205,7 @@ impl Inspection {
 
 /// What startup does with one data directory.
 enum Plan {
-    Absent(String),
+    Absent(DiskFailure),
     Open,
     /// Create a new disk with this id.
     Make(DiskId),
@@ -229,17 +232,17 @@ fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
     for (path, found) in paths.iter().zip(&seen.0) {
         let plan = match found {
             Found::Disk(identity) => match &identity.superseded {
-                Some(why) => Plan::Absent(why.clone()),
-                None if is_old(identity) => Plan::Absent(OLD_COPY.to_owned()),
+                Some(why) => Plan::Absent(FailureKind::StaleCopy.because(why)),
+                None if is_old(identity) => Plan::Absent(FailureKind::StaleCopy.because(OLD_COPY)),
                 None => Plan::Open,
             },
-            Found::Unreadable(reason) => Plan::Absent(reason.clone()),
+            Found::Unreadable(reason) => Plan::Absent(DiskFailure::of_system(reason)),
             Found::Missing | Found::Empty => match missing_at(path).last() {
-                Some(_) if matches!(found, Found::Missing) => Plan::Absent("the directory does not exist".to_owned()),
+                Some(_) if matches!(found, Found::Missing) => Plan::Absent(FailureKind::Missing.because(NO_DIRECTORY)),
                 Some(last) if last.mounted && !is_mounted(path) => {
-                    Plan::Absent("its file system is no longer mounted".to_owned())
+                    Plan::Absent(FailureKind::Missing.because("its file system is no longer mounted"))
                 }
-                Some(_) if !may_replace => Plan::Absent(EMPTY.to_owned()),
+                Some(_) if !may_replace => Plan::Absent(FailureKind::Missing.because(EMPTY)),
                 // The old disk stays in the node's list of disks, because its volume may only be mounted late. See
                 // `node::replace` in the storage crate.
                 Some(last) => {
@@ -280,11 +283,11 @@ fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
                 let now = Identity { disk, founders, lives, ..identity.clone() };
                 open_disk(path, before, now)?
             }
-            (Plan::Open, _) => Err("the directory changed while it was being opened".to_owned()),
+            (Plan::Open, _) => Err(FailureKind::Unknown.because("the directory changed while it was being opened")),
         };
         match opened {
             Ok(directory) => claim.present.push(directory),
-            Err(reason) => claim.absent.push(Absent { path: path.clone(), reason }),
+            Err(DiskFailure { kind, why }) => claim.absent.push(Absent { path: path.clone(), reason: why, kind }),
         }
     }
     if claim.present.is_empty() {
@@ -314,7 +317,7 @@ fn has_majorities_without(disks: &[DiskId], map: &ClusterMap, founders: &[Founde
 }
 
 /// Turns an empty directory into a disk: locks it and writes `identity` to it.
-fn create_disk(path: &Path, identity: &Identity) -> Result<Directory, String> {
+fn create_disk(path: &Path, identity: &Identity) -> Result<Directory, DiskFailure> {
     let made = durable::create_dir(path).map_err(|error| StartError::io(path, &error)).and_then(|()| {
         let lock = lock(path)?;
         match identity::inspect(path)? {
@@ -324,34 +327,41 @@ fn create_disk(path: &Path, identity: &Identity) -> Result<Directory, String> {
         identity.write(path).map_err(|error| StartError::io(path, &error))?;
         Ok(Directory { path: path.to_owned(), identity: identity.clone(), _lock: lock })
     });
-    made.map_err(|error| error.to_string())
+    made.map_err(DiskFailure::of_system)
 }
 
 /// Locks and takes over a directory that was absent at startup or disappeared since, if it holds one of this node's
 /// disks. `taken` lists the disks in use. Blocks on the file system.
 ///
 /// # Errors
-/// Why the directory cannot be used, as text for the operator. Nothing was changed, unless writing the new incarnation
-/// failed.
-pub fn rejoin(path: &Path, cluster: ClusterId, node: NodeId, taken: &[DiskId]) -> Result<Directory, String> {
-    let identity = match identity::inspect(path).map_err(|error| error.to_string())? {
+/// Why the directory cannot be used. Nothing was changed, unless writing the new incarnation failed.
+pub fn reclaim(path: &Path, cluster: ClusterId, node: NodeId, taken: &[DiskId]) -> Result<Directory, DiskFailure> {
+    let identity = match identity::inspect(path).map_err(DiskFailure::of_system)? {
         Found::Disk(identity) => identity,
-        Found::Missing => return Err("the directory does not exist".to_owned()),
-        Found::Empty => return Err(EMPTY.to_owned()),
-        Found::Unreadable(reason) => return Err(reason),
+        Found::Missing => return Err(FailureKind::Missing.because(NO_DIRECTORY)),
+        Found::Empty => return Err(FailureKind::Missing.because(EMPTY)),
+        Found::Unreadable(reason) => return Err(DiskFailure::of_system(reason)),
     };
     if identity.cluster != cluster || identity.node != node {
-        return Err("the directory belongs to another cluster or node".to_owned());
+        return Err(FailureKind::Missing.because("the directory belongs to another cluster or node"));
     }
     if let Some(why) = &identity.superseded {
-        return Err(why.clone());
+        return Err(FailureKind::StaleCopy.because(why));
     }
     if taken.contains(&identity.disk) {
-        return Err(format!("disk {} is in use already", identity.disk));
+        return Err(FailureKind::Missing.because(format!("disk {} is in use already", identity.disk)));
     }
     let lives = Incarnation::begin(&identity.lives, 0);
     let now = Identity { lives, formed: true, ..(*identity).clone() };
-    open_disk(path, &identity, now).map_err(|error| error.to_string())?
+    open_disk(path, &identity, now).map_err(DiskFailure::of_system)?
+}
+
+/// Like [`reclaim`].
+///
+/// # Errors
+/// Only the text of the failure.
+pub fn rejoin(path: &Path, cluster: ClusterId, node: NodeId, taken: &[DiskId]) -> Result<Directory, String> {
+    reclaim(path, cluster, node, taken).map_err(|failure| failure.why)
 }
 
 /// Free space needed to write an identity file, including file system overhead, in bytes.
@@ -359,10 +369,10 @@ const IDENTITY_SPACE: u64 = 1 << 20;
 
 /// Locks a disk's directory, checks that its identity is still `seen`, and replaces that with `now`. The inner error
 /// means that only this disk is unusable; the outer error aborts the node's start.
-fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Directory, String>, StartError> {
+fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Directory, DiskFailure>, StartError> {
     let lock = match lock(path) {
         Ok(lock) => lock,
-        Err(StartError::Directory { message, .. }) => return Ok(Err(message)),
+        Err(StartError::Directory { message, .. }) => return Ok(Err(DiskFailure::of_system(message))),
         Err(refused) => return Err(refused),
     };
     match identity::inspect(path)? {
@@ -373,7 +383,7 @@ fn open_disk(path: &Path, seen: &Identity, now: Identity) -> Result<Result<Direc
     let _ = ballast::release_if_short(path, 2 * IDENTITY_SPACE);
     Ok(match now.write(path) {
         Ok(()) => Ok(Directory { path: path.to_owned(), identity: now, _lock: lock }),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(DiskFailure::of_system(error)),
     })
 }
 

@@ -139,7 +139,7 @@ impl Replica {
         let broken = self.broken.get();
         let why = broken.cloned().unwrap_or(why);
         let (group, replica, disk) = (self.group, self.id, self.disk.disk());
-        Some(Ended { group, replica, disk, broken: broken.is_some(), why })
+        Some(Ended { group, replica, disk, broken: broken.is_some(), is_lost: false, why })
     }
 
     pub(crate) fn membership(&self) -> Arc<StoredMembership> {
@@ -415,5 +415,7 @@ pub struct Ended {
     pub disk: DiskId,
     /// Whether the replica failed on state that all replicas of the group share, so that a replacement would fail too.
     pub broken: bool,
+    /// Whether the replica has lost acknowledged data, and must never run again.
+    pub is_lost: bool,
     pub why: String,
 }

@@ -204,7 +204,7 @@ impl Replicas {
             Ok(()) => drop(self.inner.ended.lock().remove(&(group, replica))),
             Err(StartError::Lost { why, .. } | StartError::Broken { why, .. }) => {
                 let broken = matches!(started, Err(StartError::Broken { .. }));
-                self.inner.note_ended(Ended { group, replica, disk, broken, why: why.clone() });
+                self.inner.note_ended(Ended { group, replica, disk, broken, is_lost: !broken, why: why.clone() });
             }
             Err(StartError::Refused { .. } | StartError::Failed { .. }) => {}
         }

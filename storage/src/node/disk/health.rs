@@ -5,35 +5,21 @@
 
 use std::io::ErrorKind;
 
-use cairn_storage_base::{ballast, descriptors};
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_base::descriptors;
 use cairn_storage_net::cluster::identity::{self, Found};
 
 use super::LocalDisk;
-use crate::node::metadata_dir::MetadataVolume;
-
-/// Why a disk is taken out of use.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiskFault {
-    /// The disk's directory has disappeared, and may return.
-    Gone(String),
-    /// The disk does not respond. Pending operations are abandoned, and the disk is reopened when it responds again.
-    Hangs(String),
-    /// A database write failed for lack of space. The database is unusable until it is reopened.
-    Full(String),
-    /// A database could not open a file for lack of descriptors. It is unusable until it is reopened.
-    NoDescriptors(String),
-    /// A write or an fsync failed. Nothing is retried until the process restarts.
-    Failed(String),
-}
+use crate::node::metadata_dir::{MetadataVolume, failure_of};
 
 impl LocalDisk {
     /// Checks that the disk is present and working. Blocks on the file system.
     ///
     /// A missing directory is reported before any store failure, because it may have caused that failure, and the disk
     /// can be reopened when the directory returns.
-    pub fn check(&self) -> Result<(), DiskFault> {
+    pub fn check(&self) -> Result<(), DiskFailure> {
         if let Some(why) = self.superseded.get() {
-            return Err(DiskFault::Failed((*why).to_owned()));
+            return Err(FailureKind::StaleCopy.because(why));
         }
         self.check_identity()?;
         self.check_volume(MetadataVolume::check_identity)?;
@@ -41,35 +27,31 @@ impl LocalDisk {
         let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
         let metadata = self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
         // Any other failure takes precedence, because it may forbid reopening.
-        match chunks.into_iter().chain(metadata).min_by_key(|why| descriptors::reports_exhaustion(why)) {
-            Some(why) if descriptors::reports_exhaustion(&why) => Err(DiskFault::NoDescriptors(why)),
-            Some(why) if ballast::is_out_of_space(&why) => Err(DiskFault::Full(why)),
-            Some(why) => Err(DiskFault::Failed(why)),
+        let failures = chunks.into_iter().chain(metadata).map(DiskFailure::of_system);
+        match failures.min_by_key(|failure| failure.kind == FailureKind::NoDescriptors) {
+            Some(failure) => Err(failure),
             None => {
                 self.check_volume(MetadataVolume::probe)?;
-                self.probe.run().map_err(|error| DiskFault::Failed(format!("its I/O probe failed: {error}")))
+                self.probe.run().map_err(|error| FailureKind::Device.because(format!("its I/O probe failed: {error}")))
             }
         }
     }
 
-    fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFault> {
-        match self.metadata_volume.as_deref().map_or(Ok(()), check) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(DiskFault::Gone(error.to_string())),
-            Err(error) if !descriptors::reports_exhaustion(&error.to_string()) => {
-                Err(DiskFault::Failed(error.to_string()))
-            }
+    fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFailure> {
+        match self.metadata_volume.as_deref().map_or(Ok(()), check).map_err(failure_of) {
+            Err(failure) if failure.kind != FailureKind::NoDescriptors => Err(failure),
             _ => Ok(()),
         }
     }
 
-    fn check_identity(&self) -> Result<(), DiskFault> {
+    fn check_identity(&self) -> Result<(), DiskFailure> {
         let bytes = match identity::read_bytes(self.path()) {
             Ok(bytes) => bytes,
             Err(error) if descriptors::is_exhaustion(&error) => return Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Err(DiskFault::Gone("the disk's directory is not there any more".to_owned()));
+                return Err(FailureKind::Missing.because("the disk's directory is not there any more"));
             }
-            Err(error) => return Err(DiskFault::Failed(format!("{}: {error}", identity::FILE))),
+            Err(error) => return Err(DiskFailure::of_system(format!("{}: {error}", identity::FILE))),
         };
         let mut checked = self.checked_identity.lock();
         if checked.as_ref() == Some(&bytes) {
@@ -78,16 +60,16 @@ impl LocalDisk {
         match identity::parse(self.path(), &bytes) {
             Ok(Found::Disk(identity)) if identity.disk == self.id() && identity.life() == self.identity().life() => {}
             Ok(Found::Disk(identity)) if identity.disk == self.id() => {
-                return Err(DiskFault::Failed("the disk was reopened by another process or machine".to_owned()));
+                return Err(FailureKind::Unknown.because("the disk was reopened by another process or machine"));
             }
             Ok(Found::Disk(identity)) => {
-                return Err(DiskFault::Gone(format!("its directory now holds disk {}", identity.disk)));
+                return Err(FailureKind::Missing.because(format!("its directory now holds disk {}", identity.disk)));
             }
-            Ok(Found::Unreadable(why)) => return Err(DiskFault::Failed(why)),
+            Ok(Found::Unreadable(why)) => return Err(DiskFailure::of_system(why)),
             Ok(Found::Missing | Found::Empty) => {
-                return Err(DiskFault::Gone("the disk's identity file is not there any more".to_owned()));
+                return Err(FailureKind::Missing.because("the disk's identity file is not there any more"));
             }
-            Err(error) => return Err(DiskFault::Failed(error.to_string())),
+            Err(error) => return Err(DiskFailure::of_system(error)),
         }
         *checked = Some(bytes);
         Ok(())

@@ -18,16 +18,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::durable;
 use cairn_storage_base::probe::Probe;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
 use cairn_storage_chunk as chunk;
-use cairn_storage_chunk::{ChunkInfo, ChunkStore, Damage};
+use cairn_storage_chunk::{ChunkError, ChunkInfo, ChunkStore, Damage};
 use cairn_storage_meta as meta;
 use cairn_storage_net::cluster::{Directory, Identity};
-use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError};
+use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError, is_corruption};
 use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -37,10 +38,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCache;
-pub use self::health::DiskFault;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
-use super::metadata_dir::{META, MetadataDir, MetadataVolume};
+use super::metadata_dir::{META, MetadataDir, MetadataVolume, failure_of};
 use super::options::NodeOptions;
 
 /// Maximum number of concurrent chunk index lookups per disk.
@@ -108,17 +108,6 @@ impl Memory {
     }
 }
 
-/// Why a disk cannot be used, worded for an operator.
-#[derive(Debug, thiserror::Error)]
-pub enum Unusable {
-    /// The disk's metadata is missing or corrupt. Other replicas hold the same metadata, and the disk's chunks may be
-    /// intact.
-    #[error("{0}")]
-    MetadataLost(OpenError),
-    #[error("{0}")]
-    Other(String),
-}
-
 /// The name under which an unusable metadata directory is preserved.
 const LOST_META: &str = "meta.lost";
 
@@ -182,13 +171,12 @@ impl LocalDisk {
     /// Opens the disk in `directory`. Blocks while the most recent writes are replayed.
     ///
     /// # Errors
-    /// See [`Unusable`].
-    pub fn open(mut directory: Directory, options: &NodeOptions, memory: &Memory) -> Result<Arc<Self>, Unusable> {
-        let other = |error: &dyn std::fmt::Display| Unusable::Other(error.to_string());
-        let metadata = MetadataDir::locate(&directory.path).map_err(|error| other(&error))?;
-        let has_metadata = metadata.database().try_exists().map_err(|error| other(&error))?;
+    /// Why the disk cannot be used.
+    pub fn open(mut directory: Directory, options: &NodeOptions, memory: &Memory) -> Result<Arc<Self>, DiskFailure> {
+        let metadata = MetadataDir::locate(&directory.path).map_err(failure_of)?;
+        let has_metadata = metadata.database().try_exists().map_err(failure_of)?;
         if directory.identity.lives.len() > 1 && !has_metadata {
-            directory.begin_anew().map_err(|error| other(&error))?;
+            directory.begin_anew().map_err(failure_of)?;
         }
         let identity = &directory.identity;
         let chunk_options = chunk::Options {
@@ -204,15 +192,17 @@ impl LocalDisk {
         let _ = ballast::release_if_short(&directory.path, options.reserve_bytes);
         let _ = ballast::release_if_short(&metadata.path(), options.reserve_bytes);
         let db = memory.open_db(identity.disk, &metadata.database()).map_err(|error| match error.is_loss() {
-            true => Unusable::MetadataLost(error),
-            false => other(&error),
+            true => FailureKind::MetadataLost.because(error),
+            false => DiskFailure::of_system(error),
         })?;
-        let file_system = memory.file_system(&directory.path).map_err(|error| other(&error))?;
+        let file_system = memory.file_system(&directory.path).map_err(failure_of)?;
         let (metadata_path, index) = (metadata.path(), metadata.index());
-        let volume =
-            MetadataVolume::open(metadata, identity.disk, options.reserve_bytes).map_err(|error| other(&error))?;
+        let volume = MetadataVolume::open(metadata, identity.disk, options.reserve_bytes).map_err(failure_of)?;
         let store =
-            ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| other(&error))?;
+            ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| match &error {
+                ChunkError::Index(why) if is_corruption(why) => FailureKind::IndexDamaged.because(error),
+                _ => DiskFailure::of_system(error),
+            })?;
         let stop = CancellationToken::new();
         let metadata_scans = Arc::new(MetadataScans::new(db.clone(), stop.clone()));
         let scans = metadata_scans.clone();

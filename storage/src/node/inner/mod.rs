@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_storage_api::client::{Client, DiskError, DiskService, Disks, RepairService, ServiceError};
-use cairn_storage_api::cluster::report::{NodeReport, OLD_COPY};
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::cluster::space::Purpose;
 use cairn_storage_api::status::{EndedNews, LevelReport, MAX_WHY_LEN, Overview};
 use cairn_storage_base::types::{
@@ -69,7 +70,7 @@ pub struct Inner {
     /// The remote disks that are up.
     up: RwLock<HashSet<DiskId>>,
     /// The configured data directories that are not open, each with the reason.
-    absent: Mutex<HashMap<PathBuf, String>>,
+    absent: Mutex<HashMap<PathBuf, DiskFailure>>,
     generation: AtomicU64,
     pace: Pace,
     pressure: Mutex<Pressure>,
@@ -144,7 +145,7 @@ impl Inner {
     ///
     /// # Errors
     /// Returns the reason if the disk is a stale copy. The disk is then marked as stale and stopped.
-    pub fn introduce(&self, disk: &LocalDisk) -> Result<(), String> {
+    pub fn introduce(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
         let identity = disk.identity();
         self.peers.lock().introduce(self.place_of(disk), &identity.lives, disk.db.began());
         self.publish_places();
@@ -156,10 +157,10 @@ impl Inner {
     ///
     /// # Errors
     /// See [`Inner::introduce`].
-    pub fn check_incarnations(&self, disk: &LocalDisk) -> Result<(), String> {
+    pub fn check_incarnations(&self, disk: &LocalDisk) -> Result<(), DiskFailure> {
         let Some(why) = self.peers.lock().superseded(disk.id()) else { return Ok(()) };
         disk.supersede(why);
-        Err(why.to_owned())
+        Err(FailureKind::StaleCopy.because(why))
     }
 
     /// Whether the cluster map marks the disk as removed.
@@ -168,7 +169,7 @@ impl Inner {
     }
 
     fn old_copies(&self) -> Vec<String> {
-        let old = self.absent().into_iter().filter(|(_, why)| why == OLD_COPY);
+        let old = self.absent().into_iter().filter(|(_, why)| why.kind == FailureKind::StaleCopy);
         old.map(|(path, _)| path.display().to_string()).collect()
     }
 
@@ -205,7 +206,7 @@ impl Inner {
         self.heartbeat_due.notify_one();
     }
 
-    pub fn remove_disk(&self, disk: &LocalDisk, why: String) {
+    pub fn remove_disk(&self, disk: &LocalDisk, why: DiskFailure) {
         metrics::gauge!("cairn_disk_up", "disk" => disk.id().to_string()).set(0.0);
         self.absent.lock().insert(disk.path().to_owned(), why);
         self.local.write().remove(&disk.id());
@@ -219,13 +220,13 @@ impl Inner {
         self.read_only.write().clear();
     }
 
-    pub fn set_absent(&self, path: PathBuf, why: String) {
+    pub fn set_absent(&self, path: PathBuf, why: DiskFailure) {
         self.absent.lock().insert(path, why);
     }
 
-    pub fn absent(&self) -> Vec<(PathBuf, String)> {
+    pub fn absent(&self) -> Vec<(PathBuf, DiskFailure)> {
         let mut absent: Vec<_> = self.absent.lock().iter().map(|(path, why)| (path.clone(), why.clone())).collect();
-        absent.sort();
+        absent.sort_by(|left, right| left.0.cmp(&right.0));
         absent
     }
 

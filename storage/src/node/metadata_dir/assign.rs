@@ -9,7 +9,7 @@ use cairn_storage_net::cluster::{Directory, survey};
 use cairn_storage_net::remote::Remote;
 
 use super::link::{self, LINK_FILE, Link};
-use super::{FEATURE, META, MetadataDir, with_advice};
+use super::{FEATURE, META, MetadataDir, failure_of, with_advice};
 use crate::node::options::NodeOptions;
 
 /// Checks, without writing, that the node can keep its metadata where the settings say.
@@ -64,7 +64,7 @@ pub fn assign(present: &[Directory], roots: &[PathBuf]) -> Result<(), StartError
             // While one is missing, a root may be the bare mount point of its volume.
             let found = MetadataDir::locate(&directory.path).map_err(|error| StartError::Directory {
                 path: directory.path.clone(),
-                message: with_advice(format!("the node cannot add a disk while {error}")),
+                message: format!("the node cannot add a disk while {}", with_advice(&failure_of(error))),
             })?;
             used.extend(found.link.and_then(|link| link.path.parent().map(Path::to_owned)));
         }

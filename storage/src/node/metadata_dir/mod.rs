@@ -21,6 +21,7 @@ mod volume;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::report::METADATA_DIRECTORY;
 
 pub use self::assign::{assign, check_cluster_level, check_settings};
@@ -87,7 +88,13 @@ impl MetadataDir {
     }
 
     fn error(&self, kind: io::ErrorKind, why: &str) -> io::Error {
-        io::Error::new(kind, format!("{METADATA_DIRECTORY} {} {why}", self.path().display()))
+        let mut failure = DiskFailure::of_system(format!("{METADATA_DIRECTORY} {} {why}", self.path().display()));
+        failure.kind = match failure.kind {
+            FailureKind::NoDescriptors => FailureKind::NoDescriptors,
+            _ if kind == io::ErrorKind::NotFound => FailureKind::MetadataDirectoryMissing,
+            _ => FailureKind::MetadataDirectoryFailed,
+        };
+        io::Error::new(kind, failure)
     }
 
     /// Counts an opening in the identity and then in the link, which makes all earlier copies stale.
@@ -101,10 +108,15 @@ impl MetadataDir {
     }
 }
 
-/// Appends the operator's next step to `why`, if that reports an unusable metadata directory.
-pub fn with_advice(why: String) -> String {
-    match why.contains(METADATA_DIRECTORY) {
+/// Returns the failure that an error of this module stands for.
+pub fn failure_of(error: io::Error) -> DiskFailure {
+    error.downcast().unwrap_or_else(DiskFailure::of_system)
+}
+
+/// Describes a failure, with the operator's next step if it is that of a metadata directory.
+pub fn with_advice(DiskFailure { kind, why }: &DiskFailure) -> String {
+    match kind.is_of_metadata_directory() {
         true => format!("{why}. Mount its volume; if that is lost for good, run `cairn move-metadata --lost`"),
-        false => why,
+        false => why.clone(),
     }
 }

@@ -19,7 +19,7 @@ use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::{Identity, directory};
 
 use super::link::{self, IDENTITY_FILE, LINK_FILE, Link};
-use super::{FEATURE, INDEX, META, MetadataDir, with_advice};
+use super::{FEATURE, INDEX, META, MetadataDir, failure_of, with_advice};
 use crate::node::restoring::RESTORING_FILE;
 
 /// The bytes that must stay free for each disk after a move, so that its databases can open.
@@ -120,7 +120,7 @@ impl MetadataMove {
                 (MoveKind::Copy { bytes }, current)
             }
             (Err(error), None) if is_lost => (MoveKind::Replace { why: error.to_string() }, current),
-            (Err(error), None) => return Err(refusal(&data, with_advice(error.to_string()))),
+            (Err(error), None) => return Err(refusal(&data, with_advice(&failure_of(error)))),
         };
         Ok(Self { kind, identity, source, root: root.to_owned(), _lock: lock })
     }

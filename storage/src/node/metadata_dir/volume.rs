@@ -81,7 +81,9 @@ impl MetadataVolume {
         match directory.count_opening() {
             Ok(()) => *self.current.lock() = (directory, now),
             // A full disk still serves reads. The next attempt writes the same count.
-            Err(error) if ballast::is_out_of_space(&error.to_string()) => self.current.lock().1 = now,
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                self.current.lock().1 = now
+            }
             Err(error) => return Err(error),
         }
         Ok(())

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::{Secret, StartError, secret};
 use cairn_storage_base::types::{
     ClusterMap, DiskId, DiskState, Epoch, GroupId, NodeEntry, NodeId, ROOT_GROUP, ReplicaId, UnixMillis,
@@ -29,7 +30,7 @@ use futures::future::BoxFuture;
 use peers::{Peers, RemoteVoter};
 pub use salvage::{Salvage, Salvaging};
 
-use super::disk::{LocalDisk, Memory, Unusable};
+use super::disk::{LocalDisk, Memory};
 use super::metadata_dir::with_advice;
 use super::options::NodeOptions;
 use super::{blocking, form, store};
@@ -139,8 +140,8 @@ impl Recovering {
                 let (id, path) = (directory.identity.disk, directory.path.clone());
                 match LocalDisk::open(directory, &options, &memory) {
                     Ok(disk) => disks.push(disk),
-                    Err(Unusable::MetadataLost(why)) => damaged.push((id, why.to_string())),
-                    Err(why) => return Err(StartError::Directory { path, message: with_advice(why.to_string()) }),
+                    Err(DiskFailure { kind: FailureKind::MetadataLost, why }) => damaged.push((id, why)),
+                    Err(why) => return Err(StartError::Directory { path, message: with_advice(&why) }),
                 }
             }
             Ok((disks, damaged))
@@ -338,11 +339,9 @@ impl Recovering {
                     Ok(knowledge) => {
                         by_group.entry(group).or_default().push(Local { replica, disk: disk.clone(), knowledge });
                     }
-                    // Abort on an I/O error: this replica may be intact, and newer than the one chosen instead.
-                    Err(error) if error.to_string().contains("IO error") => {
-                        return Err(StartError::Recovery(format!("{}: {error}", disk.path().display())));
-                    }
-                    Err(error) => damaged.push(format!("{}: {error}", disk.path().display())),
+                    Err(error) if error.is_damage() => damaged.push(format!("{}: {error}", disk.path().display())),
+                    // This replica may be intact, and newer than the one that would be chosen instead.
+                    Err(error) => return Err(StartError::Recovery(format!("{}: {error}", disk.path().display()))),
                 }
             }
         }
@@ -420,6 +419,11 @@ fn not_needed(peers: &Peers) -> StartError {
     if peers.is_any_unverified() {
         why += ". A node that responds could not be asked about its voters, so they count as alive: set \
                 CAIRN_CLUSTER_SECRET, or stop that node if its voters are lost";
+    }
+    for disk in peers.disks_that_may_return() {
+        why += &format!(
+            ". {disk} is down, but not known to be lost: fix the cause, or restart its node without that directory"
+        );
     }
     refusal(why)
 }

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::cluster::report::DiskReport;
+use cairn_storage_api::cluster::failure::FailureKind;
+use cairn_storage_api::cluster::report::{DiskReport, NodeReport};
 use cairn_storage_api::cluster::{Secret, StartError};
 use cairn_storage_api::status::DiskNews;
 use cairn_storage_base::types::{ClusterMap, DiskId, GroupId, NodeEntry, NodeId, ReplicaId};
@@ -31,6 +32,18 @@ pub(super) enum RemoteVoter {
     NodeDown,
 }
 
+impl RemoteVoter {
+    fn on_failed_disk(kind: FailureKind) -> Self {
+        use FailureKind::*;
+        match kind {
+            MetadataLost => Self::ReplicaLost,
+            Missing | NotConfigured | Hung | Device | StaleCopy => Self::DiskDown,
+            MetadataDirectoryMissing | MetadataDirectoryFailed => Self::DiskDown,
+            Full | NoDescriptors | Repairing | IndexDamaged | Unknown => Self::Alive,
+        }
+    }
+}
+
 /// The other nodes of the cluster.
 pub(super) struct Peers {
     /// The newest cluster map that this node or any other has.
@@ -43,7 +56,7 @@ pub(super) struct Peers {
 
 struct Details {
     disks: Vec<DiskNews>,
-    reports: Vec<DiskReport>,
+    report: NodeReport,
 }
 
 impl Peers {
@@ -84,18 +97,29 @@ impl Peers {
         };
         if let Some(news) = details.disks.iter().find(|news| news.id == disk) {
             // A replica that stopped for another reason may run again after a restart.
-            let is_erased = |why: &str| why.contains("has no record of it") || why.contains("has no memory of it");
             let ended = news.ended.iter().find(|ended| (ended.group, ended.replica) == (group, replica));
-            return match ended.is_some_and(|ended| is_erased(&ended.why)) {
+            return match ended.is_some_and(|ended| details.report.has_lost(ended)) {
                 true => RemoteVoter::ReplicaLost,
                 false => RemoteVoter::Alive,
             };
         }
-        match details.reports.iter().find(|report| report.disk == Some(disk)) {
-            Some(report) if report.has_damaged_metadata() => RemoteVoter::ReplicaLost,
-            Some(report) if report.down.is_some() && !report.is_being_repaired() => RemoteVoter::DiskDown,
-            _ => RemoteVoter::Alive,
+        let report = details.report.disks.iter().find(|report| report.disk == Some(disk));
+        report.and_then(DiskReport::failure).map_or(RemoteVoter::Alive, RemoteVoter::on_failed_disk)
+    }
+
+    /// Describes the disks that are down, but whose voters count as alive.
+    pub(super) fn disks_that_may_return(&self) -> Vec<String> {
+        let mut disks = Vec::new();
+        for node in &self.map.nodes {
+            for disk in self.nodes.get(&node.id).into_iter().flatten().flat_map(|details| &details.report.disks) {
+                if let (Some(_), Some(why)) = (disk.disk, &disk.down)
+                    && disk.failure().map(RemoteVoter::on_failed_disk) == Some(RemoteVoter::Alive)
+                {
+                    disks.push(format!("{} on {} ({why})", disk.path, node.address));
+                }
+            }
         }
+        disks
     }
 
     pub(super) fn responds(&self, node: NodeId) -> bool {
@@ -112,6 +136,9 @@ async fn details(remote: Option<&Remote>, node: &NodeEntry) -> Option<Details> {
     let remote = remote?;
     // A node is first in its own overview.
     let news = remote.overview(&node.address).await.ok()?.nodes.into_iter().next().filter(|news| news.id == node.id)?;
-    let reports = remote.report(&node.address).await.map(|report| report.disks).unwrap_or_default();
-    Some(Details { disks: news.disks, reports })
+    let report = match remote.report(&node.address).await {
+        Err(error) if error.is_unknown_route() => NodeReport::default(),
+        report => report.ok()?,
+    };
+    Some(Details { disks: news.disks, report })
 }

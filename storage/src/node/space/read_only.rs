@@ -17,9 +17,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_base::{ballast, timer};
 
-use crate::node::disk::{DiskFault, LocalDisk};
+use crate::node::disk::LocalDisk;
 use crate::node::inner::Inner;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ const OPEN_OVERHEAD: u64 = 1 << 20;
 
 /// Keeps a full disk open for reads only. Returns `None` once it has space again, or the fault if it fails in another
 /// way.
-pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Option<DiskFault> {
+pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Option<DiskFailure> {
     tracing::error!(
         disk = %disk.id(), path = %disk.path().display(), why,
         "a disk is full and serves only reads; free space on its file system"
@@ -40,25 +41,27 @@ pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Opt
     disk.db.fail(why);
     disk.stop.cancel();
     inner.read_only.write().insert(disk.id(), disk.clone());
-    inner.remove_disk(disk, format!("it is full and serves only reads: {why}"));
+    inner.remove_disk(disk, FailureKind::Full.because(format!("it is full and serves only reads: {why}")));
     let trouble = wait_for_space(disk, inner.options.reserve_bytes).await;
     inner.read_only.write().remove(&disk.id());
     trouble
 }
 
-async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFault> {
+async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFailure> {
     loop {
         let polled = disk.clone();
         let poll = tokio::task::spawn_blocking(move || match polled.check() {
-            Ok(()) | Err(DiskFault::Full(_)) => Ok(can_reopen(&polled, reserve)),
+            Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled, reserve)),
             Err(trouble) => Err(trouble),
         });
         match tokio::time::timeout(POLL_TIMEOUT, poll).await {
             Ok(Ok(Ok(true))) => return None,
             Ok(Ok(Ok(false))) => tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await,
             Ok(Ok(Err(trouble))) => return Some(trouble),
-            Ok(Err(error)) => return Some(DiskFault::Failed(error.to_string())),
-            Err(_) => return Some(DiskFault::Hangs(format!("the disk did not respond within {POLL_TIMEOUT:?}"))),
+            Ok(Err(error)) => return Some(FailureKind::Unknown.because(error)),
+            Err(_) => {
+                return Some(FailureKind::Hung.because(format!("the disk did not respond within {POLL_TIMEOUT:?}")));
+            }
         }
     }
 }

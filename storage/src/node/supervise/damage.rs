@@ -230,7 +230,7 @@ impl Pending {
             }
         }
         if self.rebuild_index || chunk::needs_index_rebuild(directory, &metadata.index()) {
-            inner.set_absent(directory.to_owned(), lost_index::REASON.to_owned());
+            inner.set_absent(directory.to_owned(), lost_index::failure());
         }
         if self.rebuild_index {
             match chunk::rebuild_index_at(directory, &metadata.index(), chunk::Options::default()) {

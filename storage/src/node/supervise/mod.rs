@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
@@ -23,9 +24,9 @@ use cairn_storage_repair as repair;
 use cairn_storage_repair::World;
 
 use self::damage::{Pending, Repair};
-use super::disk::{DiskFault, LocalDisk, Unusable, quarantine_metadata};
+use super::disk::{LocalDisk, quarantine_metadata};
 use super::inner::{Inner, View};
-use super::metadata_dir::MetadataDir;
+use super::metadata_dir::{MetadataDir, failure_of};
 use super::{form, space};
 
 /// The interval between a disk's health checks. A store failure triggers a check immediately, to see whether the
@@ -43,6 +44,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
+const DAMAGED_AGAIN: &str = "its metadata is damaged, and failed again after a rebuild";
+
 /// Supervises the directory until cancelled or the disk fails for good. `disk` is its open disk, if any.
 pub async fn supervise(view: Arc<View>, path: PathBuf, disk: Option<Arc<LocalDisk>>) {
     let Err(panicked) = tasks::DISK_MONITOR.run(Box::pin(monitor(view.clone(), path.clone(), disk))).await else {
@@ -51,8 +54,8 @@ pub async fn supervise(view: Arc<View>, path: PathBuf, disk: Option<Arc<LocalDis
     let inner = &view.inner;
     let read_only = inner.read_only.write().extract_if(|_, disk| disk.path() == path).next().map(|(_, disk)| disk);
     match inner.local_disks().into_iter().find(|disk| disk.path() == path).or(read_only) {
-        Some(disk) => _ = take_down(inner, disk, DiskFault::Failed(panicked.to_string())).await,
-        None => inner.set_absent(path, panicked.to_string()),
+        Some(disk) => take_down(inner, disk, FailureKind::Unknown.because(panicked)).await,
+        None => inner.set_absent(path, FailureKind::Unknown.because(panicked)),
     }
 }
 
@@ -71,23 +74,27 @@ async fn monitor(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<LocalDisk>
         let trouble = match event {
             Ok(prepared) => {
                 tracing::warn!(disk = %open.id(), path = %path.display(), "stopping a disk to repair its metadata");
-                close(inner, open, "its damaged metadata is being repaired".to_owned()).await;
+                close(inner, open, FailureKind::Repairing.because("its damaged metadata is being repaired")).await;
                 repair.fetch(prepared).await;
                 continue;
             }
             // Damaged data does not mean that the device is faulty.
-            Err(DiskFault::Failed(why)) if repair.note_failure(&open, &why).await => DiskFault::Gone(why),
-            Err(DiskFault::Full(why)) => match space::serve_reads(inner, &open, &why).await {
+            Err(DiskFailure { kind, why }) if kind.forbids_reopening() && repair.note_failure(&open, &why).await => {
+                FailureKind::Repairing.because(why)
+            }
+            Err(full) if full.kind == FailureKind::Full => match space::serve_reads(inner, &open, &full.why).await {
                 Some(trouble) => trouble,
                 None => {
                     tracing::info!(disk = %open.id(), path = %path.display(), "reopening a full disk that has space again");
-                    close(inner, open, why).await;
+                    close(inner, open, full).await;
                     continue;
                 }
             },
             Err(trouble) => trouble,
         };
-        if take_down(inner, open, trouble).await == DiskOutcome::Final {
+        let is_final = trouble.kind.forbids_reopening();
+        take_down(inner, open, trouble).await;
+        if is_final {
             return;
         }
     }
@@ -118,14 +125,14 @@ fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
 }
 
 /// Checks the disk's health periodically, and returns the fault once the disk must be taken out of use.
-async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFault {
+async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
     let mut failure = disk.db.failure();
     loop {
         tokio::select! {
             () = tokio::time::sleep(timer::until_next(CHECK_INTERVAL)) => {}
             () = disk.store.until_failed() => {}
             failed = failure.wait_for(Option::is_some) => if failed.is_err() {
-                return DiskFault::Failed("the metadata is closed".to_owned());
+                return FailureKind::Unknown.because("the metadata is closed");
             }
         }
         let checked_disk = disk.clone();
@@ -139,7 +146,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFault {
                 inner.replicas.leave_disk(disk.id()).await;
                 let Ok(found) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
                     let within = (CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
-                    return DiskFault::Hangs(format!("the disk did not respond within {within} seconds"));
+                    return FailureKind::Hung.because(format!("the disk did not respond within {within} seconds"));
                 };
                 disk.mark_up();
                 found
@@ -148,38 +155,23 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFault {
         match found {
             Ok(Ok(())) => {}
             Ok(Err(trouble)) => return trouble,
-            Err(error) => return DiskFault::Failed(error.to_string()),
+            Err(error) => return FailureKind::Unknown.because(error),
         }
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum DiskOutcome {
-    /// The disk is reopened if it returns.
-    Waits,
-    /// The disk stays closed until the process restarts.
-    Final,
-}
-
-async fn take_down(inner: &Inner, disk: Arc<LocalDisk>, trouble: DiskFault) -> DiskOutcome {
-    let (id, path) = (disk.id(), disk.path().to_owned());
-    let (why, fate) = match trouble {
-        DiskFault::Gone(why) | DiskFault::Hangs(why) | DiskFault::Full(why) | DiskFault::NoDescriptors(why) => {
-            (why, DiskOutcome::Waits)
-        }
-        DiskFault::Failed(why) => (why, DiskOutcome::Final),
-    };
+async fn take_down(inner: &Inner, disk: Arc<LocalDisk>, failure: DiskFailure) {
+    let (id, path, why) = (disk.id(), disk.path(), &failure.why);
     tracing::error!(disk = %id, path = %path.display(), %why, "a disk is lost; continuing with the other disks");
     metrics::counter!("cairn_disk_failures_total").increment(1);
-    if fate == DiskOutcome::Final {
-        disk.db.fail(&why);
+    if failure.kind.forbids_reopening() {
+        disk.db.fail(why);
     }
-    close(inner, disk, why).await;
-    fate
+    close(inner, disk, failure).await;
 }
 
 /// Takes the disk out of use and stops everything on it.
-async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: String) {
+async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
     let id = disk.id();
     inner.remove_disk(&disk, why);
     let replicas = inner.replicas.clone();
@@ -200,7 +192,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
         tokio::time::sleep(pause).await;
         let reopened = match repair.take_unrepairable() {
             Some(disk) if has_quorum_without(view, disk).await => {
-                Err(Absent::MetadataLost(disk, "its metadata is damaged, and failed again after a rebuild".to_owned()))
+                Err(Absent::MetadataLost(disk, FailureKind::MetadataLost.because(DAMAGED_AGAIN)))
             }
             _ => reopen(inner, path, repair.pending()).await,
         };
@@ -226,7 +218,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
                 }
                 pause = MAX_RETRY.min(pause * 2);
             }
-            Err(Absent::DamagedIndex(why)) => {
+            Err(Absent::Unusable(why)) if why.kind == FailureKind::IndexDamaged => {
                 repair.note_damaged_index();
                 inner.set_absent(path.to_owned(), why);
                 pause = MAX_RETRY.min(pause * 2);
@@ -242,13 +234,11 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
 
 enum Absent {
     /// The disk is missing, or lacks space or descriptors. Checking for that is cheap, so retries need no backoff.
-    NotThere(String),
+    NotThere(DiskFailure),
     /// The disk is present, but failed to open.
-    Unusable(String),
+    Unusable(DiskFailure),
     /// The disk failed to open because its metadata is missing or corrupt.
-    MetadataLost(DiskId, String),
-    /// The disk's chunk index is damaged, and can be rebuilt from the segments.
-    DamagedIndex(String),
+    MetadataLost(DiskId, DiskFailure),
 }
 
 /// Whether every Raft group with a replica on the disk has a majority without that replica, as shown by a successful
@@ -265,29 +255,28 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
     let (shared, path) = (inner.clone(), path.to_owned());
     let open = move || {
         descriptors::check_free_for_disk()
-            .map_err(|error| Absent::NotThere(format!("it cannot be reopened: {error}")))?;
+            .map_err(|error| Absent::NotThere(DiskFailure::of_system(format!("it cannot be reopened: {error}"))))?;
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
-        let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(error.to_string()))?;
+        let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(failure_of(error)))?;
         check_free_space(&path, shared.options.reserve_bytes)?;
         check_free_space(&metadata.path(), shared.options.reserve_bytes)?;
-        let directory = directory::rejoin(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
+        let directory = directory::reclaim(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
         let disk = directory.identity.disk;
         pending.run(&shared, disk, &path, &metadata);
-        let disk = LocalDisk::open(directory, &shared.options, &shared.memory).map_err(|why| match why {
-            Unusable::MetadataLost(why) => Absent::MetadataLost(disk, why.to_string()),
-            Unusable::Other(why) if raft::is_corruption(&why) => Absent::DamagedIndex(why),
-            Unusable::Other(why) => Absent::Unusable(why),
+        let disk = LocalDisk::open(directory, &shared.options, &shared.memory).map_err(|why| match why.kind {
+            FailureKind::MetadataLost => Absent::MetadataLost(disk, why),
+            _ => Absent::Unusable(why),
         })?;
         // The cluster level may have risen while the disk was away.
         let levels = disk.identity_file.levels().merge(shared.levels.get());
         if levels != disk.identity_file.levels() {
             let stored = disk.identity_file.update(|identity| identity.levels = levels);
-            stored.map_err(|error| Absent::Unusable(error.to_string()))?;
+            stored.map_err(|error| Absent::Unusable(DiskFailure::of_system(error)))?;
         }
         Ok(disk)
     };
     let opened = tokio::task::spawn_blocking(open).await;
-    let disk = opened.unwrap_or_else(|error| Err(Absent::Unusable(error.to_string())))?;
+    let disk = opened.unwrap_or_else(|error| Err(Absent::Unusable(DiskFailure::of_system(error))))?;
     let was_damaged = disk.db.is_damaged();
     let started = match inner.introduce(&disk) {
         Ok(()) => start_replicas(inner, &disk, false).await,
@@ -296,8 +285,12 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
     if let Err(why) = started {
         inner.replicas.remove_disk(disk.id()).await;
         disk.close().await;
-        let is_beyond_rebuild = was_damaged && raft::is_corruption(&why);
-        return Err(if is_beyond_rebuild { Absent::MetadataLost(disk.id(), why) } else { Absent::Unusable(why) });
+        let is_beyond_rebuild = was_damaged && raft::is_corruption(&why.why);
+        return Err(if is_beyond_rebuild {
+            Absent::MetadataLost(disk.id(), FailureKind::MetadataLost.because(why))
+        } else {
+            Absent::Unusable(why)
+        });
     }
     Ok(disk)
 }
@@ -306,7 +299,7 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
 fn check_free_space(path: &Path, reserve: u64) -> Result<(), Absent> {
     match ballast::free(path) {
         Ok(free) if free + ballast::left_for_deletes(path, reserve) < ballast::space_to_reopen(reserve) => {
-            Err(Absent::NotThere(format!("it is full: {free} bytes are free")))
+            Err(Absent::NotThere(FailureKind::Full.because(format!("it is full: {free} bytes are free"))))
         }
         // The next step checks whether the directory exists.
         Ok(_) | Err(_) => Ok(()),
@@ -318,13 +311,13 @@ fn check_free_space(path: &Path, reserve: u64) -> Result<(), Absent> {
 ///
 /// # Errors
 /// Returns the reason if the disk cannot be used.
-pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), String> {
+pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), DiskFailure> {
     let Err(why) = start_each_replica(inner, disk, forming).await else { return Ok(()) };
     let why = disk.db.failure().borrow().as_deref().map_or(why, str::to_owned);
     if disk.db.note_read_error(&why) {
         damage::contain(&disk.db).await;
     }
-    Err(why)
+    Err(DiskFailure::of_system(why))
 }
 
 async fn start_each_replica(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), String> {

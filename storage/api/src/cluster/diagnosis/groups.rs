@@ -6,7 +6,7 @@ use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, 
 
 use super::{Facts, Problem, join};
 use crate::cluster::controller::Observed;
-use crate::cluster::report::{DiskReport, LaggingVoter, METADATA_DIRECTORY};
+use crate::cluster::report::{DiskReport, LaggingVoter};
 
 const RESTORE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
 
@@ -15,6 +15,8 @@ enum Voter {
     Running,
     /// The voter's disk is down, and may return.
     Absent,
+    /// The voter has stopped on a disk that is up, and may run again after a restart.
+    Stopped,
     /// The voter's metadata is missing or damaged, or its disk was removed.
     Lost,
     /// The voter's state machine failed.
@@ -28,6 +30,7 @@ enum Outage {
     NoSurvivorUp,
     MajorityLost,
     MajorityAbsent,
+    Stopped,
     Broken,
     NoLeader,
 }
@@ -35,7 +38,8 @@ enum Outage {
 fn voter(facts: &Facts<'_>, group: GroupId, (replica, disk): (ReplicaId, DiskId)) -> Voter {
     match facts.ended(group, replica, disk) {
         Some(ended) if ended.broken => Voter::Broken,
-        Some(_) => Voter::Lost,
+        Some(ended) if facts.report_of_owner(disk).is_some_and(|report| report.has_lost(ended)) => Voter::Lost,
+        Some(_) => Voter::Stopped,
         None if facts.is_up(disk) => Voter::Running,
         None if facts.map().disk(disk).is_some_and(|entry| entry.state == DiskState::Removed) => Voter::Lost,
         None if facts.report(disk).is_some_and(DiskReport::has_damaged_metadata) => Voter::Lost,
@@ -49,12 +53,13 @@ fn disks_in(facts: &Facts<'_>, group: &GroupEntry, state: Voter) -> Vec<DiskId> 
 }
 
 fn outage(facts: &Facts<'_>, group: &GroupEntry) -> Outage {
-    let [running, absent, broken] =
-        [Voter::Running, Voter::Absent, Voter::Broken].map(|state| disks_in(facts, group, state).len());
+    let [running, absent, stopped, broken] =
+        [Voter::Running, Voter::Absent, Voter::Stopped, Voter::Broken].map(|state| disks_in(facts, group, state).len());
     let majority = group.replicas.len() / 2 + 1;
     match running {
         _ if running >= majority => Outage::NoLeader,
         _ if broken > 0 => Outage::Broken,
+        _ if stopped > 0 => Outage::Stopped,
         0 if absent == 0 => Outage::AllLost,
         0 => Outage::NoSurvivorUp,
         _ if running + absent < majority => Outage::MajorityLost,
@@ -102,6 +107,11 @@ fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem
             no_majority,
             format!("Bring the disks that are down back. Only if they are lost for good, {}", recover(facts, groups)),
         ),
+        Outage::Stopped => Problem::new(
+            "no-majority",
+            no_majority + &list("Disks whose voters have stopped", &disks(Voter::Stopped)),
+            "Restart the nodes of the stopped voters. Their logs have the cause.",
+        ),
         Outage::Broken => Problem::new(
             "broken-group",
             format!("The state of {names} cannot be read or applied on {}.", disks(Voter::Broken)),
@@ -147,9 +157,9 @@ fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
         false => "",
     };
     let loss = if may_lose { "This can lose the latest writes." } else { "This loses no acknowledged metadata." };
-    let mut reasons = facts.reports.iter().flat_map(|report| &report.disks).filter_map(|disk| disk.down.as_ref());
+    let mut failures = facts.reports.iter().flat_map(|report| &report.disks).filter_map(DiskReport::failure);
     // Recovery would exclude these disks with their intact chunks.
-    let first = match reasons.any(|why| why.starts_with(METADATA_DIRECTORY)) {
+    let first = match failures.any(|kind| kind.is_of_metadata_directory()) {
         true => "replace each lost metadata directory with `cairn move-metadata --lost`; then ",
         false => "",
     };

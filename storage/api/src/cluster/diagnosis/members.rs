@@ -4,7 +4,8 @@ use cairn_storage_base::types::{DiskEntry, DiskId, DiskState, GroupEntry, NodeEn
 
 use super::groups::shell_word;
 use super::{Facts, Problem, advice_if_lost, join};
-use crate::cluster::report::{METADATA_DIRECTORY, OLD_COPY};
+use crate::cluster::failure::FailureKind;
+use crate::cluster::report::DiskReport;
 
 /// Returns a problem for each node that is down.
 pub(super) fn nodes(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
@@ -145,36 +146,32 @@ fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Pr
         );
         return Problem::new("disk-replaced", cause, action);
     }
-    let action = if cairn_storage_base::descriptors::reports_exhaustion(why) {
-        "Its node has run out of file descriptors, and reopens the disk once some are free. If this recurs, raise \
-         `ulimit -n` or `fs.file-max`."
-            .to_owned()
-    } else if report.is_some_and(|report| report.has_damaged_metadata()) {
-        "Its metadata is rebuilt automatically once every group has a majority without it.".to_owned()
-    } else if report.is_some_and(|report| report.is_being_repaired()) {
-        "It returns when the repair is done. No action needed.".to_owned()
-    } else if let Some(report) = report.filter(|_| why.starts_with(METADATA_DIRECTORY)) {
-        format!(
+    let action = match report.and_then(DiskReport::failure).unwrap_or(FailureKind::Unknown) {
+        FailureKind::NoDescriptors => {
+            "Its node has run out of file descriptors, and reopens the disk once some are free. If this recurs, raise \
+             `ulimit -n` or `fs.file-max`."
+                .to_owned()
+        }
+        FailureKind::MetadataLost => {
+            "Its metadata is rebuilt automatically once every group has a majority without it.".to_owned()
+        }
+        FailureKind::Repairing => "It returns when the repair is done. No action needed.".to_owned(),
+        FailureKind::MetadataDirectoryMissing | FailureKind::MetadataDirectoryFailed => format!(
             "Mount that volume, or check its device and restart the node. If it is lost for good, stop the node and run \
              `cairn move-metadata {} --to NEW_DIRECTORY --lost`, which keeps the disk's chunks.",
-            shell_word(&report.path)
-        )
-    } else if why == OLD_COPY {
-        advice_if_lost.trim_start().to_owned()
-    } else if why.starts_with("it is full") || cairn_storage_base::ballast::is_out_of_space(why) {
-        "Free space on its file system. It is then opened automatically.".to_owned()
-    } else if why.contains("without this directory") {
-        format!("Restart the node with the disk's directory.{advice_if_lost}")
-    } else if ["mounted", "not exist", "not there"].iter().any(|hint| why.contains(hint)) {
-        format!(
+            shell_word(report.map_or("DIR", |report| &report.path))
+        ),
+        FailureKind::StaleCopy => advice_if_lost.trim_start().to_owned(),
+        FailureKind::Full => "Free space on its file system. It is then opened automatically.".to_owned(),
+        FailureKind::NotConfigured => format!("Restart the node with the disk's directory.{advice_if_lost}"),
+        FailureKind::Missing => format!(
             "Mount its volume: it is then opened automatically. To replace it, restart the node with an empty file system \
              there.{advice_if_lost}"
-        )
-    } else {
-        format!(
+        ),
+        FailureKind::Hung | FailureKind::Device | FailureKind::IndexDamaged | FailureKind::Unknown => format!(
             "Check the device, the permissions and the kernel's log, and restart the node. To replace it, mount an empty \
              file system there first.{advice_if_lost}"
-        )
+        ),
     };
     Problem::new("disk-down", cause, action)
 }

@@ -79,9 +79,12 @@ impl<'a> Facts<'a> {
 
     /// Returns the report on a disk from the node that owns the disk in the cluster map.
     pub fn report(&self, disk: DiskId) -> Option<&'a DiskReport> {
+        self.report_of_owner(disk)?.disks.iter().find(|entry| entry.disk == Some(disk))
+    }
+
+    fn report_of_owner(&self, disk: DiskId) -> Option<&'a NodeReport> {
         let node = self.map().disk(disk)?.node;
-        let report = self.reports.iter().find(|report| report.node == node)?;
-        report.disks.iter().find(|entry| entry.disk == Some(disk))
+        self.reports.iter().find(|report| report.node == node)
     }
 
     /// Why a disk is down; `None` if it is up.

@@ -6,6 +6,7 @@ use cairn_storage_api::meta::history::{
 };
 use cairn_storage_base::types::{BucketId, Level};
 
+use crate::apply::counter::less;
 use crate::apply::{Applied, Applier, require};
 use crate::error::MetaError;
 use crate::history::timeline::Timeline;
@@ -107,7 +108,7 @@ impl Applier<'_> {
         let (bucket, history) = (timeline.bucket, &mut timeline.history);
         self.overlay.delete(self.keys.snapshot(bucket, &snapshot.name));
         self.overlay.delete(self.keys.snapshot_order(bucket, *mark, &snapshot.name));
-        history.snapshots = history.snapshots.saturating_sub(1);
+        history.snapshots = less(history.snapshots, 1);
         history.sweep_from(*mark);
         if history.newest_snapshot == Some(*mark) {
             history.newest_snapshot = self.snapshot_until(bucket, *mark)?;

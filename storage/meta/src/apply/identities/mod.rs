@@ -15,6 +15,7 @@ use cairn_storage_api::seal::is_sealed;
 use cairn_storage_base::types::UserId;
 
 use super::{Applied, Applier, require};
+use crate::apply::counter::less;
 use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::schema::{HolderId, Key, KeyRange, PREFIX_LEN, name_after};
@@ -58,7 +59,7 @@ impl Applier<'_> {
         }
         self.delete_details(Entity::Policy, name)?;
         self.put_identity::<NamedPolicy>(slot, None)?;
-        self.count_identities(|totals| totals.policies = totals.policies.saturating_sub(1))
+        self.count_identities(|totals| totals.policies = less(totals.policies, 1))
     }
 
     /// Applies `RootCommand::PutGroup`: creates an IAM group.
@@ -84,7 +85,7 @@ impl Applier<'_> {
         }
         self.delete_details(Entity::Group, name)?;
         self.put_identity::<Group>(self.keys.user_group(name), None)?;
-        self.count_identities(|totals| totals.groups = totals.groups.saturating_sub(1))
+        self.count_identities(|totals| totals.groups = less(totals.groups, 1))
     }
 
     /// Applies `RootCommand::SetMember`: adds a user to an IAM group, or removes the user from it.
@@ -362,7 +363,7 @@ impl Applier<'_> {
         }
         let len = |value: Option<Vec<u8>>| value.map_or(0, |value| (key.bytes.len() - PREFIX_LEN + value.len()) as u64);
         let (old, new) = (len(old), len(new));
-        let bytes = self.identity_totals()?.bytes.saturating_sub(old).saturating_add(new);
+        let bytes = less(self.identity_totals()?.bytes, old).saturating_add(new);
         check_limit(new <= old || bytes <= most)?;
 
         self.users_changed()?;
@@ -409,7 +410,7 @@ impl Applier<'_> {
         let mut totals = self.identity_totals()?;
         if let Some(users) = totals.users {
             let old = self.overlay.get(&self.keys.user(user))?.map_or(0, |value| value.len() as u64);
-            totals.users = Some(users.saturating_sub(old).saturating_add(new));
+            totals.users = Some(less(users, old).saturating_add(new));
             self.overlay.put(self.keys.identity_totals(), &totals)?;
         }
         Ok(())
