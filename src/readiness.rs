@@ -18,9 +18,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns whether the cluster can serve requests. Every Raft group must respond to a linearizable query, which
 /// requires a majority. A single-node cluster must also not be at the address of another cluster's member, which would
-/// mean that it was formed by accident.
+/// mean that it was formed by accident. This machine's clock must be set. Error rates never count, or a load balancer
+/// would drop all gateways at once.
 pub async fn can_serve(client: &Client) -> bool {
-    if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_))) {
+    if !matches!(client.read(ROOT_GROUP, queries::Map {}).await, Ok(Some(_))) || client.clock_problem().await.is_some()
+    {
         return false;
     }
     let map = client.map();

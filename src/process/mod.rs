@@ -6,6 +6,7 @@ mod task_faults;
 use anyhow::{Context, Result};
 use cairn_cli_common::shutdown::{self, Shutdown};
 use cairn_storage::supervisor;
+use cairn_storage::types::{EARLIEST_SET_CLOCK_MS, now_ms};
 use metrics_exporter_prometheus::PrometheusHandle;
 
 /// The exit status after the panic of an essential task: `EX_SOFTWARE` of sysexits.h.
@@ -21,5 +22,8 @@ pub fn start() -> Result<(Shutdown, PrometheusHandle)> {
     let recorded = crate::metrics::record()?;
     supervisor::start(|| shutdown::exit(PANIC_STATUS)).context("failed to start the supervisor")?;
     task_faults::start();
+    if now_ms() < EARLIEST_SET_CLOCK_MS {
+        tracing::error!("the system clock is not set; writes and signed requests fail until it is");
+    }
     Ok((shutdown, recorded))
 }

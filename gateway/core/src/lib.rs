@@ -18,6 +18,7 @@ pub mod rates;
 pub mod replication;
 pub mod request;
 pub mod routing;
+pub mod server_errors;
 pub mod settings;
 pub mod shares;
 pub mod storage_class;

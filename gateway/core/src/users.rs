@@ -31,6 +31,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
 use cairn_storage_api::seal::Keyring;
+use cairn_storage_base::request_context::note_client_cause;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ROOT_GROUP, Stamp, UserId, now_ms};
@@ -102,6 +103,8 @@ impl KnownKey {
         }
         let opened = keyring.open_secret_key(access_key, &self.kept_secret_key).map_err(|error| {
             tracing::debug!(access_key, %error, "failed to unseal secret key");
+            // Anyone can name this key, and the status reports the missing master key itself.
+            note_client_cause();
             let problem = "The secret of this access key is sealed under a master key that this server does not have.";
             S3Error::with(Code::ServiceUnavailable, problem)
         })?;

@@ -6,6 +6,7 @@
 
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::{Rejection, UnexpectedResponse};
+use cairn_storage_base::request_context::note_client_cause;
 use http::StatusCode;
 
 macro_rules! codes {
@@ -315,6 +316,12 @@ impl std::fmt::Display for S3Error {
 }
 
 impl std::error::Error for S3Error {}
+
+/// Returns `ServiceUnavailable` for a request that lost a race with other clients, and may be repeated.
+pub fn lost_race(message: Option<&str>) -> S3Error {
+    note_client_cause();
+    S3Error { message: message.map(str::to_owned), ..Code::ServiceUnavailable.into() }
+}
 
 /// Returns `NoSuchBucket` for the bucket `name`.
 pub fn no_such_bucket(name: &str) -> S3Error {

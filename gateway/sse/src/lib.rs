@@ -38,7 +38,7 @@ use cairn_gateway_core::gate::Access;
 use cairn_gateway_data::{DataKey, Seal};
 use cairn_gateway_policy::key_name as name_of;
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, lost_race};
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::meta::query::{ObjectAnswer, WantedBytes};
 use cairn_storage_api::meta::record::{Attributes, Checksum, Label, MAX_LABELS_LEN, UploadRecord, VersionRecord};
@@ -253,10 +253,7 @@ pub fn has_customer_key(headers: &HeaderMap) -> bool {
 
 /// Returns the error for encryption settings that changed during a request. A retry uses the new settings.
 pub fn changed() -> S3Error {
-    S3Error::with(
-        Code::ServiceUnavailable,
-        "The bucket's encryption configuration changed during the request. Please try again.",
-    )
+    lost_race(Some("The bucket's encryption configuration changed during the request. Please try again."))
 }
 
 /// An object with its metadata and any inline body decrypted.

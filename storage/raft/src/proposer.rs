@@ -134,6 +134,11 @@ impl Proposer {
         answer.await.unwrap_or(Err(RequestFailure::Unavailable))
     }
 
+    /// Whether a command waits to enter the log.
+    pub(crate) fn has_queued(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn statistics(&self) -> &ProposerStatistics {
         &self.statistics
     }

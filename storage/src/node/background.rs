@@ -14,7 +14,9 @@ use tokio_util::task::TaskTracker;
 
 use super::disk::LocalDisk;
 use super::inner::View;
-use super::{control, form, formation, heartbeat, level, replace, report, root_leader, space, status, supervise};
+use super::{
+    control, form, formation, heartbeat, level, reachability, replace, report, root_leader, space, status, supervise,
+};
 
 /// How long startup waits for the metadata groups before it continues without them.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,6 +53,7 @@ impl Background {
         let seeds = watch::Sender::default();
         self.spawn(tasks::SEED_LOOKUP.run((inner.clone(), seeds.clone()), heartbeat::resolve_seeds));
         self.spawn(tasks::HEARTBEATS.run((inner.clone(), seeds.subscribe()), heartbeat::run));
+        self.spawn(tasks::REACHABILITY.run(inner.clone(), reachability::watch));
         self.spawn(tasks::MAP_REFRESH.run(view.clone(), heartbeat::follow_map));
         self.spawn(tasks::MAP_SAVE.run(inner.clone(), heartbeat::keep));
         self.spawn(tasks::LEVEL.run(view.clone(), level::follow));

@@ -16,6 +16,7 @@ mod lost_index;
 mod metadata_dir;
 mod offline;
 mod options;
+mod reachability;
 mod recover;
 mod replace;
 mod report;

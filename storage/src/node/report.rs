@@ -14,6 +14,7 @@ use cairn_storage_base::{supervisor, timer};
 use cairn_storage_net::cluster::{Sibling, directory};
 use cairn_storage_net::remote::CallError;
 use cairn_storage_net::wire::Stale;
+use cairn_storage_raft::SpaceLevel;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -80,6 +81,8 @@ pub fn own(inner: &Inner) -> NodeReport {
         unreachable,
         conflict,
         lagging: inner.replicas.lagging_voters(),
+        stalled: inner.replicas.stalled_leaders(),
+        unreached_by: inner.reachability.unreached_by(),
         tasks,
         lost_replicas: Some(lost_replicas(inner)),
     }
@@ -118,6 +121,8 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
         let space = disk.space(inner.options.reserve_bytes);
         let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
         let metadata = disk.metadata_report();
+        // The admission of writes must not lag behind what the status says.
+        inner.replicas.set_space_level(disk.id(), SpaceLevel::of(disk.writable_bytes(), inner.options.reserve_bytes));
         disks.push(DiskReport {
             full: space.is_full() || metadata.as_ref().is_some_and(|metadata| metadata.space.is_full()),
             metadata,

@@ -5,6 +5,7 @@ use cairn_gateway_data::{DataKey, Seal};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{Attributes, Label};
 use cairn_storage_api::seal::{Keyring, SealError};
+use cairn_storage_base::request_context::note_failure;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -151,5 +152,6 @@ pub fn broken(problem: &'static str) -> S3Error {
 /// Logs that an encryption key is missing or unusable, and returns `ServiceUnavailable`.
 pub fn locked(error: SealError) -> S3Error {
     tracing::error!(%error, "failed to unseal or seal an object encryption key");
+    note_failure(format_args!("{error}"));
     Code::ServiceUnavailable.into()
 }

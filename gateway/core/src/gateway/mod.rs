@@ -24,6 +24,7 @@ use crate::identity::{Caller, Identity};
 use crate::listeners::Listeners;
 use crate::providers::Providers;
 use crate::rates::{Holder, Rates};
+use crate::server_errors::ServerErrors;
 use crate::settings::Settings;
 use crate::shares::UserLocks;
 use crate::trace::Tracer;
@@ -82,6 +83,7 @@ pub(crate) struct Inner {
     access_logs: AccessLogs,
     listeners: Listeners,
     tracer: Tracer,
+    server_errors: ServerErrors,
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
     logged_out: Cache<()>,
@@ -104,6 +106,7 @@ impl Gateway {
             access_logs: AccessLogs::default(),
             listeners: Listeners::default(),
             tracer: Tracer::default(),
+            server_errors: ServerErrors::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
             logged_out: Cache::new(LOGOUTS),
             faults: std::sync::OnceLock::new(),
@@ -114,6 +117,11 @@ impl Gateway {
             anonymous_lookups: Mutex::new(Budget::new(ANONYMOUS_LOOKUP_RATE)),
             documents: Documents::default(),
         }))
+    }
+
+    #[inline]
+    pub fn server_errors(&self) -> &ServerErrors {
+        &self.0.server_errors
     }
 
     /// Enables fault injection. Call it before serving.

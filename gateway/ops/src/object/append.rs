@@ -14,7 +14,7 @@ use cairn_gateway_core::storage_class;
 use cairn_gateway_data::{Intake, aged};
 use cairn_gateway_protocol::append::{OFFSET, is_append};
 use cairn_gateway_protocol::checksum;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, lost_race};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_sse as sse;
@@ -150,7 +150,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             }
             Ok(response)
         }
-        Ok(None) => Err(Code::ServiceUnavailable.into()),
+        Ok(None) => Err(lost_race(None)),
         Err(Rejection::SourceChanged) => {
             let size = current(&access).await?.1.map_or(0, |object| object.record.size);
             // The object was replaced by another of the same size.

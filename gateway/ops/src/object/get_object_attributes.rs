@@ -7,7 +7,7 @@ use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
-use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::error::{Code, S3Error, lost_race};
 use cairn_gateway_protocol::xml::{Document, http_date};
 use cairn_gateway_sse as sse;
 use cairn_storage_api::meta::queries;
@@ -74,7 +74,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
             return Ok(build_response(&requested, &access.found(), &record, Some(parts)));
         }
     }
-    Err(Code::ServiceUnavailable.into())
+    Err(lost_race(None))
 }
 
 impl Page {

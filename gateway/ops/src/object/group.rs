@@ -9,7 +9,7 @@ use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::shares;
 use cairn_gateway_data::{DataPath, Intake, Since, Stored, aged};
-use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_protocol::error::{Code, S3Error, lost_race, unexpected_rejection};
 use cairn_gateway_protocol::lock::Asked;
 use cairn_gateway_sse::{self as sse, Opened};
 use cairn_storage_api::meta::command::{NewBody, WriteCondition};
@@ -19,6 +19,7 @@ use cairn_storage_api::meta::record::{
     Amount, AnnotationSet, DirectoryEntry, ETag, Label, Quota, Usage, VersionRecord, VersionSelector, Versioning,
 };
 use cairn_storage_api::meta::{Command, Outcome, Rejection, TypedCommand, queries};
+use cairn_storage_base::request_context::note_failure;
 use cairn_storage_base::types::{BucketId, GroupId, UploadId, now_ms};
 use http::HeaderMap;
 
@@ -255,7 +256,7 @@ pub async fn publish<C: TypedCommand>(
         let (entry, result) = access.submit(guarded).await?;
         match result {
             Ok(Outcome::Done) if entry.id != expected && entry.group == opened.group => expected = entry.id,
-            Ok(Outcome::Done) if entry.id != expected => break,
+            Ok(Outcome::Done) if entry.id != expected => return Err(lost_race(None)),
             Err(Rejection::TouchTooOld) => since = access.gateway().data().retouch(opened.group, &mut body).await?,
             result => return Ok(C::decode_applied(result)?),
         }
@@ -275,10 +276,11 @@ pub fn rejected(rejection: Rejection, key: &str) -> S3Error {
         }
         Rejection::UploadChanged => Code::InvalidPart.into(),
         Rejection::QuotaExceeded => Code::QuotaExceeded.into(),
-        Rejection::SourceChanged => {
-            S3Error::with(Code::ServiceUnavailable, "The copy source kept changing during the copy. Please try again.")
+        Rejection::SourceChanged => lost_race(Some("The copy source kept changing during the copy. Please try again.")),
+        Rejection::TouchTooOld | Rejection::OperationTooOld => {
+            note_failure(format_args!("{rejection}"));
+            Code::ServiceUnavailable.into()
         }
-        Rejection::TouchTooOld | Rejection::OperationTooOld => Code::ServiceUnavailable.into(),
         rejection => unexpected_rejection(rejection),
     }
 }

@@ -1,6 +1,7 @@
 //! One request and its response, as the layers and the APIs share them: the id, and the facts for errors, logs, metrics
 //! and traces.
 
+pub(crate) mod outcome;
 pub(crate) mod render;
 mod trace;
 
@@ -12,6 +13,7 @@ use axum::body::Body;
 use axum::extract::FromRequestParts;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::routing::extract::extension;
+use cairn_gateway_core::server_errors::RequestKind;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::origin::Peer;
@@ -64,6 +66,8 @@ pub(crate) struct Shared {
 pub(crate) struct Facts {
     pub trail: Trail,
     pub operation: &'static str,
+    /// Set for S3 operations, whose server errors count against the health.
+    pub kind: Option<RequestKind>,
     /// Set only after authentication, to keep arbitrary bucket names out of the log.
     pub bucket: String,
     /// The `Resource` of an error response.
@@ -97,6 +101,7 @@ impl Exchange {
         let facts = Facts {
             trail,
             operation: "Unknown",
+            kind: None,
             bucket: String::new(),
             resource: path.to_owned(),
             error_format: ErrorFormat::Xml,

@@ -19,7 +19,7 @@ use http_body::{Body, Frame, SizeHint};
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::access_log::Entry;
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, outcome};
 
 // Looked up once rather than for each request: the recorder is installed before the first one.
 static IN_FLIGHT: LazyLock<Gauge> = LazyLock::new(|| metrics::gauge!("cairn_s3_requests_in_flight"));
@@ -163,6 +163,7 @@ impl Drop for Outbound {
         let is_whole = self.ended || self.inner.is_end_stream();
         facts.trail.ended(&End { operation, status, received, sent, is_whole });
         count(operation, status, elapsed);
+        outcome::record(&self.exchange, &facts, self.failure.is_some());
         RECEIVED.increment(received);
         SENT.increment(sent);
         cairn_gateway_core::traffic::count(operation, status, (received, sent), elapsed);

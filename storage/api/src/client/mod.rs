@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod blocks;
 pub mod cache;
+mod clock;
 mod ranges;
 pub mod undelete;
 pub mod upgrade;

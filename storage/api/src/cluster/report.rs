@@ -37,6 +37,9 @@ pub struct NodeReport {
     pub conflict: Option<AddressConflict>,
     /// The voters that lag in the Raft groups which this node leads.
     pub lagging: Vec<LaggingVoter>,
+    pub stalled: Vec<StalledLeader>,
+    /// The nodes that respond to this one, but cannot reach it.
+    pub unreached_by: Vec<NodeId>,
     /// The background tasks that are stuck or keep panicking.
     pub tasks: Vec<TaskProblem>,
     /// The replicas on open disks that have lost their state. `None` from an older release.
@@ -51,6 +54,14 @@ impl NodeReport {
             None => older_peers::is_replica_lost(&ended.why),
         }
     }
+}
+
+/// A leader that has had commands waiting for many seconds, and has applied none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StalledLeader {
+    pub group: GroupId,
+    pub replica: ReplicaId,
+    pub seconds: u64,
 }
 
 /// A voter that has lacked committed entries for several seconds.

@@ -58,17 +58,24 @@ impl fmt::Display for RequestId {
 pub struct RequestContext {
     pub id: RequestId,
     timeline: Option<Arc<Mutex<Timeline>>>,
+    failure: Arc<Mutex<Failure>>,
+}
+
+#[derive(Debug, Default)]
+struct Failure {
+    last_cause: Option<String>,
+    is_caused_by_client: bool,
 }
 
 impl RequestContext {
     /// Creates a context whose timers do nothing.
     pub fn new(id: RequestId) -> Self {
-        Self { id, timeline: None }
+        Self { id, timeline: None, failure: Arc::default() }
     }
 
     /// Creates a context that records where the time since `started` goes.
     pub fn traced(id: RequestId, started: Instant) -> Self {
-        Self { id, timeline: Some(Arc::new(Mutex::new(Timeline::new(started)))) }
+        Self { timeline: Some(Arc::new(Mutex::new(Timeline::new(started)))), ..Self::new(id) }
     }
 
     /// Makes this the current context while `future` is polled.
@@ -93,7 +100,12 @@ impl RequestContext {
 
     /// Returns the last text given to [`note_failure`].
     pub fn last_failure(&self) -> Option<String> {
-        self.timeline.as_ref()?.lock().last_failure.clone()
+        self.failure.lock().last_cause.clone()
+    }
+
+    /// Whether [`note_client_cause`] was called.
+    pub fn is_failure_caused_by_client(&self) -> bool {
+        self.failure.lock().is_caused_by_client
     }
 
     fn start(&self, phase: Phase, disk: Option<DiskId>) -> Timer {
@@ -109,11 +121,20 @@ pub fn current_id() -> Option<RequestId> {
     CURRENT.try_with(|context| Some(context.as_ref()?.id)).ok()?
 }
 
-/// Records why a call to a group or a disk failed, if the current request is traced.
-pub fn note_failure(failure: fmt::Arguments<'_>) {
-    if let Ok(Some(timeline)) = CURRENT.try_with(|context| context.as_ref()?.timeline.clone()) {
-        timeline.lock().last_failure = Some(failure.to_string());
-    }
+/// Records why a step of the current request failed, such as a call to a group or a disk.
+pub fn note_failure(cause: fmt::Arguments<'_>) {
+    change_failure(|failure| failure.last_cause = Some(cause.to_string()));
+}
+
+/// Records that the current request's server error is due to clients, as after a race between them or under a fault
+/// rule. It then does not count against the cluster's health.
+pub fn note_client_cause() {
+    change_failure(|failure| failure.is_caused_by_client = true);
+}
+
+fn change_failure(change: impl FnOnce(&mut Failure)) {
+    // Background work has no request.
+    let _ = CURRENT.try_with(|context| context.as_ref().map(|context| change(&mut context.failure.lock())));
 }
 
 /// Gives a future that is about to be spawned the current request's context and span.

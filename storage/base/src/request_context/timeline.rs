@@ -72,18 +72,11 @@ pub(super) struct Timeline {
     /// The unfinished waits by id. The limits on reads and writes in flight bound their number.
     waits: BTreeMap<u64, Wait>,
     next_id: u64,
-    pub(super) last_failure: Option<String>,
 }
 
 impl Timeline {
     pub(super) fn new(started: Instant) -> Self {
-        Self {
-            counted: Breakdown::default(),
-            counted_until: started,
-            waits: BTreeMap::new(),
-            next_id: 0,
-            last_failure: None,
-        }
+        Self { counted: Breakdown::default(), counted_until: started, waits: BTreeMap::new(), next_id: 0 }
     }
 
     /// Begins a wait, and returns its id.

@@ -32,6 +32,7 @@ tasks! {
     INTERNAL_LISTENER: Exit = "internal-listener", None;
     HEARTBEATS: Restart = "heartbeats", Some(20);
     SEED_LOOKUP: Restart = "seed-lookup", Some(60);
+    REACHABILITY: Restart = "reachability", Some(60);
     MAP_REFRESH: Restart = "map-refresh", Some(120);
     MAP_SAVE: Restart = "map-save", Some(60);
     LEVEL: Restart = "level", Some(120);

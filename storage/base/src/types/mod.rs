@@ -52,3 +52,6 @@ pub fn now_ms() -> UnixMillis {
         .map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
         .unwrap_or(0)
 }
+
+/// September 2020. A clock that shows an earlier time has not been set. The state machines depend on this value.
+pub const EARLIEST_SET_CLOCK_MS: UnixMillis = 1_600_000_000_000;

@@ -25,7 +25,7 @@
 //! [`GroupState::high_ms`]: super::super::stored::GroupState::high_ms
 //! [`GroupState::expiry_time_ms`]: super::super::stored::GroupState::expiry_time_ms
 
-use cairn_storage_base::types::UnixMillis;
+use cairn_storage_base::types::{EARLIEST_SET_CLOCK_MS, UnixMillis};
 
 use super::{Applier, GroupState};
 
@@ -38,8 +38,6 @@ const MAX_EXPIRY_STEP_MS: u64 = 60 * 1000;
 /// The maximum milliseconds that the steady time (used for retention and lifecycle expiration) moves per elapsed
 /// millisecond.
 const CATCH_UP: u64 = 2;
-/// September 2020. A clock that shows an earlier time has not been set.
-const FIRST_MS: UnixMillis = 1_600_000_000_000;
 
 impl GroupState {
     /// Returns how long disks must keep a chunk marked as garbage before deleting it, in milliseconds. This is infinite
@@ -56,11 +54,11 @@ impl Applier<'_> {
         let passed_ms = self.count_elapsed(stamped_ms);
         let state = &mut self.state;
         let now = state.time_ms;
-        if now < FIRST_MS || state.new_for_ms > 0 && stamped_ms > now {
+        if now < EARLIEST_SET_CLOCK_MS || state.new_for_ms > 0 && stamped_ms > now {
             state.time_ms = now.max(stamped_ms);
         } else if stamped_ms > now {
             state.time_ms = stamped_ms.min(now.max(state.high_ms).saturating_add(STEP_MS));
-        } else if stamped_ms >= FIRST_MS && now - stamped_ms > SKEW_MS {
+        } else if stamped_ms >= EARLIEST_SET_CLOCK_MS && now - stamped_ms > SKEW_MS {
             self.set_back(stamped_ms);
         }
         self.handle_forward_jump(now);

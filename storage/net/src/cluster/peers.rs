@@ -420,6 +420,11 @@ impl Peers {
         Some((peer.disks.iter().find(|news| news.id == disk)?, peer.is_up()))
     }
 
+    /// Returns the address of another node, if it has recently responded to this one.
+    pub fn responding_address(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node).filter(|peer| peer.responds()).map(|peer| peer.address.as_str())
+    }
+
     /// Whether a remote disk is up.
     pub fn is_up(&self, disk: DiskId) -> bool {
         self.report_of(disk).is_some_and(|(news, is_node_up)| news.up && is_node_up)

@@ -14,4 +14,5 @@ pub(crate) mod replicas;
 mod restart;
 mod service;
 pub(crate) mod space;
+mod stall;
 mod upkeep;

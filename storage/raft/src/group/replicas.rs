@@ -87,6 +87,7 @@ pub(crate) struct Inner {
     upkeep: Mutex<Vec<AbortHandle>>,
     pub(crate) rooms: Arc<SpaceLevels>,
     pub(super) lags: Mutex<super::lag::Lags>,
+    pub(super) stalls: Mutex<super::stall::Stalls>,
     /// Held while a disk's damaged metadata is repaired.
     pub(crate) repair_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -170,6 +171,7 @@ impl Replicas {
             upkeep: Mutex::default(),
             rooms: Arc::default(),
             lags: Mutex::default(),
+            stalls: Mutex::default(),
             repair_turn: Arc::default(),
         });
         *inner.upkeep.lock() = vec![
@@ -316,11 +318,18 @@ impl Replicas {
 
     /// Transfers leadership of the group to the voter `to`, if a replica here leads it.
     pub async fn hand_over(&self, group: GroupId, to: ReplicaId) {
+        self.hand_over_to_any(group, vec![to]).await;
+    }
+
+    /// Like [`Self::hand_over`], to the most up-to-date of `voters`.
+    pub async fn hand_over_to_any(&self, group: GroupId, voters: Vec<ReplicaId>) {
         if let Some(leader) = self.inner.replicas(group).iter().find(|replica| replica.leads().is_some()) {
             // Skip a voter whose disk is nearly full: it would immediately transfer leadership again.
-            let starves =
-                leader.membership().get_node(&to).is_some_and(|disk| self.inner.rooms.of(*disk) == SpaceLevel::Starved);
-            leader.hand_over(|voter| voter == to && !starves).await;
+            let membership = leader.membership();
+            let starves = |voter| {
+                membership.get_node(&voter).is_some_and(|disk| self.inner.rooms.of(*disk) == SpaceLevel::Starved)
+            };
+            leader.hand_over(|voter| voters.contains(&voter) && !starves(voter)).await;
         }
     }
 

@@ -51,6 +51,7 @@ pub(crate) async fn run(inner: Weak<Inner>) {
             }
         }
         inner.lags.lock().sample(inner.all().iter().map(|replica| &**replica));
+        inner.stalls.lock().sample(&inner.all(), every);
         if round.is_multiple_of(ROUNDS_PER_PROMISE) {
             note_promises(&inner);
             flush_tombstones(&inner);

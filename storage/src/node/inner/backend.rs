@@ -72,7 +72,9 @@ impl Backend for View {
         if let Err((_, why)) = &taken {
             tracing::warn!(node = %hello.node.id, address = hello.node.address, %why, "rejected a heartbeat");
         }
-        taken.map(|()| self.inner.own_hello())
+        taken?;
+        self.inner.reachability.note_call(hello.node.id);
+        Ok(self.inner.own_hello())
     }
 
     fn beat(&self, beat: Beat) -> BoxFuture<'_, Result<Beat, (&'static str, String)>> {
@@ -81,6 +83,7 @@ impl Backend for View {
             self.inner.hear_beat(&beat, false).inspect_err(|(_, why)| {
                 tracing::warn!(node = %beat.node.id, address = beat.node.address, %why, "rejected a heartbeat");
             })?;
+            self.inner.reachability.note_call(beat.node.id);
             let own = self.inner.own_state();
             Ok(self.inner.peers.lock().response(&own, &beat))
         }

@@ -34,6 +34,7 @@ use super::disk::{AbsentDisk, LocalDisk, Memory};
 use super::formation::FormationState;
 use super::level::{self, NodeLevels};
 use super::options::NodeOptions;
+use super::reachability::Reachability;
 use super::report::{self, Reports};
 
 pub struct Inner {
@@ -52,6 +53,7 @@ pub struct Inner {
     pub peers: Mutex<Peers>,
     pub levels: NodeLevels,
     pub reports: Reports,
+    pub reachability: Reachability,
     pub formation: FormationState,
     /// Whether a `cairn recover` on this node has yet to be committed to the cluster map. Until then, the map of any
     /// other recovery is not adopted.
@@ -106,6 +108,7 @@ impl Inner {
             entry,
             siblings: identity.siblings.iter().map(|sibling| sibling.disk).collect(),
             formation: FormationState::load(&options.directories, identity.cluster),
+            reachability: Reachability::default(),
             reports: Reports::new(&identity.siblings, &options.directories),
             options,
             memory,

@@ -95,9 +95,11 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
         lost_chunks: backup.partial().map(|newest| newest.lost_chunks),
         last_completed_ms: backup.status.last_completed.map(|last| last.time_ms),
     });
-    let own_problem = gateway.master_key_problem();
+    let clock_problem = timeout(GROUP_TIMEOUT, client.clock_problem()).await.ok().flatten();
+    let own_problem = gateway.master_key_problem().or(clock_problem);
     let mut observation =
         Observation { own_problem, shortages, deleted_buckets, events, replication, backup, ..observation? };
+    observation.gateway_problems.extend(gateway.server_errors().problems());
     // A server's tasks are in the report of its node.
     if !client.map().disks.iter().any(|disk| client.is_local(disk.id)) {
         observation

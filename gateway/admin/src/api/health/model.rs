@@ -157,7 +157,7 @@ fn backup_warnings(seen: &Observation) -> Vec<String> {
 fn implied_health(problem: &Problem, seen: &Observation) -> Health {
     let all_respond = seen.statistics.len() >= seen.overview.map.groups.len();
     match problem.kind {
-        "metadata-lost" | "no-majority" | "no-leader" => Health::Unavailable,
+        "metadata-lost" | "no-majority" | "no-leader" | "no-commits" => Health::Unavailable,
         "broken-group" if !all_respond => Health::Unavailable,
         "wrong-cluster" if seen.reports.iter().any(|report| report.conflict.is_some()) => Health::Unavailable,
         "directory-unused" | "low-redundancy" | "disk-nearly-full" => Health::Healthy,

@@ -17,6 +17,7 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_ops::deferred::final_reply;
 use cairn_gateway_ops::listener::Listening;
 use cairn_gateway_protocol::table::OperationSpec;
+use cairn_storage_base::request_context::note_client_cause;
 use http::{HeaderName, Method, Response, header};
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
@@ -56,6 +57,9 @@ pub(super) async fn dispatch(
     if let Some(delay) = delay {
         // Shutdown ends the delay, because it waits for requests in flight.
         gateway.listeners().closing.run_until_cancelled(sleep(delay)).await;
+    }
+    if failure.is_some() {
+        note_client_cause();
     }
     let reply = match failure {
         None => operation.await,

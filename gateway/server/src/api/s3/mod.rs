@@ -11,6 +11,7 @@ mod post;
 
 use cairn_gateway_core::identity::Identity;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::server_errors::RequestKind;
 use cairn_gateway_core::trace::Endless;
 use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_ops::listener::Listening;
@@ -48,6 +49,7 @@ pub(super) async fn respond(mut incoming: Incoming) -> Reply {
     let mut rules = &server.rules;
     if let Some(route) = route {
         exchange.set_operation(route.operation.as_str());
+        exchange.facts().kind = Some(if head.method.is_safe() { RequestKind::Read } else { RequestKind::Write });
         access_log::note_bucket(&incoming, route);
         if post::handles(route, head, target) {
             return Box::pin(post::respond(route, incoming)).await;

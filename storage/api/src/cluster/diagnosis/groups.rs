@@ -6,7 +6,7 @@ use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, GroupId, NodeId, 
 
 use super::{Facts, Problem, join};
 use crate::cluster::controller::Observed;
-use crate::cluster::report::{DiskReport, LaggingVoter};
+use crate::cluster::report::{DiskReport, LaggingVoter, StalledLeader};
 
 const RESTORE: &str = "restore the cluster from a backup (see \"Back up and restore\" in the documentation)";
 
@@ -201,6 +201,26 @@ pub(super) fn voters(facts: &Facts<'_>) -> Vec<Problem> {
         }
     };
     stopped.into_iter().map(explain).collect()
+}
+
+/// Returns a problem for each node that leads groups which respond to queries, but commit nothing.
+pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
+    let is_current = |stalled: &&StalledLeader| {
+        !facts.unavailable.contains(&stalled.group)
+            && facts.overview.leaders.iter().any(|leader| (leader.0, leader.1) == (stalled.group, stalled.replica))
+    };
+    let problems = facts.reports.iter().filter(|report| facts.is_node_up(report.node)).filter_map(|report| {
+        let stalled: Vec<_> = report.stalled.iter().filter(is_current).collect();
+        let seconds = stalled.iter().map(|leader| leader.seconds).min()?;
+        let (names, address) = (name(stalled.iter().map(|leader| leader.group)), facts.address(report.node));
+        Some(Problem::new(
+            "no-commits",
+            format!("Writes to {names} fail: the leader on {address} has committed nothing for {seconds} s."),
+            "Check the voters' disks and free space, and that the network passes large packets. If they are sound, \
+             restart that node.",
+        ))
+    });
+    problems.collect()
 }
 
 /// Returns a problem for each disk that is up and has voters that lag.

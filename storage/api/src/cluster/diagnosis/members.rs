@@ -18,6 +18,21 @@ pub(super) fn nodes(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
         .collect()
 }
 
+/// Returns a problem for each node that counts as up here, although others cannot reach it.
+pub(super) fn unreachable(facts: &Facts<'_>) -> Vec<Problem> {
+    let reports =
+        facts.reports.iter().filter(|report| !report.unreached_by.is_empty() && facts.is_node_up(report.node));
+    let problems = reports.map(|report| {
+        let peers = join(report.unreached_by.iter().map(|node| facts.address(*node)));
+        Problem::new(
+            "node-unreachable",
+            format!("Node {} at {} runs, but cannot be reached from {peers}.", report.node, facts.address(report.node)),
+            "Open that port in its firewall, or correct its --advertise. It catches up by itself.",
+        )
+    });
+    problems.collect()
+}
+
 fn node_down(facts: &Facts<'_>, node: &NodeEntry, may_remove: bool) -> Problem {
     let NodeEntry { id, address, .. } = node;
     let disks = facts.map().disks.iter().filter(|disk| disk.node == *id && disk.state != DiskState::Removed);

@@ -64,6 +64,8 @@ impl<'a> Facts<'a> {
             .filter_map(|report| Some(address_conflict(&self.address(report.node), report.conflict.as_ref()?)));
         let mut problems: Vec<Problem> = conflicts.collect();
         problems.extend(groups::unavailable(self));
+        problems.extend(groups::stalled(self));
+        problems.extend(members::unreachable(self));
         let may_remove = !may_need_down_disks && self.may_remove();
         problems.extend(members::nodes(self, may_remove));
         problems.extend(members::disks(self, may_remove));

@@ -191,6 +191,11 @@ impl Replica {
 }
 
 impl Replicas {
+    /// Updates the free space level of one disk, ahead of the next [`Self::set_rooms`].
+    pub fn set_space_level(&self, disk: DiskId, level: SpaceLevel) {
+        self.inner.rooms.known.write().insert(disk, level);
+    }
+
     /// Replaces the known free space levels of the cluster's disks.
     pub fn set_rooms(&self, rooms: HashMap<DiskId, SpaceLevel>) {
         *self.inner.rooms.known.write() = rooms;
