@@ -79,6 +79,9 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
         let directory = planned.directory().display();
         match planned.kind() {
             MoveKind::Copy { bytes } => outln!("{directory}: {} to move", ByteSize(*bytes)),
+            MoveKind::Adopt if planned.is_relink() => {
+                outln!("{directory}: found the metadata directory of its lost link")
+            }
             MoveKind::Adopt => outln!("{directory}: nothing to copy"),
             MoveKind::Replace { why } => outln!("{directory}: {why}"),
         }
@@ -87,6 +90,12 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
         outln!(
             "These metadata directories will never be used again. The disks keep their chunks, rebuild their indexes, and\n\
              get their metadata from the other voters. A group that is left without a majority needs `cairn recover`."
+        );
+        confirm_or_abort(arguments.yes)?;
+    }
+    if moves.iter().any(MetadataMove::is_relink) {
+        outln!(
+            "Continue only if that is the volume which the node last used. A restored copy would lose acknowledged writes."
         );
         confirm_or_abort(arguments.yes)?;
     }

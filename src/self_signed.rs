@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cairn_gateway::server::tls::{Certificate, Files, is_host};
-use cairn_storage::types::now_ms;
+use cairn_storage::types::{EARLIEST_SET_CLOCK_MS, now_ms};
 use cairn_storage::{durable, text_file};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustix::system::uname;
@@ -28,10 +28,12 @@ const VALID_FOR: Duration = Duration::from_secs(2 * 365 * DAY.as_secs());
 const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * DAY.as_secs());
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// A self-signed certificate and its private key, stored in one of the server's data directories.
+/// A self-signed certificate and its private key, served from one of the server's data directories.
 #[derive(Clone)]
 pub struct SelfSigned {
     pub files: Files,
+    /// The data directories that keep a copy, so that the certificate outlives any one disk.
+    directories: Vec<PathBuf>,
     /// Host names and IP addresses that the certificate covers.
     hosts: Vec<String>,
     /// The entries of `hosts` that are this machine's host name and addresses. They change often in containers, so a
@@ -40,16 +42,20 @@ pub struct SelfSigned {
 }
 
 impl SelfSigned {
-    /// Loads or creates the certificate in the first data directory that has one, or else in the first data directory.
+    /// Loads or creates the certificate in the first data directory that has a usable one, and copies it to the others.
     /// Directories whose disk is not mounted are skipped.
     ///
     /// # Errors
     /// No data directory is available, or there is no certificate and creating one fails.
     pub fn prepare(directories: &[PathBuf], listen: SocketAddr, domains: &[String]) -> Result<Self> {
-        let present: Vec<_> = directories.iter().filter(|directory| is_data_directory(directory)).collect();
-        let having = present.iter().find(|directory| directory.join(CERTIFICATE_FILE).exists());
-        let chosen = having.or(present.first()).context("no data directory is available to store the certificate")?;
-        let own = Self::new(chosen, listen, domains)?;
+        let present = directories.iter().filter(|directory| is_data_directory(directory));
+        let candidates = present.map(|directory| Self::new(directory, listen, domains)).collect::<Result<Vec<_>>>()?;
+        // A disk that was absent during a renewal has an outdated copy.
+        let chosen = candidates.into_iter().min_by_key(|own| {
+            (!own.is_good(), Certificate::load(&own.files).is_err(), !own.files.certificate.exists())
+        });
+        let chosen = chosen.context("no data directory is available to store the certificate")?;
+        let own = Self { directories: directories.to_vec(), ..chosen };
         match own.create_if_needed() {
             Err(error) if Certificate::load(&own.files).is_ok() => {
                 tracing::warn!(
@@ -59,7 +65,26 @@ impl SelfSigned {
             }
             made => made?,
         }
+        own.copy_to_all();
         Ok(own)
+    }
+
+    fn copy_to_all(&self) {
+        for directory in self.directories.iter().filter(|directory| is_data_directory(directory)) {
+            if let Err(error) = self.copy_to(&files_in(directory)) {
+                let (path, error) = (directory.display(), format!("{error:#}"));
+                tracing::warn!(%path, error, "failed to keep a copy of the self-signed TLS certificate");
+            }
+        }
+    }
+
+    fn copy_to(&self, copy: &Files) -> Result<()> {
+        let (certificate, key) = (text_file::read_pem(&self.files.certificate)?, text_file::read_pem(&self.files.key)?);
+        if holds(&copy.certificate, &certificate) && holds(&copy.key, &key) {
+            return Ok(());
+        }
+        check_replaceable(copy)?;
+        save(copy, &certificate, &key)
     }
 
     /// Determines the files and hosts of a certificate, without creating it. The hosts are this machine's host name,
@@ -71,7 +96,7 @@ impl SelfSigned {
     pub fn new(directory: &Path, listen: SocketAddr, domains: &[String]) -> Result<Self> {
         let directory =
             directory.canonicalize().with_context(|| format!("cannot access directory {}", directory.display()))?;
-        let files = Files { certificate: directory.join(CERTIFICATE_FILE), key: directory.join(KEY_FILE) };
+        let files = files_in(&directory);
         let mut hosts: Vec<_> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
         let mut transient = vec![uname().nodename().to_string_lossy().into_owned()];
         match listen.ip().is_unspecified() {
@@ -87,7 +112,7 @@ impl SelfSigned {
         hosts.retain(|host| is_host(&example(host)));
         hosts.sort_unstable();
         hosts.dedup();
-        Ok(Self { files, hosts, transient })
+        Ok(Self { files, directories: Vec::new(), hosts, transient })
     }
 
     /// Creates the certificate, unless the existing one covers the hosts and is not about to expire.
@@ -105,20 +130,9 @@ impl SelfSigned {
             "{} is not a Cairn data directory, or its disk is gone",
             directory.display()
         );
-        if self.files.certificate.exists() && self.files.key.exists() {
-            Certificate::load(&self.files).context("the existing certificate files are invalid; fix or remove them")?;
-        }
+        check_replaceable(&self.files)?;
         let (certificate, key) = self.generate_pem().context("failed to generate a self-signed certificate")?;
-        if !self.files.key.exists() && self.files.certificate.exists() {
-            std::fs::remove_file(&self.files.certificate)?;
-        }
-        let write = |path: &Path, text: &str, mode| {
-            durable::write_atomic(path, text.as_bytes(), mode)
-                .with_context(|| format!("cannot write {}", path.display()))
-        };
-        write(&self.files.key, &key, durable::PRIVATE)?;
-        write(&self.files.certificate, &certificate, PUBLIC)?;
-        std::fs::set_permissions(&self.files.certificate, Permissions::from_mode(PUBLIC))?;
+        save(&self.files, &certificate, &key)?;
         tracing::info!(certificate = %self.files.certificate.display(), "created a self-signed TLS certificate");
         Ok(())
     }
@@ -128,7 +142,8 @@ impl SelfSigned {
         loop {
             tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
             let own = self.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || own.create_if_needed()).await {
+            let renew = move || own.create_if_needed().map(|()| own.copy_to_all());
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(renew).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "failed to renew the self-signed TLS certificate; still using the current certificate"
@@ -141,7 +156,9 @@ impl SelfSigned {
         let now = now_ms() / 1000;
         Certificate::load(&self.files).is_ok_and(|certificate| {
             let mut hosts = self.hosts.iter().filter(|host| !self.transient.contains(host));
-            let is_valid = certificate.begins() <= now && certificate.expires() > now + RENEWAL_MARGIN.as_secs();
+            // A clock that has not been set is no reason to replace the certificate that clients trust.
+            let has_begun = certificate.begins() <= now || now < EARLIEST_SET_CLOCK_MS / 1000;
+            let is_valid = has_begun && certificate.expires() > now + RENEWAL_MARGIN.as_secs();
             is_valid && hosts.all(|host| certificate.is_for(&example(host)))
         })
     }
@@ -164,6 +181,33 @@ impl SelfSigned {
         };
         Ok((certificate.self_signed(&key)?.pem(), key.serialize_pem()))
     }
+}
+
+fn files_in(directory: &Path) -> Files {
+    Files { certificate: directory.join(CERTIFICATE_FILE), key: directory.join(KEY_FILE) }
+}
+
+fn holds(path: &Path, pem: &str) -> bool {
+    text_file::read_pem(path).is_ok_and(|text| *text == pem)
+}
+
+fn check_replaceable(files: &Files) -> Result<()> {
+    if files.certificate.exists() && files.key.exists() {
+        Certificate::load(files).context("the existing certificate files are invalid; fix or remove them")?;
+    }
+    Ok(())
+}
+
+/// Writes both files, in an order in which a crash cannot leave a mismatched pair.
+fn save(files: &Files, certificate: &str, key: &str) -> Result<()> {
+    if !holds(&files.key, key) && files.certificate.exists() {
+        std::fs::remove_file(&files.certificate)?;
+    }
+    for (path, text, mode) in [(&files.key, key, durable::PRIVATE), (&files.certificate, certificate, PUBLIC)] {
+        durable::write_atomic(path, text.as_bytes(), mode)
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(std::fs::set_permissions(&files.certificate, Permissions::from_mode(PUBLIC))?)
 }
 
 /// The addresses of this machine's interfaces.
@@ -271,6 +315,20 @@ mod tests {
         assert!(!own.is_good());
         own.transient.push("10.0.0.8".to_owned());
         assert!(own.is_good(), "a changed machine address does not require a new certificate");
+    }
+
+    #[test]
+    fn a_disk_that_missed_a_renewal_gets_the_current_certificate() {
+        let disks = [data_directory(), data_directory()];
+        let paths = disks.each_ref().map(|disk| disk.path().to_owned());
+        let certificates = || paths.each_ref().map(|path| fs::read(path.join(CERTIFICATE_FILE)).unwrap());
+        let domains = ["s3.example.com".to_owned()];
+        SelfSigned::prepare(&paths, listen(), &[]).unwrap();
+        SelfSigned::prepare(&paths[1..], listen(), &domains).unwrap();
+        let [old, current] = certificates();
+        assert_ne!(old, current);
+        SelfSigned::prepare(&paths, listen(), &domains).unwrap();
+        assert_eq!(certificates(), [current.clone(), current]);
     }
 
     #[test]

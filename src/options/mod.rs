@@ -142,7 +142,7 @@ pub struct SettingArgs {
     #[arg(long, env = "CAIRN_TLS_KEY", value_name = "FILE,...", value_delimiter = ',', help_heading = section::TLS)]
     pub tls_key: Option<Vec<PathBuf>>,
 
-    /// Serve S3 over TLS with a self-signed certificate, kept in the first data directory [default: false]
+    /// Serve S3 over TLS with a self-signed certificate, kept in every data directory [default: false]
     ///
     /// Only for `cairn server`. Cannot be combined with `--tls-certificate`.
     ///

@@ -30,7 +30,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, UserRights};
-use cairn_storage_api::seal::Keyring;
+use cairn_storage_api::seal::{Keyring, key_id_of_secret_key};
 use cairn_storage_base::request_context::note_client_cause;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
@@ -162,8 +162,8 @@ struct Table {
     /// The names of managed policies, by ARN.
     policy_names: HashMap<String, String>,
     library: Library,
-    /// The number of secret keys sealed under a master key that this gateway lacks.
-    locked: usize,
+    /// For each secret key that this gateway cannot decrypt, the id of its master key.
+    locked: Vec<String>,
 }
 
 impl State {
@@ -206,7 +206,8 @@ impl Table {
             let AccessKey { access_key, secret_key, created_ms, expires_ms, .. } = key;
             by_access_key.insert(access_key, Arc::new(KnownKey::new(caller, secret_key, created_ms, expires_ms)));
         }
-        let locked = by_access_key.values().filter(|known| !keyring.has_key_of(&known.kept_secret_key)).count();
+        let locked = by_access_key.values().filter(|known| !keyring.has_key_of(&known.kept_secret_key));
+        let locked = locked.map(|known| key_id_of_secret_key(&known.kept_secret_key).unwrap_or_default()).collect();
         let by_name = by_id.values().map(|caller| (caller.name.clone(), caller.clone())).collect();
         let root = by_id.values().find(|caller| caller.is_root()).cloned();
         let roles = roles
@@ -243,10 +244,18 @@ impl Users {
         Self { client, shared: Arc::new(Shared { keyring, ..Shared::default() }), task: OnceLock::new() }
     }
 
+    /// Returns the id of the master key of each cached secret key that this gateway cannot decrypt.
+    pub(crate) fn missing_master_keys(&self) -> Vec<String> {
+        self.shared.state.borrow().table.as_ref().map(|table| table.locked.clone()).unwrap_or_default()
+    }
+
     /// Whether the cached user table has access keys, and this gateway lacks the master key for all of their secrets.
     pub(crate) fn are_locked(&self) -> bool {
         let state = self.shared.state.borrow();
-        state.table.as_ref().is_some_and(|table| table.locked > 0 && table.locked == table.by_access_key.len())
+        state
+            .table
+            .as_ref()
+            .is_some_and(|table| !table.locked.is_empty() && table.locked.len() == table.by_access_key.len())
     }
 
     /// Looks up an access key.
@@ -453,8 +462,8 @@ impl Shared {
             }
             None => None,
         };
-        let locked = table.as_ref().map_or(0, |table| table.locked);
-        if locked > 0 && self.state.borrow().table.as_ref().is_none_or(|table| table.locked == 0) {
+        let locked = table.as_ref().map_or(0, |table| table.locked.len());
+        if locked > 0 && self.state.borrow().table.as_ref().is_none_or(|table| table.locked.is_empty()) {
             tracing::error!(
                 keys = locked,
                 "secret keys are sealed under a master key that this server lacks; rejecting requests signed with them"

@@ -269,25 +269,6 @@ fn refused(address: &str, text: &str) -> StartError {
     })
 }
 
-/// Returns the address to advertise when listening on all interfaces: the local address of the route to `join`, or else
-/// of the default route.
-pub async fn own_address(join: &[String], port: u16) -> String {
-    let mut targets = resolve(join).await;
-    // An address reserved for documentation. Connecting a UDP socket sends nothing.
-    targets.push("192.0.2.1:9".to_owned());
-    for target in targets {
-        let address = async {
-            let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await?;
-            socket.connect(&target).await?;
-            socket.local_addr()
-        };
-        if let Ok(address) = address.await {
-            return std::net::SocketAddr::new(address.ip(), port).to_string();
-        }
-    }
-    format!("127.0.0.1:{port}")
-}
-
 /// Carries Raft's messages to other nodes.
 pub struct Transport(pub Arc<Remote>);
 

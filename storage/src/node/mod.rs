@@ -1,6 +1,7 @@
 //! A storage node: opens its disks, starts their replicas and background tasks, and wires the modules together. It
 //! holds no logic about chunks, commands or messages.
 
+mod advertise;
 mod background;
 mod control;
 mod disk;
@@ -107,7 +108,7 @@ impl Node {
         let address = sockets.address;
         let reached_at = match &options.advertise {
             Some(advertised) => with_bound_port(advertised, address.port()),
-            None if address.ip().is_unspecified() => join::own_address(&options.join, address.port()).await,
+            None if address.ip().is_unspecified() => advertise::infer(&options.join, address).await,
             None => address.to_string(),
         };
         let announcement = if options.mdns || mdns::is_among(&options.join) { announce(&reached_at) } else { None };

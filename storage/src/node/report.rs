@@ -81,6 +81,7 @@ pub fn own(inner: &Inner) -> NodeReport {
         unreachable,
         conflict,
         lagging: inner.replicas.lagging_voters(),
+        expected_nodes: inner.options.bootstrap_expect.unwrap_or(0),
         stalled: inner.replicas.stalled_leaders(),
         unreached_by: inner.reachability.unreached_by(),
         tasks,

@@ -2,6 +2,7 @@
 
 pub mod access_logs;
 pub mod document;
+pub mod master_keys;
 mod status;
 
 use std::sync::Arc;
@@ -83,6 +84,7 @@ pub(crate) struct Inner {
     access_logs: AccessLogs,
     listeners: Listeners,
     tracer: Tracer,
+    bucket_keys: Mutex<master_keys::BucketKeyCheck>,
     server_errors: ServerErrors,
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
@@ -106,6 +108,7 @@ impl Gateway {
             access_logs: AccessLogs::default(),
             listeners: Listeners::default(),
             tracer: Tracer::default(),
+            bucket_keys: Mutex::default(),
             server_errors: ServerErrors::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
             logged_out: Cache::new(LOGOUTS),

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cairn_storage_api::cluster::RootCredentials;
-use cairn_storage_api::cluster::diagnosis::Problem;
 use cairn_storage_api::meta::record::{Details, Entity, UserRecord};
 use cairn_storage_api::seal::SealError;
 use cairn_storage_base::types::UserId;
@@ -36,17 +35,5 @@ impl Gateway {
     #[inline]
     pub fn configured_root(&self, access_key: &str) -> Option<Arc<KnownKey>> {
         self.0.status_key.get().filter(|(key, _)| key == access_key).map(|(_, known)| known.clone())
-    }
-
-    /// Returns a problem for the cluster status if this process lacks the master key of every user's secret. Returns
-    /// `None` until the users are loaded.
-    pub fn master_key_problem(&self) -> Option<Problem> {
-        self.is_locked_out().then(|| {
-            Problem::new(
-                "master-key",
-                "The users' secrets are sealed under a master key that this process lacks, so signed requests fail.",
-                "Restart it with the cluster's master key in CAIRN_MASTER_KEY, --master-key-file or --master-key-command.",
-            )
-        })
     }
 }

@@ -29,6 +29,8 @@ pub enum FailureKind {
     MetadataDirectoryMissing,
     /// The separate metadata directory is stale, or its device failed.
     MetadataDirectoryFailed,
+    /// The disk has lost the record of where its metadata directory is.
+    Unlinked,
     /// The cluster has seen a newer state of this disk.
     StaleCopy,
     /// Any other cause, including the kinds of a newer release. It proves neither loss nor damage.
@@ -54,6 +56,7 @@ impl FailureKind {
             | Self::Repairing
             | Self::IndexDamaged
             | Self::MetadataLost
+            | Self::Unlinked
             | Self::MetadataDirectoryMissing => false,
         }
     }

@@ -40,6 +40,8 @@ pub struct NodeReport {
     pub stalled: Vec<StalledLeader>,
     /// The nodes that respond to this one, but cannot reach it.
     pub unreached_by: Vec<NodeId>,
+    /// The node's `--bootstrap-expect`, or 0.
+    pub expected_nodes: usize,
     /// The background tasks that are stuck or keep panicking.
     pub tasks: Vec<TaskProblem>,
     /// The replicas on open disks that have lost their state. `None` from an older release.

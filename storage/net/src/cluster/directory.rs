@@ -213,7 +213,8 @@ enum Plan {
 
 /// Locks and takes over the directories of an existing cluster: opens the usable disks and creates new ones.
 fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
-    let Some(newest) = seen.newest().cloned() else { return Err(StartError::NoDirectory) };
+    let Some(mut newest) = seen.newest().cloned() else { return Err(StartError::NoDirectory) };
+    follow_shifted_disks(&mut newest.siblings, paths, seen)?;
     let mut siblings = newest.siblings.clone();
     let (map, remembered) = SavedState::load(paths).map(|kept| (kept.map, kept.places)).unwrap_or_default();
     // The disks that were last seen at a path and are in none of the directories now, the most recent last.
@@ -295,6 +296,35 @@ fn open(paths: &[PathBuf], seen: &Inspection) -> Result<Claim, StartError> {
         return Err(StartError::NoDisk(reasons.join("; ")));
     }
     Ok(claim)
+}
+
+/// Handles disks that have moved into the places of missing ones, as when device names shift after a disk dies. Each
+/// missing disk is from now on expected at a path that was vacated, so that a bare mount point is not taken for a new
+/// directory, at this start or a later one.
+fn follow_shifted_disks(siblings: &mut Vec<Sibling>, paths: &[PathBuf], seen: &Inspection) -> Result<(), StartError> {
+    let (mut displaced, mut vacated) = (Vec::new(), Vec::new());
+    for (path, found) in paths.iter().zip(&seen.0) {
+        let place = resolved(path);
+        let Some(last) = siblings.iter().rfind(|sibling| sibling.path == place) else { continue };
+        match (found, seen.identities(paths).find(|(_, identity)| identity.disk == last.disk)) {
+            (Found::Disk(_), None) => displaced.push(last.disk),
+            (Found::Empty | Found::Missing, Some((now_at, _))) => vacated.push((last.clone(), now_at)),
+            _ => {}
+        }
+    }
+    for (place, now_at) in vacated {
+        if let Some(disk) = displaced.pop() {
+            siblings.retain(|sibling| sibling.disk != disk);
+            siblings.push(Sibling { disk, ..place });
+        } else if place.mounted && !is_mounted(&place.path) {
+            let message = format!(
+                "its disk is now at {}, and nothing is mounted here; mount a file system, or start without this directory",
+                now_at.display()
+            );
+            return Err(StartError::Directory { path: place.path, message });
+        }
+    }
+    Ok(())
 }
 
 fn is_removed(map: &ClusterMap, disk: DiskId) -> bool {

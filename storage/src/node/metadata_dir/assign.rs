@@ -22,7 +22,7 @@ pub fn check_settings(options: &NodeOptions) -> Result<(), StartError> {
     }
     for path in options.directories.iter().filter(|path| !is_new(path)) {
         match Link::read(path) {
-            Ok(None) => {
+            Ok(None) if MetadataDir::locate(path).is_ok() => {
                 let message = format!(
                     "--metadata-dir is set, but this disk keeps its metadata in its data directory; run \
                      `cairn move-metadata {} --to {}`, or start without the setting",
@@ -35,8 +35,8 @@ pub fn check_settings(options: &NodeOptions) -> Result<(), StartError> {
                 path = %path.display(), metadata = %link.path.display(),
                 "a disk's metadata is outside --metadata-dir; `cairn move-metadata` moves it"
             ),
-            // Opening the disk reports an unreadable link.
-            Ok(Some(_)) | Err(_) => {}
+            // Opening the disk reports a lost or unreadable link.
+            Ok(_) | Err(_) => {}
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ pub const LINK_FILE: &str = "format";
 pub const BACKUP_LINK_FILE: &str = "meta.link";
 pub const IDENTITY_FILE: &str = "identity";
 /// The subdirectory of [`META`] that holds the files of RocksDB.
-const DATABASE: &str = "db";
+pub const DATABASE: &str = "db";
 const LINK_PREFIX: &str = "cairn metadata link ";
 const IDENTITY_HEADER: &str = "cairn metadata directory 1";
 const MAX_LEN: u64 = 16 << 10;
@@ -59,9 +59,8 @@ impl Link {
                 return primary;
             }
             return Err(io::Error::other(format!(
-                "{} and {META}/{LINK_FILE}, which locate the disk's metadata, are both damaged; restore one. Only if \
-                 other disks have replicas of that metadata, you can instead delete the first and the directory {META}, \
-                 and run `cairn move-metadata --lost`",
+                "{} and {META}/{LINK_FILE}, which locate the disk's metadata, are both damaged; restore one, or delete \
+                 both and link the disk again with `cairn move-metadata`",
                 backup.display()
             )));
         };

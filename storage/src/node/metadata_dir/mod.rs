@@ -23,6 +23,8 @@ use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::report::METADATA_DIRECTORY;
+use cairn_storage_base::types::Level;
+use cairn_storage_net::cluster::identity::{self, Found};
 
 pub use self::assign::{assign, check_cluster_level, check_settings};
 use self::link::Link;
@@ -32,6 +34,7 @@ pub use self::volume::MetadataVolume;
 /// The name of the metadata database's directory.
 pub const META: &str = "meta";
 const INDEX: &str = "index";
+const UNLINKED: &str = "the disk has no metadata, and its link to a metadata directory is missing";
 /// The subject of the error for a cluster level that is too low.
 const FEATURE: &str = "a separate metadata directory";
 
@@ -46,10 +49,23 @@ impl MetadataDir {
     /// Finds the metadata of the disk in the directory `data`. Writes nothing.
     ///
     /// # Errors
-    /// The link is unreadable, or the directory that it names is missing, unreadable or stale.
+    /// The link is lost or unreadable, or the directory that it names is missing, unreadable or stale.
     pub fn locate(data: &Path) -> io::Result<Self> {
         let found = Self { data: data.to_owned(), link: Link::read(data)? };
+        if found.is_unlinked() {
+            return Err(io::Error::other(FailureKind::Unlinked.because(UNLINKED)));
+        }
         found.verify().map(|()| found)
+    }
+
+    /// Whether a disk that has been used has no link, database or index. Both of those were then almost certainly in a
+    /// metadata directory, where they may be intact.
+    fn is_unlinked(&self) -> bool {
+        let local = [self.database().join(link::DATABASE), self.index()];
+        self.link.is_none()
+            && local.iter().all(|path| matches!(path.try_exists(), Ok(false)))
+            && self.data.join("chunks").exists()
+            && matches!(identity::read(&self.data), Ok(Found::Disk(disk)) if disk.levels.active >= Level::V5)
     }
 
     /// The directory that holds the database and its ballast file.
@@ -117,6 +133,7 @@ pub fn failure_of(error: io::Error) -> DiskFailure {
 pub fn with_advice(DiskFailure { kind, why }: &DiskFailure) -> String {
     match kind.is_of_metadata_directory() {
         true => format!("{why}. Mount its volume; if that is lost for good, run `cairn move-metadata --lost`"),
+        false if *kind == FailureKind::Unlinked => format!("{why}. `cairn move-metadata` links it again"),
         false => why.clone(),
     }
 }

@@ -40,6 +40,7 @@ pub enum MoveKind {
 /// The planned move of one disk's metadata. The disk stays locked until this is run or dropped.
 pub struct MetadataMove {
     kind: MoveKind,
+    is_relink: bool,
     identity: Box<Identity>,
     /// The metadata to copy or adopt.
     source: MetadataDir,
@@ -99,10 +100,13 @@ impl MetadataMove {
             link.path = relative(&data, &root.join(link::name(&link.path)));
             MetadataDir { data: data.clone(), link: Some(link) }
         });
-        let is_unlinked = current.link.is_none() && !current.database().try_exists().map_err(failed)?;
+        let is_relink = current.is_unlinked() && !is_lost;
+        let is_unlinked =
+            current.is_unlinked() || current.link.is_none() && !current.database().try_exists().map_err(failed)?;
         let (kind, source) = match (current.verify(), at_root.filter(|found| found.verify().is_ok())) {
             (Err(_), Some(found)) => (MoveKind::Adopt, found),
             (Ok(()), Some(found)) if found.path() == directory::resolved(&current.path()) => (MoveKind::Adopt, found),
+            (Ok(()), _) if is_relink => (MoveKind::Adopt, find_unlinked(&data, identity.disk, root)?),
             (Ok(()), _) if is_unlinked => {
                 let why = format!("{META}/{LINK_FILE}, which locates its metadata, is missing");
                 if !is_lost {
@@ -122,7 +126,7 @@ impl MetadataMove {
             (Err(error), None) if is_lost => (MoveKind::Replace { why: error.to_string() }, current),
             (Err(error), None) => return Err(refusal(&data, with_advice(&failure_of(error)))),
         };
-        Ok(Self { kind, identity, source, root: root.to_owned(), _lock: lock })
+        Ok(Self { kind, is_relink, identity, source, root: root.to_owned(), _lock: lock })
     }
 
     /// Refuses to give up metadata if all voters of a group are in this node's unusable metadata directories.
@@ -155,6 +159,11 @@ impl MetadataMove {
 
     pub fn kind(&self) -> &MoveKind {
         &self.kind
+    }
+
+    /// Whether the disk has lost its link, so that nothing proves that the adopted directory is not a stale copy.
+    pub fn is_relink(&self) -> bool {
+        self.is_relink
     }
 
     /// Carries out the move, and returns the disk's metadata directory.
@@ -201,6 +210,23 @@ impl MetadataMove {
         }
         Ok(copies)
     }
+}
+
+/// Finds in `root` the metadata directory of a disk that has lost its link.
+fn find_unlinked(data: &Path, disk: DiskId, root: &Path) -> Result<MetadataDir, StartError> {
+    let mut found = link::list(root).map_err(|error| StartError::io(root, &error))?;
+    found.retain(|(path, openings)| *openings > 0 && link::name(path).starts_with(&format!("{disk}.")));
+    let why = match &found[..] {
+        [(path, openings)] => {
+            let mut link = Link::new(data, relative(data, path));
+            link.openings = *openings;
+            return Ok(MetadataDir { data: data.to_owned(), link: Some(link) });
+        }
+        [] => "has none; name the directory that has it, or give up the metadata with --lost",
+        _ => "has several; move all but the most recently modified one away",
+    };
+    let why = format!("its link is missing. Its metadata directory is named {disk}.*, and {} {why}", root.display());
+    Err(refusal(data, why))
 }
 
 /// Whether a metadata directory was never opened. One without an identity is unused only if it has no database either.

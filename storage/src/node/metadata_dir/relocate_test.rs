@@ -113,14 +113,22 @@ fn a_local_database_that_is_restored_beside_the_backup_link_is_not_ignored() {
 }
 
 #[test]
-fn a_disk_that_has_lost_both_links_is_not_moved_to_an_empty_directory() {
-    let (_parent, [disk, a, _]) = disk_at(Level::V5);
-    plan(&disk, &a).unwrap().run().unwrap();
+fn a_disk_that_has_lost_both_links_stays_closed_until_it_is_linked_again() {
+    let (_parent, [disk, a, b]) = disk_at(Level::V5);
+    let planned = plan(&disk, &a).unwrap();
+    let (id, path) = (planned.identity.disk, planned.run().unwrap());
     fs::remove_dir_all(disk.join(META)).unwrap();
     fs::write(disk.join(link::BACKUP_LINK_FILE), "junk").unwrap();
     assert!(MetadataDir::locate(&disk).unwrap_err().to_string().contains("both damaged"));
     fs::remove_file(disk.join(link::BACKUP_LINK_FILE)).unwrap();
-    assert!(plan(&disk, &a).err().unwrap().contains("is missing"));
+    assert!(MetadataDir::locate(&disk).unwrap_err().to_string().contains("is missing"));
+    assert!(plan(&disk, &b).err().unwrap().contains("has none"));
+    let given_up = link::create(&a, id).unwrap();
+    link::write_identity(&given_up, 7).unwrap();
+    assert!(plan(&disk, &a).err().unwrap().contains("has several"));
+    fs::remove_dir_all(given_up).unwrap();
+    assert_eq!(plan(&disk, &a).unwrap().run().unwrap(), path);
+    assert_complete(&disk);
 }
 
 #[test]

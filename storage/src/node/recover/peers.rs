@@ -39,7 +39,7 @@ impl RemoteVoter {
             MetadataLost => Self::ReplicaLost,
             Missing | NotConfigured | Hung | Device | StaleCopy => Self::DiskDown,
             MetadataDirectoryMissing | MetadataDirectoryFailed => Self::DiskDown,
-            Full | NoDescriptors | Repairing | IndexDamaged | Unknown => Self::Alive,
+            Full | NoDescriptors | Repairing | IndexDamaged | Unlinked | Unknown => Self::Alive,
         }
     }
 }

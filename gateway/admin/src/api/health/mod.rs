@@ -3,6 +3,7 @@
 //! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
 //! without I/O. Only chunks that are queued for repair or known to be damaged are looked up, and only a few are read.
 
+mod bucket_keys;
 mod damage;
 mod deleted_buckets;
 mod events;
@@ -64,6 +65,8 @@ pub(super) struct Observation {
     own_problem: Option<Problem>,
     /// The problems of the responding gateway that make the cluster degraded.
     gateway_problems: Vec<Problem>,
+    /// Whether the responding gateway has yet to check that it can decrypt the keys of some buckets.
+    has_unchecked_keys: bool,
     shortages: Vec<memory::Shortage>,
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
@@ -82,13 +85,14 @@ pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3E
 
 /// `probe_age` is how old the last check of a replication target may be.
 async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Result<Status, S3Error> {
-    let (observation, shortages, deleted_buckets, events, (replication, _), backup) = tokio::join!(
+    let (observation, shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
         observe(client),
         memory::shortages(client),
         async { timeout(GROUP_TIMEOUT, deleted_buckets::totals(client)).await.ok().flatten() },
         events::waiting(client),
         replication::backlogs(client, &gateway.settings().replication, probe_age),
         timeout(GROUP_TIMEOUT, backup::overview(client)),
+        bucket_keys::check(gateway, client),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
         running: !backup.status.holds.is_empty(),
@@ -97,8 +101,17 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
     });
     let clock_problem = timeout(GROUP_TIMEOUT, client.clock_problem()).await.ok().flatten();
     let own_problem = gateway.master_key_problem().or(clock_problem);
-    let mut observation =
-        Observation { own_problem, shortages, deleted_buckets, events, replication, backup, ..observation? };
+    let mut observation = Observation {
+        own_problem,
+        shortages,
+        deleted_buckets,
+        events,
+        replication,
+        backup,
+        has_unchecked_keys,
+        ..observation?
+    };
+    observation.gateway_problems.extend(gateway.missing_master_keys());
     observation.gateway_problems.extend(gateway.server_errors().problems());
     // A server's tasks are in the report of its node.
     if !client.map().disks.iter().any(|disk| client.is_local(disk.id)) {
@@ -163,6 +176,7 @@ impl Observation {
             examined: Examined::default(),
             own_problem: None,
             gateway_problems: Vec::new(),
+            has_unchecked_keys: false,
             shortages: Vec::new(),
             events: Vec::new(),
             replication: Vec::new(),

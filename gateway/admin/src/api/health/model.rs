@@ -80,6 +80,9 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         );
     }
     findings.0.extend(seen.gateway_problems.iter().map(|problem| (Health::Degraded, problem.clone())));
+    if seen.has_unchecked_keys && findings.health() == Health::Healthy {
+        findings.add(Health::Degraded, "checking", "Checking the buckets' encryption keys.", "No action needed.");
+    }
     memory::add_problems(&mut findings, &seen.shortages);
     add_replication_problems(&mut findings, seen);
     if findings.has("data-unavailable") {

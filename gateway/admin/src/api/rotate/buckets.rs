@@ -70,7 +70,11 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
 type StoredKey = (Option<u64>, Bytes);
 
 /// Returns a bucket's key, unless the key or the bucket is gone for good.
-async fn key_of(client: &Client, group: GroupId, bucket: BucketId) -> Result<(BucketId, Option<StoredKey>), S3Error> {
+pub(crate) async fn key_of(
+    client: &Client,
+    group: GroupId,
+    bucket: BucketId,
+) -> Result<(BucketId, Option<StoredKey>), S3Error> {
     let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
     if settings.epoch.is_none() && client.level() >= Level::V5 {
         settings = match client.read(group, queries::DeletedBucket { bucket }).await? {

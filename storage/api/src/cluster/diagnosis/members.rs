@@ -176,6 +176,11 @@ fn disk_down(facts: &Facts<'_>, disk: DiskId, why: &str, may_remove: bool) -> Pr
              `cairn move-metadata {} --to NEW_DIRECTORY --lost`, which keeps the disk's chunks.",
             shell_word(report.map_or("DIR", |report| &report.path))
         ),
+        FailureKind::Unlinked => format!(
+            "Stop the node, and run `cairn move-metadata {} --to DIRECTORY` with the directory that holds the node's \
+             metadata. Only if this disk's is lost, add --lost.",
+            shell_word(report.map_or("DIR", |report| &report.path))
+        ),
         FailureKind::StaleCopy => advice_if_lost.trim_start().to_owned(),
         FailureKind::Full => "Free space on its file system. It is then opened automatically.".to_owned(),
         FailureKind::NotConfigured => format!("Restart the node with the disk's directory.{advice_if_lost}"),
@@ -222,6 +227,22 @@ pub(super) fn redundancy(facts: &Facts<'_>) -> Option<Problem> {
             "low-redundancy",
             format!("Only {staying} of the 3 disks that redundancy needs take data, so losing one stops the cluster."),
             "Add a node: start it on empty directories with --join.",
+        )
+    })
+}
+
+/// Returns a problem while a new cluster has fewer nodes than it was formed for.
+pub(super) fn not_joined(facts: &Facts<'_>) -> Option<Problem> {
+    let (map, expected) = (facts.map(), facts.reports.iter().map(|report| report.expected_nodes).max()?);
+    let has_shrunk = map.disks.iter().any(|disk| disk.state == DiskState::Removed);
+    (map.nodes.len() < expected && !has_shrunk).then(|| {
+        let addresses = join(map.nodes.iter().map(|node| &node.address));
+        Problem::new(
+            "nodes-missing",
+            format!("The cluster has {} of the {expected} nodes that --bootstrap-expect names.", map.nodes.len()),
+            format!(
+                "Start the others, and check that they can reach {addresses}. If none is to come, lower that setting."
+            ),
         )
     })
 }

@@ -75,6 +75,7 @@ impl<'a> Facts<'a> {
         }
         problems.extend(groups::voters(self));
         problems.extend(groups::lagging(self));
+        problems.extend(members::not_joined(self));
         problems.extend(members::redundancy(self));
         problems
     }

@@ -1,0 +1,51 @@
+//! Checks that this gateway has the master key of each bucket's encryption key. Each report continues the check for a
+//! limited time. Once it is complete, only the buckets that failed it are queried again.
+
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_sse::master_key_id;
+use cairn_storage_api::client::Client;
+use cairn_storage_api::meta::queries;
+use cairn_storage_api::meta::record::Setting;
+use cairn_storage_base::types::GroupId;
+use futures::StreamExt;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::GROUP_TIMEOUT;
+use crate::api::rotate::key_of;
+
+const CONCURRENT_QUERIES_PER_GROUP: usize = 8;
+
+/// Continues the check, and returns whether any bucket is still unchecked.
+pub(super) async fn check(gateway: &Gateway, client: &Client) -> bool {
+    let groups: Vec<_> = client.map().metadata_groups().collect();
+    let _ = timeout(GROUP_TIMEOUT, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
+    let check = gateway.bucket_key_check();
+    !check.unchecked.is_empty() || groups.iter().any(|group| !check.listed.contains(group))
+}
+
+async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
+    let is_listed = gateway.bucket_key_check().listed.contains(&group);
+    if !is_listed {
+        let Ok(buckets) = client.read(group, queries::BucketsWith { setting: Setting::Keys }).await else { return };
+        let mut check = gateway.bucket_key_check();
+        if check.listed.insert(group) {
+            check.unchecked.extend(buckets.into_iter().map(|bucket| (group, bucket)));
+        }
+    }
+    let due: Vec<_> = {
+        let check = gateway.bucket_key_check();
+        check.unchecked.iter().chain(check.locked.keys()).filter(|it| it.0 == group).map(|it| it.1).collect()
+    };
+    let own_ids = gateway.settings().keyring.key_ids();
+    let mut keys =
+        futures::stream::iter(due).map(|bucket| key_of(client, group, bucket)).buffered(CONCURRENT_QUERIES_PER_GROUP);
+    while let Some(Ok((bucket, key))) = keys.next().await {
+        let mut check = gateway.bucket_key_check();
+        check.unchecked.remove(&(group, bucket));
+        match key.and_then(|(_, stored)| master_key_id(&stored)).filter(|id| !own_ids.contains(id)) {
+            Some(id) => check.locked.insert((group, bucket), id),
+            None => check.locked.remove(&(group, bucket)),
+        };
+    }
+}
