@@ -25,14 +25,17 @@ class Server:
     def __init__(self, directory, disks):
         directory.mkdir(exist_ok=True)
         self.log, self.child = directory / "log", None
+        self.role = "server"
+        # The words before the binary in each command line, such as those that enter a namespace.
+        self.wrapper = []
         self.ports = {name: free_port() for name in ("listen", "rpc", "metrics")}
-        self.arguments = [directory / f"disk{number}" for number in range(disks)]
-        self.arguments += [f"--{name}=127.0.0.1:{port}" for name, port in self.ports.items()]
+        self.disks = [directory / f"disk{number}" for number in range(disks)]
+        self.arguments = self.disks + [f"--{name}=127.0.0.1:{port}" for name, port in self.ports.items()]
         self.url = f"http://127.0.0.1:{self.ports['listen']}"
         self.service = Service(self.url, self.ports["listen"], ROOT, None)
 
     def start(self, program=(BINARY,), output=None, **variables):
-        command, environment = [*program, "server", *self.arguments], os.environ | VARIABLES | variables
+        command, environment = [*self.wrapper, *program, self.role, *self.arguments], os.environ | VARIABLES | variables
         with self.log.open("ab") as log:
             self.child = subprocess.Popen(command, env=environment, stdout=output or log, stderr=subprocess.STDOUT)
 
@@ -45,10 +48,15 @@ class Server:
         eventually(lambda: self.status().get("health") == "healthy", 120)
 
     def command(self, *arguments, ok=True):
-        return run(BINARY, *arguments, "--endpoint", self.url, env=os.environ | VARIABLES, ok=ok).stdout
+        return run(*self.wrapper, BINARY, *arguments, "--endpoint", self.url, env=os.environ | VARIABLES, ok=ok).stdout
 
     def status(self):
         return json.loads(self.command("status", "--json", ok=None) or "{}")
+
+    def problem(self, kind):
+        """The cause and the action of the first problem of this kind, or None."""
+        problems = self.status().get("problems", [])
+        return next((f"{each['cause']} {each['action']}" for each in problems if each["kind"] == kind), None)
 
     def stop(self):
         self.child.terminate()

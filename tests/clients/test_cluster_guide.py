@@ -7,7 +7,7 @@ import re
 import shutil
 
 import pytest
-from conftest import BINARY, free_port
+from conftest import BINARY, Keys, Service, free_port
 from pages import PATH, answers, blocks, follow, running, section
 from tools import eventually, run
 
@@ -109,3 +109,38 @@ def test_an_object_outlives_the_replacement_of_disks_and_nodes(machines):
     wait_until_healthy(6)
     follow_section(RUNBOOKS, "Chunks are corrupt or lost")
     assert cairn("cat", "s3://photos/data") == data
+
+
+@pytest.mark.full
+@pytest.mark.needs("openssl")
+def test_one_server_grows_to_three_and_keeps_its_keys_and_encrypted_objects(machines):
+    first, second, third = machines[:3]
+    settings = (first.home / "environment").read_text()
+    first.configure("CAIRN_LISTEN=0.0.0.0:9000\nCAIRN_RPC=0.0.0.0:9001\n")
+    first.start()
+    eventually(lambda: answers(f"http://{first.listen}/_cairn/health/ready"))
+    variables = dict(re.findall(r"(CAIRN_ROOT_\w+)=(.*)", (first.home / "disk1/root-credentials").read_text()))
+
+    def client(machine):
+        return Service(f"http://{machine.listen}", 0, Keys(*variables.values()), None).client()
+
+    def status():
+        return json.loads(run(BINARY, "status", "--json", "--endpoint", f"http://{third.listen}", env=variables).stdout)
+
+    client(first).create_bucket(Bucket="photos")
+    client(first).put_object(
+        Bucket="photos", Key="key", Body=(data := os.urandom(1 << 20)), ServerSideEncryption="AES256"
+    )
+    first.stop()
+    first.configure(settings)
+    follow(section(GUIDE, "Grow from one server").replace("/srv/", f"{first.home}/"), first.home, {})
+    settings = (first.home / "environment").read_text()
+    for machine in (second, third, first):
+        own = settings.replace(f"LISTEN={first.listen}", "LISTEN=0.0.0.0:9000")
+        machine.configure(own.replace(f"RPC={first.rpc}", "RPC=0.0.0.0:9001"))
+        machine.start()
+    eventually(lambda: answers(f"http://{third.listen}/_cairn/health/ready"))
+    eventually(lambda: (now := status())["health"] == "healthy" and now["tolerance"]["nodes"] == 1, 180)
+    first.stop()
+    eventually(lambda: answers(f"http://{third.listen}/_cairn/health/ready"))
+    assert client(third).get_object(Bucket="photos", Key="key")["Body"].read() == data

@@ -18,7 +18,7 @@ const TOLERANCE: i64 = 15;
 const CACHE: Duration = Duration::from_secs(1);
 
 /// Finds the multi-threaded variant of the library in Debian's `libfaketime` package.
-fn library() -> Option<PathBuf> {
+pub fn library() -> Option<PathBuf> {
     let places = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib"];
     places.iter().map(|place| Path::new(place).join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())
 }
@@ -72,6 +72,12 @@ pub async fn set(node: &Node, seconds: i64) {
         (-TOLERANCE..=TOLERANCE).any(is)
     })
     .await;
+}
+
+/// Like [`set`], for a node whose cached `Date` header may be ahead.
+pub async fn set_without_check(node: &Node, seconds: i64) {
+    write(&file(node), &format!("{seconds:+}"));
+    tokio::time::sleep(CACHE * 2).await;
 }
 
 /// Returns the node's current time from the `Date` header of a response.

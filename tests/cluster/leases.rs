@@ -100,9 +100,13 @@ pub(super) async fn act(s3: &S3, history: &History, key: usize, action: Action) 
 
 /// The index of the node that leads the metadata group.
 pub(super) async fn leader(cluster: &Cluster) -> usize {
+    leader_of(cluster, 1).await
+}
+
+pub(super) async fn leader_of(cluster: &Cluster, number: u32) -> usize {
     let find = async || {
         let status = cluster.status().await?;
-        let group = status["groups"].as_array()?.iter().find(|group| group["group"] == 1)?;
+        let group = status["groups"].as_array()?.iter().find(|group| group["group"] == number)?;
         let disk = status["disks"].as_array()?.iter().find(|disk| disk["id"] == group["leader"]["disk"])?;
         let id = disk["node"].to_string();
         cluster.nodes.iter().position(|node| old_disk::node_id(&node.directory.join("disk")) == id)

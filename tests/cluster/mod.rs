@@ -10,11 +10,13 @@ mod conversion;
 mod databases;
 mod drills;
 mod faults;
+mod firewall;
 mod hard_disks;
 mod history;
 mod join;
 mod leases;
 mod linearizable;
+mod log_pipe;
 mod mixed_releases;
 mod old_disk;
 mod post_fault;
@@ -43,6 +45,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, cairn, cairn_at, eventually, free_port, responds_ok};
+use log_pipe::LogPipe;
 use proxy::{Network, Proxy};
 
 /// Copies of each chunk, given enough nodes.
@@ -64,6 +67,8 @@ pub struct Node {
     environment: Vec<(String, PathBuf)>,
     /// The binary for the next start. `None` is the binary under test.
     binary: Option<PathBuf>,
+    /// If set, the log passes through this on its way to the file.
+    log_pipe: Option<LogPipe>,
     child: Option<Child>,
 }
 
@@ -75,6 +80,8 @@ pub struct Cluster {
     arguments: Vec<String>,
     /// The binary for the gateway and new nodes. `None` is the binary under test.
     binary: Option<PathBuf>,
+    /// Called for each new node before its first start.
+    prepare_node: fn(&mut Node),
     gateway: Option<Child>,
     s3_port: u16,
     s3: S3,
@@ -138,6 +145,7 @@ impl Cluster {
             network: Network::default(),
             arguments: arguments.iter().map(|argument| (*argument).to_owned()).collect(),
             binary: None,
+            prepare_node: |_| {},
             gateway: None,
             s3_port,
             s3: S3::new(format!("http://127.0.0.1:{s3_port}"), ROOT_ACCESS_KEY, ROOT_SECRET_KEY),
@@ -174,8 +182,10 @@ impl Cluster {
                 .collect(),
             environment: Vec::new(),
             binary: self.binary.clone(),
+            log_pipe: None,
             child: None,
         };
+        (self.prepare_node)(&mut node);
         node.spawn(&self.addresses());
         self.nodes.push(node);
     }
@@ -421,7 +431,7 @@ impl Node {
             .args(&self.arguments)
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdout(Stdio::null())
-            .stderr(log(&self.log_path()));
+            .stderr(self.log_pipe.as_ref().map_or_else(|| log(&self.log_path()).into(), LogPipe::input));
         if self.joins || !others.is_empty() {
             command.args(["--join", &others.join(",")]);
         }

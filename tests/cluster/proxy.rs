@@ -26,6 +26,7 @@ struct State {
     /// Maps node ids to node indexes.
     names: HashMap<u64, usize>,
     cut: HashSet<(usize, usize)>,
+    firewalled: HashSet<usize>,
     slow: HashMap<usize, Duration>,
     /// The bytes per second that reach a node, and when its link is next free.
     rates: HashMap<usize, (u32, Instant)>,
@@ -45,6 +46,11 @@ impl Network {
     /// Cuts the link from `from` to `to` only.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.0.lock().cut.insert((from, to));
+    }
+
+    /// Drops the traffic of all connections to a node. Those that it opens itself still work.
+    pub fn firewall(&self, node: usize) {
+        self.0.lock().firewalled.insert(node);
     }
 
     /// Delays all traffic on connections to a node, in both directions.
@@ -68,6 +74,7 @@ impl Network {
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cut.clear();
+        state.firewalled.clear();
         state.slow.clear();
         state.rates.clear();
     }
@@ -76,12 +83,13 @@ impl Network {
     fn is_cut(&self, caller: Option<u64>, node: usize, way: Direction) -> bool {
         let state = self.0.lock();
         let caller = caller.and_then(|id| state.names.get(&id));
-        caller.is_some_and(|caller| {
-            state.cut.contains(&match way {
-                Direction::There => (*caller, node),
-                Direction::Back => (node, *caller),
+        state.firewalled.contains(&node)
+            || caller.is_some_and(|caller| {
+                state.cut.contains(&match way {
+                    Direction::There => (*caller, node),
+                    Direction::Back => (node, *caller),
+                })
             })
-        })
     }
 
     fn delay(&self, node: usize) -> Option<Duration> {

@@ -141,6 +141,12 @@ const CASES: &[Case] = &[
         &["Free space"],
         &["rebuilt"],
     ),
+    (
+        |it| it.reports[0].unreached_by = vec![NodeId(2), NodeId(3)],
+        "node-unreachable",
+        &["at n1", "from n2, n3", "firewall"],
+        &["remove"],
+    ),
     (|it| it.stall(), "no-leader", &["groups 0, 1", "`cairn status`"], &["recover"]),
     (
         |it| it.kill(1).kill(3).stall(),

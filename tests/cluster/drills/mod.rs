@@ -5,9 +5,10 @@
 //! 1. The status claims no more tolerance than the weakest chunk or Raft group has.
 //! 2. No request fails, except for a moment after a fault, and no acknowledged object is lost. Faults stay within the
 //!    failures that the cluster promises to survive; commands are tried at any time.
-//! 3. Following the status's [`advice`] leads back to `healthy`.
+//! 3. Following the status's [`advice`] leads back to `healthy`. After a fault of a [`host`], no node is restarted.
 
 mod advice;
+mod host;
 mod oracle;
 mod site;
 
@@ -19,6 +20,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
+use self::host::HostFault;
 use self::oracle::Pieces;
 use self::site::{CHUNK, Site, State};
 use crate::harness::{S3, body};
@@ -42,11 +44,13 @@ struct Layout {
     nodes: usize,
     redundancy: &'static str,
     failures: usize,
+    /// If set, the only fault of the drill.
+    host_fault: Option<HostFault>,
 }
 
-const COPIES: Layout = Layout { nodes: 4, redundancy: "copies", failures: 1 };
-const CODED: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 1 };
-const TWO_FAILURES: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 2 };
+const COPIES: Layout = Layout { nodes: 4, redundancy: "copies", failures: 1, host_fault: None };
+const CODED: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 1, host_fault: None };
+const TWO_FAILURES: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 2, host_fault: None };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -58,6 +62,7 @@ enum Step {
     SlowLink,
     LoseSegments,
     FlipBits,
+    Host(HostFault),
     Add,
     Drain,
     Remove,
@@ -80,6 +85,8 @@ struct Drill {
     /// The faults and forced removals since the cluster was last healthy.
     faults: usize,
     last_fault: Option<Instant>,
+    /// The faults of hosts that have not ended, each with its node.
+    host_faults: Vec<(HostFault, usize)>,
 }
 
 impl Drill {
@@ -88,18 +95,32 @@ impl Drill {
         let failures = layout.failures.to_string();
         let arguments = ["--redundancy", layout.redundancy, "--failures", &failures, "--metadata-groups", "1"];
         let timers = ["--gc-grace", "20s", "--out-after", "15s"];
-        let Some(site) = Site::start(layout.nodes, &[&arguments[..], &timers].concat()).await else {
+        let prepare_node = layout.host_fault.map(HostFault::preparation).unwrap_or(|_| {});
+        let Some(site) = Site::start(layout.nodes, &[&arguments[..], &timers].concat(), prepare_node).await else {
             eprintln!("skipped: a file system image cannot be mounted here");
             return None;
         };
         let (s3, random) = (site.cluster.s3(), StdRng::seed_from_u64(seed));
         s3.create_bucket(BUCKET).await;
-        Some(Self { site, s3, layout, random, objects: BTreeMap::new(), next_key: 0, faults: 0, last_fault: None })
+        Some(Self {
+            site,
+            s3,
+            layout,
+            random,
+            objects: BTreeMap::new(),
+            next_key: 0,
+            faults: 0,
+            last_fault: None,
+            host_faults: Vec::new(),
+        })
     }
 
     fn draw(&mut self) -> Step {
         let steps: &[Step] = match self.random.random_range(0..10) {
-            0..3 if self.faults < self.layout.failures => &FAULTS,
+            0..3 if self.faults < self.layout.failures => match self.layout.host_fault {
+                Some(fault) => return Step::Host(fault),
+                None => &FAULTS,
+            },
             3..6 => &COMMANDS,
             6..8 => &[Step::FollowAdvice],
             _ => &[Step::Load],
@@ -113,6 +134,7 @@ impl Drill {
         match step {
             Step::Load => {}
             Step::FollowAdvice => self.recover().await,
+            Step::Host(_) => self.inject(step, target).await,
             _ if FAULTS.contains(&step) => self.inject(step, target).await,
             _ => self.command(step, target).await,
         }
@@ -128,6 +150,10 @@ impl Drill {
             Step::Fill => site.members[target].fill(),
             Step::SlowLink => site.cluster.network.limit_rate(target, 250 << 10),
             Step::LoseSegments => site.members[target].delete_segments(),
+            Step::Host(fault) => {
+                fault.begin(&site.cluster, target, &mut self.random).await;
+                self.host_faults.push((fault, target));
+            }
             Step::SlowDisk => {
                 let _frozen = Frozen::freeze(&site.members[target].volume);
                 (self.faults, self.last_fault) = (self.faults + 1, Some(Instant::now()));
@@ -254,6 +280,9 @@ impl Drill {
     /// Follows the advice until the cluster is healthy and survives its failures again.
     async fn recover(&mut self) {
         self.site.cluster.network.heal();
+        for (fault, target) in self.host_faults.drain(..) {
+            fault.end(&self.site.cluster, target).await;
+        }
         let deadline = Instant::now() + RECOVERY_TIMEOUT;
         loop {
             let status = self.check().await;
@@ -302,4 +331,32 @@ async fn the_status_is_true_in_a_drill_with_erasure_coding() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_is_true_in_a_drill_with_two_failures() {
     seeded(TWO_FAILURES, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_cluster_recovers_from_a_full_log() {
+    seeded(Layout { host_fault: Some(HostFault::FullLog), ..COPIES }, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_cluster_recovers_from_a_blocked_log() {
+    seeded(Layout { host_fault: Some(HostFault::BlockedLog), ..COPIES }, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_cluster_recovers_from_exhausted_descriptors() {
+    seeded(Layout { host_fault: Some(HostFault::NoDescriptors), ..COPIES }, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_cluster_recovers_from_a_one_way_firewall() {
+    seeded(Layout { host_fault: Some(HostFault::Firewall), ..COPIES }, 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_cluster_recovers_from_a_wrong_clock() {
+    if super::clock::library().is_none() {
+        return eprintln!("skipped: libfaketime is not installed");
+    }
+    seeded(Layout { host_fault: Some(HostFault::WrongClock), ..COPIES }, 8).await;
 }

@@ -10,7 +10,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use super::super::{Cluster, log};
+use super::super::{Cluster, Node, log};
 use crate::full::take_space;
 use crate::harness::{LoopDisk, cairn, eventually, extents, segments};
 
@@ -83,9 +83,10 @@ pub struct Site {
 
 impl Site {
     /// Starts the nodes and a gateway. Returns `None` if file systems cannot be mounted.
-    pub async fn start(nodes: usize, arguments: &[&str]) -> Option<Self> {
+    pub async fn start(nodes: usize, arguments: &[&str], prepare_node: fn(&mut Node)) -> Option<Self> {
         let images = tempfile::tempdir().expect("a temporary directory");
         let mut site = Self { cluster: Cluster::empty(arguments), members: Vec::new(), images };
+        site.cluster.prepare_node = prepare_node;
         for _ in 0..nodes {
             site.add().await?;
         }

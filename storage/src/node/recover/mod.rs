@@ -421,9 +421,7 @@ fn not_needed(peers: &Peers) -> StartError {
                 CAIRN_CLUSTER_SECRET, or stop that node if its voters are lost";
     }
     for disk in peers.disks_that_may_return() {
-        why += &format!(
-            ". {disk} is down, but not known to be lost: fix the cause, or restart its node without that directory"
-        );
+        why += &format!(". {disk} is down, but not known to be lost: fix the cause, or stop its node to give it up");
     }
     refusal(why)
 }
