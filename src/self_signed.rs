@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cairn_gateway::server::tls::{Certificate, Files, is_host};
-use cairn_storage::types::{EARLIEST_SET_CLOCK_MS, now_ms};
+use cairn_storage::types::now_ms;
 use cairn_storage::{durable, text_file};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustix::system::uname;
@@ -64,6 +64,11 @@ impl SelfSigned {
                 );
             }
             made => made?,
+        }
+        if Certificate::load(&own.files).is_ok_and(|certificate| certificate.begins() > now_ms() / 1000) {
+            tracing::warn!(
+                "the self-signed TLS certificate is not valid yet; correct the clock, or delete all its copies"
+            );
         }
         own.copy_to_all();
         Ok(own)
@@ -156,9 +161,8 @@ impl SelfSigned {
         let now = now_ms() / 1000;
         Certificate::load(&self.files).is_ok_and(|certificate| {
             let mut hosts = self.hosts.iter().filter(|host| !self.transient.contains(host));
-            // A clock that has not been set is no reason to replace the certificate that clients trust.
-            let has_begun = certificate.begins() <= now || now < EARLIEST_SET_CLOCK_MS / 1000;
-            let is_valid = has_begun && certificate.expires() > now + RENEWAL_MARGIN.as_secs();
+            // A clock that is behind is no reason to replace the certificate that clients trust.
+            let is_valid = certificate.expires() > now + RENEWAL_MARGIN.as_secs();
             is_valid && hosts.all(|host| certificate.is_for(&example(host)))
         })
     }

@@ -147,7 +147,7 @@ pub struct SettingArgs {
     /// Only for `cairn server`. Cannot be combined with `--tls-certificate`.
     ///
     /// It covers loopback, the host name, the listening addresses and `--domain`, and is renewed 30 days before its two
-    /// years end. If the machine's addresses change, delete `tls-certificate.pem` to get a new one.
+    /// years end. If the machine's addresses change, delete every `tls-certificate.pem` to get a new one.
     #[arg(
         long,
         env = "CAIRN_TLS_SELF_SIGNED",

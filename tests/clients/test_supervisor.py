@@ -24,7 +24,7 @@ from tools import eventually, scaled, wait_for_log
 TABLE = re.findall(r': (\w+) = "([\w-]+)"', (TOP / "storage/base/src/supervisor/tasks.rs").read_text())
 # These restart too, but do not run all the time in a plain server.
 AT_STARTUP = ["first-elections", "level", "registration"]
-ON_DEMAND = ["backup-hold", "read-ahead-sweep", "repair-reports"]
+ON_DEMAND = ["backup-hold", "membership-change", "read-ahead-sweep", "repair-reports"]
 WITH_TLS = ["certificates", "internal-certificates", "self-signed-renewal"]
 OF_GATEWAY = ["cluster-view", "seed-comparison"]
 
@@ -103,7 +103,7 @@ def test_tasks_that_run_briefly_restart(server, tmp_path):
     s3, body = connect(server), os.urandom(20 << 20)
     s3.put_object(Bucket="photos", Key="large", Body=body)
     server.stop()
-    inject(server, "panic", *(AT_STARTUP + ON_DEMAND) * 2)
+    inject(server, "panic", *(AT_STARTUP + ON_DEMAND) * 3)
     start(server)
     server.wait_until_ready()
     assert s3.get_object(Bucket="photos", Key="large")["Body"].read() == body

@@ -48,7 +48,10 @@ pub async fn keyring(access: &Access) -> Result<Keyring, S3Error> {
     }
     match open(keyring, &access.found()) {
         // The cached setting may predate `cairn key rotate`.
-        Err(_) => open(keyring, &*access.settings().await?),
+        Err(_) => open(keyring, &*access.settings().await?).inspect_err(|_| {
+            let found = access.found();
+            access.gateway().bucket_key_check().unchecked.insert((found.entry.group, found.entry.id));
+        }),
         opened => opened,
     }
 }

@@ -25,10 +25,12 @@ pub async fn infer(join: &[String], listen: SocketAddr) -> String {
             names.iter().filter_map(|name| Some(name.parse::<SocketAddr>().ok()?.ip())).collect();
         seeds.sort_by_key(IpAddr::is_ipv6);
         let is_local = seeds.len() == names.len() && seeds.iter().all(IpAddr::is_loopback);
+        // While a known seed has no route, the only interface may be a bridge for containers.
+        let may_guess = seeds.is_empty();
         let sources: Vec<_> = seeds.into_iter().filter_map(source_for).filter(is_served).collect();
         let found = sources.first().copied().filter(|_| is_local).or_else(|| {
             let routed = sources.into_iter().chain(ANYWHERE.into_iter().filter_map(source_for));
-            routed.chain(interfaces()).find(is_usable)
+            routed.chain(interfaces().filter(|_| may_guess)).find(is_usable)
         });
         if let Some(address) = found.or(is_local.then_some(Ipv4Addr::LOCALHOST.into())) {
             return SocketAddr::new(address, listen.port()).to_string();

@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{self, Observed, Standing};
 use cairn_storage_api::meta::{Rejection, commands};
+use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
 use cairn_storage_raft::{Origin, ReplicaStatus};
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::disk::LocalDisk;
 use super::form::{self, SettleError};
@@ -132,29 +133,37 @@ pub async fn spread_leaders(view: Arc<View>) {
         let may = |group, to| !handed.contains_key(&(group, to));
         let found = controller::group_to_hand_over(&inner.map(), &**inner, &inner.leaders(), inner.node, may);
         if let Some((group, to)) = found {
-            tracing::info!(%group, replica = %to, "transferring group leadership to another node");
             handed.insert((group, to), Instant::now());
-            inner.replicas.hand_over(group, to).await;
+            if !is_unreachable_for_some(inner, group, to).await {
+                tracing::info!(%group, replica = %to, "transferring group leadership to another node");
+                inner.replicas.hand_over(group, to).await;
+            }
         }
     }
 }
 
+/// Whether a voter's node reports that others cannot reach it. It would give the leadership back.
+async fn is_unreachable_for_some(inner: &Inner, group: GroupId, voter: ReplicaId) -> bool {
+    let member = inner.map().group(group).and_then(|entry| entry.all().find(|(replica, _)| *replica == voter));
+    let Some(address) = member.and_then(|(_, disk)| inner.remote.responsive_address(disk)) else { return false };
+    inner.remote.report(&address).await.is_ok_and(|report| !report.unreached_by.is_empty())
+}
+
 /// Brings the membership of each Raft group that this node leads in line with the cluster map. Runs until cancelled.
 pub async fn lead(view: Arc<View>) {
-    let mut changes: HashMap<GroupId, JoinHandle<()>> = HashMap::new();
+    let mut changes: HashMap<GroupId, AbortOnDropHandle<()>> = HashMap::new();
     let mut epoch = view.inner.epoch.subscribe();
     loop {
         for group in view.inner.map().groups.iter().filter(|group| view.inner.leads(group.id)) {
             if changes.get(&group.id).is_some_and(|change| !change.is_finished()) {
                 continue;
             }
-            let (view, id, group) = (view.clone(), group.id, group.clone());
-            let change = tokio::spawn(async move {
+            let change = tasks::MEMBERSHIP_CHANGE.spawn((view.clone(), group.clone()), |(view, group)| async move {
                 if let Err(error) = reconcile_membership(&view, &group).await {
                     tracing::debug!(group = %group.id, %error, "failed to reconcile group membership; will retry");
                 }
             });
-            changes.insert(id, change);
+            changes.insert(group.id, AbortOnDropHandle::new(change));
         }
         let _ = tokio::time::timeout(timer::until_next(RECONCILE_INTERVAL), epoch.changed()).await;
     }

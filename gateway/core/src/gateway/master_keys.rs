@@ -14,7 +14,7 @@ const ADD_KEY: &str = "Restart it with the cluster's master key in CAIRN_MASTER_
     server keeps in DIR/cluster-secret.";
 
 /// The progress of checking the buckets' keys. A process's master keys never change, so a key that it can decrypt is
-/// checked only once.
+/// checked again only after a request has failed on it.
 #[derive(Default)]
 pub struct BucketKeyCheck {
     /// The groups whose buckets have been listed.

@@ -72,6 +72,7 @@ pub fn start(exit: fn() -> !) -> io::Result<()> {
     // `increase()` in an alert misses the first panic unless the series exists before it.
     for name in tasks::NAMES {
         metrics::counter!("cairn_task_panics_total", "task" => *name).increment(0);
+        metrics::gauge!("cairn_task_stuck", "task" => *name).set(0);
     }
     tasks::WATCHDOG.spawn_thread(|| {
         let mut stuck = Vec::new();

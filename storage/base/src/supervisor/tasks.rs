@@ -43,6 +43,7 @@ tasks! {
     FIRST_ELECTIONS: Restart = "first-elections", None;
     REPLICA_PLACEMENT: Restart = "replica-placement", Some(600);
     MEMBERSHIP: Restart = "membership", Some(60);
+    MEMBERSHIP_CHANGE: Restart = "membership-change", None;
     CONTROLLER: Restart = "controller", Some(600);
     LEADER_BALANCE: Restart = "leader-balance", Some(60);
     DISK_REPLACEMENT: Restart = "disk-replacement", Some(600);

@@ -40,7 +40,7 @@ pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCache;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
-use super::metadata_dir::{META, MetadataDir, MetadataVolume, failure_of};
+use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, failure_of};
 use super::options::NodeOptions;
 
 /// Maximum number of concurrent chunk index lookups per disk.
@@ -107,9 +107,6 @@ impl Memory {
         *self.map.write() = map;
     }
 }
-
-/// The name under which an unusable metadata directory is preserved.
-const LOST_META: &str = "meta.lost";
 
 /// Moves a disk's unusable metadata directory to `meta.lost`. If `meta.lost` already exists, deletes the unusable
 /// directory instead, because the older one may reveal more about the cause. Blocks the thread.

@@ -33,6 +33,8 @@ pub use self::volume::MetadataVolume;
 
 /// The name of the metadata database's directory.
 pub const META: &str = "meta";
+/// The name under which an unusable metadata database is preserved.
+pub const LOST_META: &str = "meta.lost";
 const INDEX: &str = "index";
 const UNLINKED: &str = "the disk has no metadata, and its link to a metadata directory is missing";
 /// The subject of the error for a cluster level that is too low.
@@ -61,7 +63,7 @@ impl MetadataDir {
     /// Whether a disk that has been used has no link, database or index. Both of those were then almost certainly in a
     /// metadata directory, where they may be intact.
     fn is_unlinked(&self) -> bool {
-        let local = [self.database().join(link::DATABASE), self.index()];
+        let local = [self.database().join(link::DATABASE), self.index(), self.data.join(LOST_META)];
         self.link.is_none()
             && local.iter().all(|path| matches!(path.try_exists(), Ok(false)))
             && self.data.join("chunks").exists()

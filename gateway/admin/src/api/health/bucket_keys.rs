@@ -1,5 +1,5 @@
 //! Checks that this gateway has the master key of each bucket's encryption key. Each report continues the check for a
-//! limited time. Once it is complete, only the buckets that failed it are queried again.
+//! limited time. Once it is complete, a bucket is queried again only if it failed the check, or a request.
 
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_sse::master_key_id;
@@ -40,7 +40,8 @@ async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
     let own_ids = gateway.settings().keyring.key_ids();
     let mut keys =
         futures::stream::iter(due).map(|bucket| key_of(client, group, bucket)).buffered(CONCURRENT_QUERIES_PER_GROUP);
-    while let Some(Ok((bucket, key))) = keys.next().await {
+    while let Some(result) = keys.next().await {
+        let Ok((bucket, key)) = result else { continue };
         let mut check = gateway.bucket_key_check();
         check.unchecked.remove(&(group, bucket));
         match key.and_then(|(_, stored)| master_key_id(&stored)).filter(|id| !own_ids.contains(id)) {

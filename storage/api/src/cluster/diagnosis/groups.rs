@@ -110,7 +110,8 @@ fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem
         Outage::Stopped => Problem::new(
             "no-majority",
             no_majority + &list("Disks whose voters have stopped", &disks(Voter::Stopped)),
-            "Restart the nodes of the stopped voters. Their logs have the cause.",
+            "Restart the nodes of the stopped voters. Their logs have the cause. If they stop again, see \
+             docs/guide/runbooks.md#lose-a-majority.",
         ),
         Outage::Broken => Problem::new(
             "broken-group",
