@@ -84,6 +84,8 @@ fn start_with(format: LogFormat, default: &str) {
     let filter = configured.unwrap_or_else(|| EnvFilter::new(default));
     // Silence h2 below `error`: any anonymous client can trigger its warnings, and its lower levels log signed URLs.
     let filter = "h2=error".parse().into_iter().fold(filter, EnvFilter::add_directive);
+    // Keep the span with the request id, also if RUST_LOG names only other targets.
+    let filter = "cairn_storage_base::request_context=error".parse().into_iter().fold(filter, EnvFilter::add_directive);
     // Silence the broker clients: they repeat failures that are already logged with the event, and their traces include
     // credentials.
     let clients = ["async_nats=off", "rskafka=off", "rumqttc=off", "tokio_postgres=off"];

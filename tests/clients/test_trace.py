@@ -14,6 +14,7 @@ from urllib.parse import quote
 import pytest
 from account import Account, policy, statement
 from conftest import BINARY, Cluster, Keys
+from differential_requests import login
 from test_mc import Mc
 from tools import eventually, run, wait_for_log
 from urllib3 import encode_multipart_formdata
@@ -103,6 +104,10 @@ def test_a_refusal_shows_its_reason(account):
         assert " 404 CopyObject /bucket-one/k from gone/k " in viewer.line()
         account.s3(keys).delete_objects(Bucket="bucket-one", Delete={"Objects": [{"Key": "a"}, {"Key": "b"}]})
         assert viewer.line().endswith(") 2 of its keys failed, the first with AccessDenied")
+        send(account.server.port, login(Keys(keys.access_key, "wrong")))
+        assert "the secret key is wrong" in viewer.line()
+        send(account.server.port, form_upload(account, {"x-amz-meta-token": "other"}))
+        assert "Policy Condition failed" in viewer.line()
         send(account.server.port, b"nonsense\r\n\r\n")
         assert "parsing the HTTP request" in viewer.line()
 
@@ -113,7 +118,9 @@ def test_each_filter_selects_only_its_requests(account):
     for options, selected in [
         (["--errors"], Request("GET", "/bucket-one/missing", account.root)),
         (["--bucket", "s3://bucket-two/"], Request("HEAD", "/bucket-two", account.root)),
+        (["--bucket", "bucket-two"], Request("GET", "/bucket-two/%ff", account.root)),
         (["--user", name], Request("GET", "/", keys)),
+        (["--user", keys.access_key], Request("GET", "/", keys)),
     ]:
         with trace(account.url, account.root, "--json", *options) as viewer:
             for headers in [{}, {"if-none-match": "*"}]:
@@ -178,6 +185,7 @@ def test_no_secret_or_body_is_shown_and_odd_keys_are_text(account):
         Request("PUT", "/bucket-one?policy", root, policy(statement(secret, "s3:*")).encode()),
         Request("POST", "/_cairn/admin/v1/replication/approve/bucket-one", root, json.dumps(secret).encode()),
         form_upload(account, {"x-amz-meta-token": secret}),
+        Request("GET", f"/_cairn/admin/v1/keys/{secret}", root),
         Request("GET", f"/?Action={secret}", root, service="sts"),
         Request("GET", "/bucket-one/" + quote("a b\n\x1b[2J\u202e"), root),
     ]

@@ -33,7 +33,7 @@ impl Filter {
         (!self.errors_only || request.reason.is_some())
             && request.duration_us >= self.min_duration_us
             && self.bucket.as_ref().is_none_or(|bucket| *bucket == request.bucket)
-            && (self.user.is_none() || self.user == request.user)
+            && (self.user.is_none() || self.user == request.user || self.user == request.access_key)
     }
 }
 

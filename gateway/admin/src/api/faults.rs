@@ -3,6 +3,7 @@
 use cairn_gateway_admin_types::faults::{Removed, RuleSpec, RuleStatus, Rules};
 use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::faults::Faults;
+use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::Routes;
@@ -24,11 +25,11 @@ fn faults(gateway: &Gateway) -> Result<&Faults, Code> {
     gateway.faults().ok_or(Code::MethodNotAllowed)
 }
 
-async fn list(gateway: Gateway) -> JsonReply<Rules> {
+async fn list(_: Pass, gateway: Gateway) -> JsonReply<Rules> {
     Ok(Json(Rules { rules: faults(&gateway)?.list() }))
 }
 
-async fn add(gateway: Gateway, mut request: Request) -> JsonReply<RuleStatus> {
+async fn add(_: Pass, gateway: Gateway, mut request: Request) -> JsonReply<RuleStatus> {
     let faults = faults(&gateway)?;
     let spec: RuleSpec = serde_json::from_slice(&request.read_document(&gateway).await?).map_err(|error| {
         S3Error::with(Code::InvalidArgument, format!("The body is not a valid fault rule: {error}."))
@@ -38,11 +39,11 @@ async fn add(gateway: Gateway, mut request: Request) -> JsonReply<RuleStatus> {
     Ok(Json(rule))
 }
 
-async fn clear(gateway: Gateway) -> JsonReply<Removed> {
+async fn clear(_: Pass, gateway: Gateway) -> JsonReply<Removed> {
     Ok(Json(Removed { removed: faults(&gateway)?.remove(None) as u64 }))
 }
 
-async fn remove(gateway: Gateway, Path([id]): Path<1>) -> JsonReply<Removed> {
+async fn remove(_: Pass, gateway: Gateway, Path([id]): Path<1>) -> JsonReply<Removed> {
     let faults = faults(&gateway)?;
     match id.parse().map_or(0, |id| faults.remove(Some(id))) {
         0 => Err(S3Error::with(Code::NoSuchEntity, format!("There is no fault rule {id}. See `cairn fault list`."))),

@@ -91,10 +91,8 @@ async fn post(mut visit: ConsoleRequest, act: Act, on_failure: Option<Show>) -> 
 }
 
 pub(super) fn render(visit: &ConsoleRequest, page: Result<Page, S3Error>) -> Response {
-    let code = visit.problem.as_ref().or(page.as_ref().err()).map(|error| error.code);
-    if let Some(code) = code {
-        visit.trail().failed(code);
-    }
+    let error = visit.problem.as_ref().or(page.as_ref().err());
+    let code = error.inspect(|error| visit.trail().failed_on_page(error)).map(|error| error.code);
     let mut response = frame::page(visit, administration::menu(visit, &visit.path), page);
     *response.status_mut() = code.map_or(StatusCode::OK, Code::status);
     response

@@ -13,7 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use cairn_gateway_admin_types::trace::TracedRequest;
 use cairn_gateway_policy::{Because, Decision};
-use cairn_gateway_protocol::error::Code;
+use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Target;
 use cairn_gateway_protocol::origin::Origin;
 use cairn_gateway_protocol::xml::rfc_3339;
@@ -40,6 +40,7 @@ struct SharedEntry {
     started: Instant,
     entry: Entry,
     is_forgotten: bool,
+    page_error: Option<Box<S3Error>>,
     /// The first error and the number of errors among the keys of a request that names many.
     failed_keys: Option<(Code, u64)>,
 }
@@ -130,6 +131,7 @@ impl Trail {
                 started: Instant::now(),
                 entry,
                 is_forgotten: false,
+                page_error: None,
                 failed_keys: None,
             }))),
             None,
@@ -309,9 +311,22 @@ impl Trail {
             started: Instant::now(),
             entry,
             is_forgotten: false,
+            page_error: None,
             failed_keys: None,
         };
         Self(Some(Arc::new(Mutex::new(further))), None)
+    }
+
+    /// Like [`Self::failed`], for an error that is shown on a page instead of being rendered as an error response.
+    pub fn failed_on_page(&self, error: &S3Error) {
+        self.failed(error.code);
+        if let Some(noted) = &self.0 {
+            noted.lock().page_error = Some(Box::new(error.clone()));
+        }
+    }
+
+    pub fn page_error(&self) -> Option<Box<S3Error>> {
+        self.0.as_ref()?.lock().page_error.clone()
     }
 
     /// Returns the facts that a trace shows, or `None` if the request is not recorded. The reason is the decision that

@@ -86,7 +86,7 @@ async fn page(Incoming { exchange, head, target, .. }: Incoming) -> Reply {
     if let Some(key) = &website.error
         && let Ok(mut page) = visitor.get(operation, key, false).await
     {
-        exchange.trail().failed(error.code);
+        exchange.trail().failed_on_page(&error);
         *page.status_mut() = error.code.status();
         return Ok(page);
     }

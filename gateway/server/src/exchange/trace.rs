@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::trace::{Phases, SlowestDisk, TracedRequest};
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_protocol::error::Code;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::Operation;
 use cairn_storage_base::request_context::{Breakdown, Phase};
 use http::StatusCode;
 
@@ -14,11 +15,13 @@ use super::{ErrorFormat, Facts};
 const MAX_MESSAGE_LEN: usize = 500;
 
 pub(super) fn publish(gateway: &Gateway, facts: &Facts, breakdown: &Breakdown, last_failure: Option<String>) {
-    let Some(request) = facts.trail.for_trace() else { return };
+    let Some(mut request) = facts.trail.for_trace() else { return };
+    request.reason = reason(facts, &request, last_failure);
+    name_unparsed_target(&mut request, &facts.resource);
+    mask_access_key(&mut request);
     let microseconds = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let time = |phase| microseconds(breakdown.of(phase));
     gateway.tracer().publish(TracedRequest {
-        reason: reason(facts, &request, last_failure),
         received: facts.received,
         duration_us: microseconds(breakdown.total),
         phases: Phases {
@@ -46,20 +49,56 @@ fn reason(facts: &Facts, request: &TracedRequest, last_failure: Option<String>) 
     if status == StatusCode::NOT_MODIFIED {
         return None;
     }
-    let message = facts.error.as_ref().map(|error| {
-        // A message about the request may quote its body, or the credentials among the parameters of STS.
-        let may_quote = facts.received > 0 || matches!(facts.error_format, ErrorFormat::Query(_));
-        let is_about_server = error.code.status().is_server_error() && error.code != Code::NotImplemented;
-        let is_hidden = may_quote && !is_about_server;
-        if is_hidden { error.code.message() } else { error.message() }.chars().take(MAX_MESSAGE_LEN).collect::<String>()
-    });
+    let error = facts.error.clone().or_else(|| facts.trail.page_error());
+    let message =
+        error.as_ref().map(|error| safe_message(facts, error).chars().take(MAX_MESSAGE_LEN).collect::<String>());
     // A failed call explains only a server error or a cut response. Other requests have got past it.
-    let is_server_error = facts.error.as_ref().is_some_and(|error| error.code.status().is_server_error());
+    let is_server_error = error.is_some_and(|error| error.code.status().is_server_error());
     let failure = last_failure.filter(|_| is_server_error || facts.interruption.is_some());
     match (message.or_else(|| facts.interruption.clone()), request.reason.clone().or(failure)) {
         (Some(message), Some(cause)) => Some(format!("{message} ({cause})")),
         (message, cause) => {
             message.or(cause).or_else(|| request.error.clone().or((status.as_u16() >= 400).then(|| status.to_string())))
+        }
+    }
+}
+
+/// Returns an error's message, without anything that may quote the body, or the credentials among STS's parameters.
+fn safe_message(facts: &Facts, error: &S3Error) -> String {
+    let may_quote = facts.received > 0 || matches!(facts.error_format, ErrorFormat::Query(_));
+    let is_about_server = error.code.status().is_server_error() && error.code != Code::NotImplemented;
+    match error.code {
+        _ if !may_quote || is_about_server || error.message.is_none() => error.message().to_owned(),
+        // The third part quotes the form's policy or fields.
+        Code::AccessDenied if facts.operation == Operation::PostObject.as_str() => {
+            error.message().split(':').take(2).collect::<Vec<_>>().join(":")
+        }
+        // A denial names only identities, actions and resources.
+        Code::AccessDenied => error.message().to_owned(),
+        code => format!("{} [only the client got the details]", code.message()),
+    }
+}
+
+/// Gives a request whose target could not be parsed the start of its path, so that a filter by bucket can select it.
+fn name_unparsed_target(request: &mut TracedRequest, path: &str) {
+    if request.method.is_empty() {
+        let path: String = path.chars().skip(1).take(MAX_MESSAGE_LEN).collect();
+        let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));
+        (request.bucket, request.key) = (bucket.to_owned(), key.to_owned());
+    }
+}
+
+/// Hides the access key in the path of a failed admin request, because a secret key may have been given in its place.
+fn mask_access_key(request: &mut TracedRequest) {
+    let routes = ["admin/v1/keys/", "admin/v1/site/keys/", "admin/v1/site/secrets/"];
+    if request.bucket == "_cairn"
+        && request.reason.is_some()
+        && let Some(route) = routes.into_iter().find(|route| request.key.starts_with(route))
+    {
+        request.key = format!("{route}*");
+        if request.error.as_deref() != Some(Code::AccessDenied.as_str()) {
+            // The message may repeat the key.
+            request.reason = request.error.clone().or(request.reason.take());
         }
     }
 }

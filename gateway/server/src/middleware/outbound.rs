@@ -130,7 +130,9 @@ impl Body for Outbound {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
-        this.waiting_for_client = Timer::default();
+        // An endless response lasts as long as its client wants.
+        this.waiting_for_client =
+            if this.is_endless { this.exchange.context.timer(Phase::Client) } else { Timer::default() };
         let frame = ready!(this.exchange.context.enter(|| Pin::new(&mut this.inner).poll_frame(cx)));
         this.waiting_for_client = this.exchange.context.timer(Phase::Client);
         this.ended |= frame.is_none();

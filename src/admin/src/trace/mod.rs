@@ -39,7 +39,7 @@ pub struct Trace {
     #[arg(long, value_name = "NAME", value_parser = parse_bucket, help_heading = SELECTION)]
     bucket: Option<String>,
 
-    /// Only requests of this user. A request with a wrong signature has no user.
+    /// Only requests of this user or access key. A request with a wrong signature has no user.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), help_heading = SELECTION)]
     user: Option<String>,
 
@@ -86,7 +86,9 @@ async fn follow(Trace { errors, min_duration, bucket, user, endpoint }: &Trace, 
             _ => error,
         }
     })?;
-    errln!("Tracing the requests that begin on {url} from now on. Press Ctrl-C to stop.");
+    // This reveals a mistaken unit: 500m is over eight hours.
+    let slow = min_duration.map(|time| format!(" and take at least {time}")).unwrap_or_default();
+    errln!("Tracing the requests that begin on {url} from now on{slow}. Press Ctrl-C to stop.");
     let idle_timeout = endpoint.connection.timeout.map_or(IDLE_TIMEOUT, |time| IDLE_TIMEOUT.max(*time));
     let mut received = Vec::new();
     loop {

@@ -46,7 +46,7 @@ async fn put_chunk(gateway: Gateway, pass: Pass, Path([group, hash]): Path<2>, r
     Ok(json_response(Empty {}))
 }
 
-async fn agree_on_key(gateway: Gateway, mut request: Request) -> Reply {
+async fn agree_on_key(_: Pass, gateway: Gateway, mut request: Request) -> Reply {
     key::agree(&gateway.settings().keyring, &read(&gateway, &mut request).await?).map(json_response)
 }
 

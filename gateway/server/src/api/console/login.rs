@@ -76,7 +76,6 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
     match Login::begin(gateway, field("access_key"), field("secret_key")).await {
         Ok(login) => complete_login(&exchange, redirect(next)?, &login, is_secure(server, head)).await,
         Err(error) => {
-            trail.failed(error.code);
             // Log the value only if it is an existing access key: anything else may be a secret typed into the wrong
             // field.
             if let Ok(signer) = Signer::new(field("access_key"), None)
@@ -88,6 +87,7 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
                 Code::AccessDenied => S3Error::with(error.code, t("The access key or the secret key is wrong.")),
                 _ => error,
             };
+            trail.failed_on_page(&error);
             Ok(console::login(next, gateway.settings().oidc.as_ref(), Some(&error)))
         }
     }

@@ -92,7 +92,7 @@ async fn localize(exchange: Exchange, request: Request, next: Next) -> Reply {
     let respond = async move {
         match into_reply(next.run(request).await) {
             Err(error) if wants_page => {
-                exchange.trail().failed(error.code);
+                exchange.trail().failed_on_page(&error);
                 Ok(console::problem(&error))
             }
             reply => reply,
