@@ -26,6 +26,7 @@
 mod annotated;
 mod bucket;
 mod data_key;
+pub mod key_check;
 pub mod offline;
 
 use bytes::Bytes;

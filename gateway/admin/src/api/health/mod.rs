@@ -3,7 +3,6 @@
 //! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
 //! without I/O. Only chunks that are queued for repair or known to be damaged are looked up, and only a few are read.
 
-mod bucket_keys;
 mod damage;
 mod deleted_buckets;
 mod events;
@@ -25,6 +24,7 @@ use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQ
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_sse::key_check;
 use cairn_storage_api::client::{Client, backup};
 use cairn_storage_api::cluster::diagnosis::{Problem, task_problem};
 use cairn_storage_api::cluster::report::NodeReport;
@@ -92,7 +92,7 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
         events::waiting(client),
         replication::backlogs(client, &gateway.settings().replication, probe_age),
         timeout(GROUP_TIMEOUT, backup::overview(client)),
-        bucket_keys::check(gateway, client),
+        key_check::check(gateway, client, GROUP_TIMEOUT),
     );
     let backup = backup.ok().and_then(Result::ok).map(|backup| Backup {
         running: !backup.status.holds.is_empty(),

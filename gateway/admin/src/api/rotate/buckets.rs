@@ -1,15 +1,15 @@
 //! Reseals (re-encrypts) the buckets' encryption keys, each stored as a bucket setting, that are sealed under a master
 //! key other than this gateway's first (current) one.
 
-use bytes::Bytes;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_gateway_sse::key_check::key_of;
 use cairn_gateway_sse::{Resealed, reseal};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::HistoryCommand;
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_api::seal::Keyring;
-use cairn_storage_base::types::{BucketId, GroupId, Level};
+use cairn_storage_base::types::GroupId;
 use futures::{StreamExt, TryStreamExt};
 
 /// The number of buckets queried concurrently.
@@ -64,24 +64,4 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
         }
     }
     Ok(rotated)
-}
-
-/// A bucket's settings epoch, or `None` if it is deleted but retained, and its encrypted key.
-type StoredKey = (Option<u64>, Bytes);
-
-/// Returns a bucket's key, unless the key or the bucket is gone for good.
-pub(crate) async fn key_of(
-    client: &Client,
-    group: GroupId,
-    bucket: BucketId,
-) -> Result<(BucketId, Option<StoredKey>), S3Error> {
-    let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
-    if settings.epoch.is_none() && client.level() >= Level::V5 {
-        settings = match client.read(group, queries::DeletedBucket { bucket }).await? {
-            Some((_, values)) => queries::Settings { epoch: None, values },
-            // It may have been undeleted between the two queries.
-            None => client.read(group, queries::BucketSettings { bucket }).await?,
-        };
-    }
-    Ok((bucket, settings.get(Setting::Keys).map(|key| (settings.epoch, key.clone()))))
 }

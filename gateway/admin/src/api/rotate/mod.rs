@@ -15,7 +15,6 @@ use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
 use cairn_storage_base::types::ROOT_GROUP;
 
 pub use self::buckets::Rotated;
-pub(super) use self::buckets::key_of;
 
 /// The maximum number of secret keys re-encrypted per Raft command.
 const KEYS_PER_COMMAND: usize = 500;

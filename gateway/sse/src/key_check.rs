@@ -1,25 +1,27 @@
 //! Checks that this gateway has the master key of each bucket's encryption key. Each report continues the check for a
 //! limited time. Once it is complete, a bucket is queried again only if it failed the check, or a request.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_sse::master_key_id;
+use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::Setting;
-use cairn_storage_base::types::GroupId;
+use cairn_storage_base::types::{BucketId, GroupId, Level};
 use futures::StreamExt;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::GROUP_TIMEOUT;
-use crate::api::rotate::key_of;
+use crate::bucket::master_key_id;
 
 const CONCURRENT_QUERIES_PER_GROUP: usize = 8;
 
-/// Continues the check, and returns whether any bucket is still unchecked.
-pub(super) async fn check(gateway: &Gateway, client: &Client) -> bool {
+/// Continues the check for at most `limit`, and returns whether any bucket is still unchecked.
+pub async fn check(gateway: &Gateway, client: &Client, limit: Duration) -> bool {
     let groups: Vec<_> = client.map().metadata_groups().collect();
-    let _ = timeout(GROUP_TIMEOUT, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
+    let _ = timeout(limit, join_all(groups.iter().map(|group| check_group(gateway, client, *group)))).await;
     let check = gateway.bucket_key_check();
     !check.unchecked.is_empty() || groups.iter().any(|group| !check.listed.contains(group))
 }
@@ -49,4 +51,24 @@ async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
             None => check.locked.remove(&(group, bucket)),
         };
     }
+}
+
+/// A bucket's settings epoch, or `None` if it is deleted but retained, and its encrypted key.
+pub type StoredKey = (Option<u64>, Bytes);
+
+/// Returns a bucket's key, unless the key or the bucket is gone for good.
+pub async fn key_of(
+    client: &Client,
+    group: GroupId,
+    bucket: BucketId,
+) -> Result<(BucketId, Option<StoredKey>), S3Error> {
+    let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
+    if settings.epoch.is_none() && client.level() >= Level::V5 {
+        settings = match client.read(group, queries::DeletedBucket { bucket }).await? {
+            Some((_, values)) => queries::Settings { epoch: None, values },
+            // It may have been undeleted between the two queries.
+            None => client.read(group, queries::BucketSettings { bucket }).await?,
+        };
+    }
+    Ok((bucket, settings.get(Setting::Keys).map(|key| (settings.epoch, key.clone()))))
 }
