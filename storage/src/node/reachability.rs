@@ -75,6 +75,7 @@ pub async fn watch(inner: Arc<Inner>) {
             let links = fetch_links(&inner, &map, &peers).await;
             suspects.retain(|node| links.0.contains_key(node) && !links.reaches(*node, inner.node));
             if !suspects.is_empty() {
+                relay_elections(&inner, &map).await;
                 hand_over(&inner, &map, &links).await;
             }
         }
@@ -109,6 +110,17 @@ async fn fetch_links(inner: &Inner, map: &ClusterMap, peers: &BTreeMap<NodeId, S
     let mut links: BTreeMap<_, _> = join_all(fetches).await.into_iter().flatten().collect();
     links.insert(inner.node, links.keys().copied().chain([inner.node]).collect());
     Links(links)
+}
+
+/// Passes the leaders that the peers report on to the local replicas, so that this node's own requests find them.
+async fn relay_elections(inner: &Inner, map: &ClusterMap) {
+    let mut relays = Vec::new();
+    for group in &map.groups {
+        let latest = inner.peers.lock().latest_election(group.id).map(|lead| (lead.term, lead.replica));
+        relays.extend(latest.map(|(term, leader)| inner.replicas.relay_election(group.id, term, leader)));
+    }
+    // Do not wait for a hung disk.
+    let _ = tokio::time::timeout(CHECK_INTERVAL, join_all(relays)).await;
 }
 
 async fn hand_over(inner: &Inner, map: &ClusterMap, links: &Links) {

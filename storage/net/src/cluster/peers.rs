@@ -490,10 +490,15 @@ impl Peers {
     /// Returns the Raft group's leader according to the other nodes that are up. The latest election wins, because a
     /// deposed leader may still claim to lead, and a silent node counts as up for a while.
     pub fn leader(&self, group: GroupId) -> Option<(ReplicaId, DiskId)> {
+        self.latest_election(group).map(|lead| (lead.replica, lead.disk))
+    }
+
+    /// Like [`Self::leader`], with the term.
+    pub fn latest_election(&self, group: GroupId) -> Option<&Lead> {
         let up = self.nodes.values().filter(|peer| peer.is_up());
         let claims = up.flat_map(|peer| &peer.leads).filter(|lead| lead.group == group);
         // As openraft orders them: a term may have several leaders, one after the other.
-        claims.max_by_key(|lead| (lead.term, lead.replica)).map(|lead| (lead.replica, lead.disk))
+        claims.max_by_key(|lead| (lead.term, lead.replica))
     }
 
     /// Returns each other node's last reported state, and whether it is up.

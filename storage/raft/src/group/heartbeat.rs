@@ -14,10 +14,12 @@ use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use openraft::ServerState;
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
 use super::replica::Replica;
 use super::replicas::{Inner, Replicas};
+use crate::consensus::Vote;
 use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
@@ -84,6 +86,20 @@ impl Replica {
 }
 
 impl Replicas {
+    /// Tells the local replicas that `leader` has won `term`, as its first heartbeat would if it could reach them. A
+    /// leader that is transferring its leadership sends nothing, so it has no other way to learn of its successor.
+    pub async fn relay_election(&self, group: GroupId, term: u64, leader: ReplicaId) {
+        for replica in self.inner.replicas(group).iter() {
+            if replica.id != leader && replica.metrics(|now| now.current_term) < term {
+                let vote = Vote::new_committed(term, leader);
+                let heartbeat =
+                    AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+                // This fails only if the replica has stopped, which `upkeep` reports.
+                let _ = replica.append(heartbeat).await;
+            }
+        }
+    }
+
     /// Whether a replica runs here and has applied everything that its leader's heartbeats report as committed.
     pub async fn is_caught_up(&self, group: GroupId, replica: ReplicaId) -> bool {
         let Some(replica) = self.inner.find(group, replica) else { return false };
