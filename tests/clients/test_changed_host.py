@@ -1,6 +1,7 @@
 """A start on a host that has changed keeps what earlier starts created, or names what is missing."""
 
 import glob
+import json
 import os
 import re
 import shutil
@@ -54,6 +55,18 @@ def test_status_names_the_master_key_that_an_encrypted_bucket_needs(server):
     )
     server.wait_until_healthy()
     assert s3.get_object(Bucket="photos", Key="sealed")["Body"].read() == b"text"
+
+
+def test_a_new_secret_ends_the_problem_of_an_access_key_whose_master_key_is_lost(server):
+    server.start(CAIRN_MASTER_KEY="the master key that gets lost", CAIRN_ROOT_ACCESS_KEY="FIRSTROOTFIRSTROOT")
+    server.wait_until_ready()
+    first_root = os.environ | VARIABLES | {"CAIRN_ROOT_ACCESS_KEY": "FIRSTROOTFIRSTROOT"}
+    user = json.loads(run(BINARY, "user", "add", "anna", "--json", "--endpoint", server.url, env=first_root).stdout)
+    server.stop()
+    server.start()
+    assert "access keys: 1" in eventually(lambda: server.problem("master-key-missing"))
+    server.command("key", "set", user["access_key"], "--new-secret", "--yes")
+    server.wait_until_healthy()
 
 
 @pytest.mark.full
