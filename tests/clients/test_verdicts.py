@@ -311,7 +311,7 @@ def test_every_operation_that_can_cause_an_effect_has_a_way(effect):
     gateway = pathlib.Path(__file__).parents[2] / "gateway"
     table = (gateway / "protocol/src/table/mod.rs").read_text()
     refused = re.findall(r"O::(\w+) => bucket!\(object::refused::", (gateway / "ops/src/dispatch.rs").read_text())
-    rows = [row for row in table.split("Row::new(O::")[1:] if re.search(effect.rows, row)]
+    rows = [row for row in table.split("spec(O::")[1:] if re.search(effect.rows, row)]
     operations = {row.partition(",")[0] for row in rows} - set(refused)
     assert len(operations) >= 5, "the pattern no longer fits the table"
     assert operations <= {re.match(r"\w+", way.name)[0] for way in effect.ways}
