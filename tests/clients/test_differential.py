@@ -47,7 +47,6 @@ EXPECTED = [
     ("An admin request that matches no route", ("admin/v1/nodes", "admin/v1/user-quota"), {400, 404}, {405}),
     ("until `cairn replication approve` releases them", ("admin/v1/replication/approve/",), {405}, {400}),
 ]
-EXPECTED_PATHS = tuple(path for _, paths, *_ in EXPECTED for path in paths)
 
 
 def is_expected(request, old, new):
@@ -88,6 +87,8 @@ class Pair:
     def __init__(self, servers, ports):
         self.servers, self.ports, self.differences = servers, ports, []
         self.statuses = collections.Counter()
+        # The requests with a difference from `EXPECTED`, whose audit lines differ too.
+        self.excepted_ids = set()
 
     def compare(self, requests, new_requests=None):
         requests = list(requests)
@@ -95,7 +96,9 @@ class Pair:
             old, new = send(self.ports[0], request), send(self.ports[1], new_request)
             self.statuses[old.status] += 1
             found = difference(request, old, new)
-            if found and not is_expected(request, old.status, new.status):
+            if found and is_expected(request, old.status, new.status):
+                self.excepted_ids |= {dict(response.headers)["x-amz-request-id"] for response in (old, new)}
+            elif found:
                 name = request[:80] if isinstance(request, bytes) else f"{request.method} {request.target[:100]}"
                 self.differences.append(f"{name}: {found}")
         return old, new
@@ -105,6 +108,7 @@ class Pair:
         for server in self.servers:
             server.stop()
             lines = [json.loads(line) for line in (server.log.parent / "audit").read_text().splitlines()]
+            lines = [line for line in lines if line["request_id"] not in self.excepted_ids]
             # The sizes of responses are compared with their headers.
             lines = [line | {"duration_us": 0, "sent": 0} for line in lines if not is_excepted(line)]
             yield collections.Counter(MASK.sub("*", json.dumps(line)) for line in lines)
@@ -112,11 +116,8 @@ class Pair:
 
 def is_excepted(line):
     # Without a route, the path below restore/buckets/ is no longer taken for a bucket's name.
-    if (line["operation"], line.get("status")) == ("Admin", 405):
-        return line.get("bucket") != "_cairn" or line.get("key", "").startswith(
-            ("admin/v1/restore/buckets/", *EXPECTED_PATHS)
-        )
-    return line.get("key", "").startswith(EXPECTED_PATHS) and line["status"] in [400, 404]
+    is_of_restore = line.get("bucket") != "_cairn" or line.get("key", "").startswith("admin/v1/restore/buckets/")
+    return (line["operation"], line.get("status")) == ("Admin", 405) and is_of_restore
 
 
 @contextlib.contextmanager
