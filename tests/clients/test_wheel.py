@@ -90,4 +90,12 @@ def test_the_documented_examples_pass_in_a_new_virtual_environment(tmp_path):
     assert isolated("cairn", "--version") == run(BINARY, "--version").stdout
     assert "5 passed" in isolated("pytest", "--basetemp=pytest", AWS_PROFILE="missing", AWS_SESSION_TOKEN="stale")
     isolated("python", "-c", script)
+
+    description = isolated(
+        "python", "-c", "import importlib.metadata as m; print(m.metadata('cairn-s3')['Description'])"
+    )
+    [(_, tests), (_, script)] = blocks(description)
+    (tmp_path / "test_description.py").write_text(tests)
+    assert "1 passed" in isolated("pytest", "--basetemp=pytest", "test_description.py")
+    isolated("python", "-c", script)
     assert list(temporary.iterdir()) == []
