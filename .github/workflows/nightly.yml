@@ -54,7 +54,7 @@ jobs:
         with:
           go-version-file: tests/clients/libraries/go.mod
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

@@ -54,7 +54,7 @@ jobs:
       - name: Check the Debian package
         run: |
           scripts/apt-install lintian
-          lintian --fail-on error dist/*.deb
+          lintian --fail-on error,warning dist/*.deb
       - name: Check the wheel
         run: |
           python3 -m venv /tmp/wheel
@@ -64,7 +64,7 @@ jobs:
           with cairn_s3.serve() as server:
               server.run("mb", "s3://release")
           PYTHON
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages-${{ matrix.arch }}
           path: dist/cairn*
@@ -85,7 +85,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: packages-${{ matrix.arch }}
           path: dist
@@ -107,7 +107,7 @@ jobs:
           docker exec cairn test -s /etc/ssl/certs/ca-certificates.crt
       - name: Save the image
         run: docker save "cairn:$VERSION-$ARCH" | gzip >"cairn-image-$VERSION-$ARCH.tar.gz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: image-${{ matrix.arch }}
           path: cairn-image-*.tar.gz
@@ -122,7 +122,7 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           pattern: "{packages,image}-*"
           merge-multiple: true
