@@ -64,6 +64,8 @@ services:
       # One line for each `secret_env` of that file.
       APP_SECRET_KEY: ${APP_SECRET_KEY:-}
     volumes: ["${CAIRN_STATE_FILE:-./state.toml}:/etc/cairn/state.toml:ro"]
+    # The name under which nginx finds all running gateways.
+    networks: {default: {aliases: [gateways]}}
     depends_on: [storage1, storage2, storage3]
   gateway2: *gateway
 
@@ -72,6 +74,18 @@ services:
     restart: unless-stopped
     ports: ["127.0.0.1:9000:9000"]
     volumes: ["./nginx.conf:/etc/nginx/nginx.conf:ro"]
+    command:
+      - sh
+      - -ec
+      - |
+        dns=$$(sed -n 's/^nameserver  *\([0-9.]*\)$$/\1/p' /etc/resolv.conf | head -n 1)
+        sed "s/127.0.0.11/$$dns/" /etc/nginx/nginx.conf >/tmp/nginx.conf
+        exec nginx -c /tmp/nginx.conf -g 'daemon off;'
+    healthcheck:
+      test: ["CMD", "curl", "-fsS", "http://127.0.0.1:9000/_cairn/health/ready"]
+      interval: 10s
+      timeout: 5s
+      start_period: 30s
     depends_on: [gateway1, gateway2]
 
   prometheus:
