@@ -3,7 +3,8 @@
 #     docker build -f docker/Dockerfile -t cairn .
 #
 # It runs under any user: whoever runs it needs to own the data directory only. To put in a binary that was built
-# elsewhere, for Debian 12 or newer, copy it to ./cairn and add `--target prebuilt`.
+# elsewhere, for Debian 12 or newer, add `--target prebuilt`. The context is then the unpacked archive of `make dist`, or
+# any directory with the binary as ./cairn.
 #
 # Cairn never changes the owner of existing data: it runs as that owner, even if that is root. With `--user`, it stays
 # that user. Without capabilities it cannot switch users, so it warns, runs as user 0, and refuses another user's data.
@@ -22,15 +23,25 @@ RUN cd /usr/bin \
 USER 0:10001
 ENV CAIRN_IMAGE=1
 # Only a default: a flag, CAIRN_LISTEN, MINIO_ADDRESS and the configuration file all override it.
-ENV CAIRN_DEFAULT_LISTEN=0.0.0.0:9000
+ENV CAIRN_DEFAULT_LISTEN=:9000
 EXPOSE 9000 9001
 # The check follows the role, address and TLS setting of the running server.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["cairn", "health"]
 ENTRYPOINT ["cairn"]
 CMD ["server", "/data"]
 
+# Without BuildKit, Docker runs every stage above the target, so these two must pass without ./cairn as well.
+FROM debian:bookworm-slim AS context
+COPY . /context
+RUN mkdir -p /files/bin /files/share/doc/cairn && cd /context \
+    && if [ -f cairn ]; then cp cairn /files/bin; else \
+        printf '#!/bin/sh\necho "This image was built with --target prebuilt, but without ./cairn." >&2\nexit 1\n' \
+            >/files/bin/cairn; fi \
+    && chmod 755 /files/bin/cairn \
+    && find . -maxdepth 1 \( -name LICENSE -o -name THIRD-PARTY-NOTICES \) -exec cp {} /files/share/doc/cairn \;
+
 FROM runtime AS prebuilt
-COPY cairn /usr/local/bin/cairn
+COPY --from=context /files /usr/local
 
 # The workspace reduced to what `cargo metadata` needs: the manifests, the lock file and empty crate roots.
 # Source edits do not change the result, so the RocksDB layer below stays cached.
@@ -42,7 +53,7 @@ RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -name lib.rs ! -name 
     && find . -type d -empty -delete
 
 FROM rust:1-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev mold && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY --from=manifests /src .
 COPY scripts/build-rocksdb scripts/
@@ -50,6 +61,8 @@ RUN scripts/build-rocksdb
 COPY . .
 # The symbol table stays, so backtraces have function names.
 RUN scripts/cargo build --release --locked && strip --strip-debug -o /cairn target/release/cairn
+RUN scripts/make-notices THIRD-PARTY-NOTICES
 
 FROM runtime
 COPY --from=build /cairn /usr/local/bin/cairn
+COPY --from=build /src/LICENSE /src/THIRD-PARTY-NOTICES /usr/local/share/doc/cairn/

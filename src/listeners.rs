@@ -1,13 +1,13 @@
 //! The sockets of the S3 endpoint and the console, and their URLs.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use cairn_gateway::server::Ports;
 use tokio::net::TcpListener;
 
 use crate::banner::Endpoints;
-use crate::options::{ConsolePort, Settings, TlsCertificates};
+use crate::options::{ConsolePort, Settings, TlsCertificates, local_address};
 
 /// Binds the S3 port and the console's. The returned URLs have the actual ports, which differ from a configured 0.
 ///
@@ -36,16 +36,13 @@ pub async fn bind(settings: &Settings) -> Result<(Ports, Endpoints)> {
 }
 
 /// Returns a URL at which a client on this machine reaches the listener at `address`.
-fn url(settings: &Settings, mut address: SocketAddr) -> String {
+fn url(settings: &Settings, address: SocketAddr) -> String {
     if let TlsCertificates::Acme { order, .. } = &settings.tls
         && let Some(domain) = order.domains.first()
     {
         return format!("https://{domain}:{}", address.port());
     }
-    if address.ip().is_unspecified() {
-        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-    }
-    format!("{}://{address}", scheme(settings))
+    format!("{}://{}", scheme(settings), local_address(address))
 }
 
 fn scheme(settings: &Settings) -> &'static str {

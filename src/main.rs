@@ -22,6 +22,8 @@ mod manual;
 mod master_key;
 mod memory;
 mod metrics;
+#[cfg(target_env = "gnu")]
+mod older_glibc;
 mod options;
 mod process;
 mod provision;
@@ -60,6 +62,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
+    image::own_server::find();
     let status = run(help::parse_arguments()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
         1

@@ -32,6 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::banner::{Endpoints, SecretKey};
 use crate::credentials::{self, Root};
 use crate::first_start::FirstStart;
+use crate::image::own_server;
 use crate::memory::{DefaultBudget, Process};
 use crate::options::{ConsolePort, Settings, TlsCertificates};
 use crate::provision::Provisioning;
@@ -107,6 +108,8 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
         _ => (None, given),
     };
     endpoints.certificate = self_signed.as_ref().map(|own| own.files.certificate.clone());
+    let has_saved_keys = node.root_credentials().0.is_some() && matches!(credentials::root(), Ok(None));
+    let _record = has_saved_keys.then(|| own_server::record(&directories, endpoints.certificate.clone()));
     let (gateway, sender) =
         build_gateway(node.client(), node.keyring(), &settings, (audit.clone(), events, named_keys, links))?;
     // Report ready only after the banner is printed, because a script that waits for the health check and then reads

@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -14,6 +14,8 @@ use cairn_storage::text_file;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
+use crate::options::local_address;
+
 /// Locations of the record, in order of preference. The second is writable under a read-only root file system.
 const RECORDS: [&str; 2] = ["/tmp/.cairn-health", "/dev/shm/.cairn-health"];
 const DEFAULT_URL: &str = "http://127.0.0.1:9000/_cairn/health/ready";
@@ -21,21 +23,24 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The record stays locked until exit, so that a second server in the container does not take over the health check.
-static LOCKED: OnceLock<Option<File>> = OnceLock::new();
+static LOCKED: OnceLock<Option<(File, String)>> = OnceLock::new();
 
 /// Records the health URL of this process, which listens on `address`. Does nothing outside the image.
-pub fn record(scheme: &str, mut address: SocketAddr, path: &str) {
+pub fn record(scheme: &str, address: SocketAddr, path: &str) {
     if !super::is_active() {
         return;
     }
-    if address.ip().is_unspecified() {
-        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-    }
-    let url = format!("{scheme}://{address}{path}");
+    let origin = format!("{scheme}://{}", local_address(address));
+    let url = format!("{origin}{path}");
     match write(RECORDS[0], &url).or_else(|_| write(RECORDS[1], &url)) {
-        Ok(file) => drop(LOCKED.set(file)),
+        Ok(file) => drop(LOCKED.set(file.map(|file| (file, origin)))),
         Err(error) => tracing::warn!(%error, url, "failed to record the health URL in /tmp; pass it to `cairn health`"),
     }
+}
+
+/// Returns the scheme and address of this process, if it is the one that the container's health check follows.
+pub fn recorded_origin() -> Option<&'static str> {
+    LOCKED.get()?.as_ref().map(|(_, origin)| origin.as_str())
 }
 
 /// Returns the locked file, or `None` if another server holds it.

@@ -1,4 +1,4 @@
-//! Prepares empty data directories as root, and then restarts the command without privileges.
+//! Prepares empty data directories and backup volumes as root, and then restarts the command without privileges.
 //!
 //! The image starts as user 0 with group 10001. That pair distinguishes its default from `--user 0:0`, under which
 //! Cairn stays root. The owner of existing data is never changed: the command runs as that owner instead.
@@ -77,6 +77,12 @@ pub fn drop_for(command: &Command) -> Result<()> {
             errln!("cairn: failed to prepare {} for user {user}: {error}", path.display());
         }
     }
+    if let Command::Backup(backup) = command
+        && let Some(destination) = backup.destination()
+    {
+        // The backup reports a destination that it cannot write to.
+        drop(prepare_volume(Path::new(destination), user, group));
+    }
     // The engine gives its pipes to the initial user, and `--audit-file /dev/stdout` reopens one.
     for stream in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
         if rustix::fs::fstat(stream).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo) {
@@ -137,4 +143,18 @@ fn prepare(path: &Path, is_new: bool, user: u32, group: u32) -> std::io::Result<
         lchown(path, Some(user), Some(group))?;
     }
     buckets.iter().try_for_each(|name| lchown(path.join(name), Some(user), Some(group)))
+}
+
+/// Gives `user` the empty volume that is, or will contain, `destination`. The container's own file system stays
+/// unwritable, because a backup there would disappear with the container.
+fn prepare_volume(destination: &Path, user: u32, group: u32) -> std::io::Result<()> {
+    let Some(path) = destination.ancestors().find(|path| path.exists()) else { return Ok(()) };
+    let metadata = path.symlink_metadata()?;
+    let is_mounted = metadata.is_dir() && metadata.dev() != path.join("..").metadata()?.dev();
+    let is_empty = path.read_dir()?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"));
+    let is_open_to_all = metadata.mode() & 0o007 == 0o007;
+    if is_mounted && is_empty && metadata.uid() == 0 && !is_open_to_all {
+        lchown(path, Some(user), Some(group))?;
+    }
+    Ok(())
 }

@@ -1,9 +1,12 @@
 //! Listening addresses, in the forms that users type: `127.0.0.1:9000`, `localhost:9000` and `:9000`.
 
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-/// An address to listen on. `:PORT` means all IPv4 interfaces. A host name is resolved once, preferring IPv4.
+use socket2::{Domain, Socket, Type};
+
+/// An address to listen on. `:PORT` means all interfaces, of both families if the host has them. A host name is
+/// resolved once, preferring IPv4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Address(pub SocketAddr);
 
@@ -18,6 +21,7 @@ impl FromStr for Address {
         let (host, port) = parts.ok_or("expected HOST:PORT or :PORT, such as 127.0.0.1:9000")?;
         let port: u16 = port.parse().map_err(|_| "the port must be a number from 0 to 65535")?;
         let address = match host {
+            "" if is_dual_stack() => (Ipv6Addr::UNSPECIFIED, port).into(),
             "" => (Ipv4Addr::UNSPECIFIED, port).into(),
             // Minimal containers have no hosts file.
             _ if host.eq_ignore_ascii_case("localhost") => (Ipv4Addr::LOCALHOST, port).into(),
@@ -41,6 +45,36 @@ impl From<Address> for SocketAddr {
     }
 }
 
+/// The address of the internal port. Here `:PORT` means IPv4 only, because the family decides which address the node
+/// advertises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InternalAddress(pub SocketAddr);
+
+impl FromStr for InternalAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Address(address) = text.parse()?;
+        Ok(Self(if text.starts_with(':') { (Ipv4Addr::UNSPECIFIED, address.port()).into() } else { address }))
+    }
+}
+
+/// Returns whether a listener on `[::]` accepts both families. The kernel may lack IPv6, or have `bindv6only` set.
+fn is_dual_stack() -> bool {
+    matches!(Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| socket.only_v6()), Ok(false))
+}
+
+/// Returns the address at which this machine reaches `listener`. It prefers IPv4, because many containers lack `::1`.
+pub fn local_address(listener: SocketAddr) -> SocketAddr {
+    if !listener.ip().is_unspecified() {
+        listener
+    } else if listener.is_ipv4() || is_dual_stack() {
+        (Ipv4Addr::LOCALHOST, listener.port()).into()
+    } else {
+        (Ipv6Addr::LOCALHOST, listener.port()).into()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,13 +82,21 @@ mod tests {
     #[test]
     fn a_port_alone_means_all_interfaces_and_localhost_means_loopback() {
         for (text, address) in [
-            (":9000", "0.0.0.0:9000"),
+            (":9000", if is_dual_stack() { "[::]:9000" } else { "0.0.0.0:9000" }),
+            ("0.0.0.0:9000", "0.0.0.0:9000"),
             ("localhost:9000", "127.0.0.1:9000"),
             ("LOCALHOST:0", "127.0.0.1:0"),
             ("10.0.0.1:80", "10.0.0.1:80"),
             ("[::]:80", "[::]:80"),
         ] {
             assert_eq!(text.parse::<Address>().unwrap().0.to_string(), address);
+        }
+    }
+
+    #[test]
+    fn the_internal_port_uses_ipv6_only_on_request() {
+        for (text, address) in [(":9001", "0.0.0.0:9001"), ("[::]:9001", "[::]:9001")] {
+            assert_eq!(text.parse::<InternalAddress>().unwrap().0.to_string(), address);
         }
     }
 

@@ -29,7 +29,8 @@ use cairn_storage::types::Form;
 use clap::Args;
 use serde::Deserialize;
 
-use self::address::Address;
+pub use self::address::local_address;
+use self::address::{Address, InternalAddress};
 pub use self::console::ConsolePort;
 use self::read::text;
 pub use self::settings::{LogFormat, Role, Settings, Switch, TlsCertificates};
@@ -63,7 +64,7 @@ pub struct SettingArgs {
 
     /// Address of the S3 endpoint [default: 127.0.0.1:9000]
     ///
-    /// Also spelled `--address`. `:9000` listens on all interfaces, and port 0 picks a free port.
+    /// Also spelled `--address`. `:9000` listens on all IPv4 and IPv6 addresses, and port 0 picks a free port.
     #[arg(long, alias = "address", env = "CAIRN_LISTEN", value_name = "ADDR", help_heading = section::S3)]
     #[serde(deserialize_with = "text")]
     pub listen: Option<Address>,
@@ -209,7 +210,7 @@ pub struct SettingArgs {
     /// It also does so with `--ready-file` and S3 on port 0, or if another of its addresses has port 9001.
     #[arg(long, env = "CAIRN_RPC", value_name = "ADDR", help_heading = section::CLUSTER)]
     #[serde(deserialize_with = "text")]
-    pub rpc: Option<Address>,
+    pub rpc: Option<InternalAddress>,
 
     /// Address at which other nodes and gateways reach this node [default: the address of --rpc]
     ///

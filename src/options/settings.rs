@@ -255,7 +255,7 @@ impl SettingArgs {
             || self.console.console_address.is_some()
             || (self.startup.ready_file.is_some() && self.listen.is_some_and(|address| address.0.port() == 0));
         if role == Role::EphemeralServer || (role == Role::Server && yields) {
-            self.rpc.get_or_insert(super::Address(SocketAddr::from(([127, 0, 0, 1], 0))));
+            self.rpc.get_or_insert(super::InternalAddress(SocketAddr::from(([127, 0, 0, 1], 0))));
         }
         if role == Role::EphemeralServer {
             self.reserve.get_or_insert(bytesize::ByteSize(EPHEMERAL_RESERVE));
@@ -275,7 +275,7 @@ impl SettingArgs {
         let optional_bytes = |size: Option<_>| size.map(|size| bytes(Some(size), 0)).transpose();
         let settings = Settings {
             listen: self.listen.map_or(SocketAddr::from(([127, 0, 0, 1], 9000)), Into::into),
-            rpc: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], INTERNAL_PORT)), Into::into),
+            rpc: self.rpc.map_or(SocketAddr::from(([127, 0, 0, 1], INTERNAL_PORT)), |rpc| rpc.0),
             calls,
             advertise: self.advertise,
             join: self.join.unwrap_or_default(),

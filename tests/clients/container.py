@@ -125,6 +125,16 @@ class Container:
         directory.chmod(0o755)
         return directory
 
+    def volume(self, path):
+        """A new volume at a path that the image lacks. Returns its path as seen from outside."""
+        directory = self.bind_mount(path)
+        run("nsenter", "-t", self.pid, "--mount", "mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", directory)
+        return pathlib.Path(f"/proc/{self.pid}/root{directory}")
+
+    def execute(self, words, ok=True, **service):
+        """Like `docker exec`."""
+        return run(*self.command(service, split(words)), ok=ok)
+
     def listening_ports(self):
         tables = [pathlib.Path(f"/proc/{self.pid}/net/{name}") for name in ("tcp", "tcp6")]
         rows = [line.split() for table in tables if table.exists() for line in table.read_text().splitlines()]

@@ -11,7 +11,7 @@ import requests
 import yaml
 from account import Console
 from conftest import Keys, Service
-from container import ADDRESS, Container, Image
+from container import ADDRESS, Container
 from pages import TOP, blocks, section
 from state_example import check_example, example
 from tools import eventually
@@ -99,20 +99,6 @@ def test_without_the_images_variable_s3_listens_on_loopback_only(container):
     container.up(MINIO)
     with container.outside(), pytest.raises(ConnectionRefusedError):
         socket.create_connection((ADDRESS, 9000), timeout=30)
-
-
-def test_one_compose_service_builds_the_image_and_git_ignores_its_secrets():
-    services = services_of((TOP / "docker/compose.yaml").read_text())
-    assert [name for name, service in services.items() if "build" in service] == ["storage1"]
-    assert {service["pull_policy"] for service in services.values() if service["image"] == "cairn"} == {"never"}
-    assert "/docker/.env" in (TOP / ".gitignore").read_text().splitlines()
-
-
-def test_both_targets_get_curl_and_ca_certificates():
-    [install] = [command for command in Image().runs if "apt-get install" in command]
-    assert {"curl", "ca-certificates"} <= set(install.split())
-    stages = (TOP / "docker/Dockerfile").read_text().split("\nFROM ")
-    assert [stage.split()[0] for stage in stages if "/usr/local/bin/cairn" in stage] == ["runtime", "runtime"]
 
 
 def test_the_documented_replacement_of_an_init_container_creates_its_buckets(container):

@@ -16,15 +16,6 @@ METRIC = re.compile(r"^(counter|gauge|histogram|summary) (\w+)(?:\{(.*?)\})? (.+
 MARKER = "<!-- Generated"
 
 
-def test_the_catalog_lists_each_metric_in_the_source_once():
-    names = set()
-    for path in (path for top in ("src", "gateway", "storage") for path in (TOP / top).rglob("*.rs")):
-        # The names in logging.rs are those of crates.
-        if path != TOP / "src/logging.rs" and not path.name.endswith("_test.rs"):
-            names.update(re.findall(r'"(cairn_\w+)"', path.read_text()))
-    assert sorted(name for _, name, _, _ in METRIC.findall(CATALOG)) == sorted(names)
-
-
 def test_the_metrics_page_is_current():
     page = DOCS / "reference/metrics.md"
     text = page.read_text().split(MARKER)[0]

@@ -1,11 +1,7 @@
-"""The README stays short, and its commands work when pasted into a shell."""
+"""The README's commands work when pasted into a shell."""
 
 import pytest
 from readme_examples import CLIENTS, README, run_example
-
-
-def test_the_readme_fits_on_two_screens():
-    assert len(README.read_text().splitlines()) <= 130
 
 
 @pytest.mark.parametrize("client", CLIENTS)

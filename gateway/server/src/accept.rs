@@ -21,7 +21,8 @@ pub(crate) async fn accept_freeing<F: Future<Output = bool>>(
 ) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
-            Ok(accepted) => return accepted,
+            // A dual-stack socket reports an IPv4 client as `::ffff:ADDRESS`.
+            Ok((stream, peer)) => return (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())),
             Err(error) => {
                 if descriptors::is_exhaustion(&error) && free_descriptor().await {
                     continue;

@@ -21,6 +21,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Returns the destination as it was typed, if the command creates a backup.
+    pub fn destination(&self) -> Option<&str> {
+        self.create.location.as_deref()
+    }
+
     /// Returns the master keys that the caller must load before [`run`](crate::run), if the subcommand takes any.
     pub fn master_keys(&mut self) -> Option<&mut MasterKeys> {
         match &mut self.action {

@@ -20,7 +20,9 @@ type Pages = BTreeMap<u64, Arc<[u8]>>;
 
 /// Creates a temporary directory, in memory if possible, so that fsyncs are fast.
 pub fn tempdir() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+    // scripts/test removes this directory, with the files of tests that were killed.
+    let memory = std::env::var_os("CAIRN_TEST_MEMORY").unwrap_or_else(|| "/dev/shm".into());
+    tempfile::tempdir_in(memory).or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 /// How much of an index's log has been synced: the length of each of its files. The rest may be lost.

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 
+use crate::image::{OWN_SERVER, OwnServer};
 use crate::minio_root;
 
 /// The endpoint of a local server with default settings.
@@ -42,9 +43,11 @@ pub fn uses_aws_keys() -> bool {
 }
 
 /// Returns the endpoint that belongs to the keys of [`credentials`]: AWS's endpoint for AWS's keys, the listening
-/// address of the server for MinIO's, and otherwise [`LOCAL_URL`].
+/// address of the server for MinIO's, the container's server without any, and otherwise [`LOCAL_URL`].
 pub fn default_url() -> String {
-    let url = if uses_aws_keys() {
+    let url = if let Some(server) = own_server() {
+        Some(server.url.clone())
+    } else if uses_aws_keys() {
         variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"))
     } else if cairn_keys().is_none() {
         variable("CAIRN_LISTEN").or_else(|| variable("MINIO_ADDRESS")).and_then(|address| url_of(&address))
@@ -52,6 +55,15 @@ pub fn default_url() -> String {
         None
     };
     url.unwrap_or_else(|| LOCAL_URL.to_owned())
+}
+
+/// Returns the container's server, unless a variable suggests that the caller means other keys or another cluster.
+pub fn own_server() -> Option<&'static OwnServer> {
+    const PREFIXES: [&str; 6] =
+        ["CAIRN_ROOT_", "MINIO_ROOT_", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL", "AWS_PROFILE"];
+    let server = OWN_SERVER.get()?;
+    let mut names = std::env::vars_os().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name);
+    (!names.any(|name| PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)))).then_some(server)
 }
 
 /// Returns the URL at which this machine reaches a listening address such as `:9000`.

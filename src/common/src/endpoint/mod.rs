@@ -20,8 +20,8 @@ use http::StatusCode;
 use reqwest::{Client, Url};
 use serde::de::DeserializeOwned;
 
-use self::environment::default_url;
 pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
+use self::environment::{default_url, own_server};
 use crate::confirm::quoted;
 use crate::terminal::print;
 pub use cairn_gateway_remote::status_of;
@@ -169,8 +169,19 @@ impl Endpoint {
     /// # Errors
     /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
     pub fn connect(&self) -> Result<Store> {
-        let keys = self.keys.clone().map_or_else(credentials, |(access, Secret(secret))| Ok((access, secret)))?;
         let name = &self.endpoint;
+        let mut connection = self.connection.clone();
+        let keys = match (self.keys.clone(), own_server()) {
+            (Some((access, Secret(secret))), _) => (access, secret),
+            (None, Some(server)) if server.is_at(&parse(name)?) => {
+                connection.ca = connection.ca.or_else(|| server.certificate.clone());
+                (server.keys)()?
+            }
+            (None, Some(server)) => {
+                credentials().with_context(|| format!("this container's keys are used only for {}", server.url))?
+            }
+            (None, None) => credentials()?,
+        };
         let base = parse(name)?;
         ensure!(
             base.username().is_empty() && base.password().is_none(),
@@ -181,7 +192,7 @@ impl Endpoint {
             "invalid endpoint {name}: it must not have a query or fragment"
         );
         let region = self.region.as_deref().unwrap_or(REGION).to_owned();
-        Ok(Store::with_client(client(&base, &self.connection)?, base, keys, region))
+        Ok(Store::with_client(client(&base, &connection)?, base, keys, region))
     }
 
     #[inline(never)]
@@ -252,7 +263,8 @@ pub fn client(url: &Url, connection: &ConnectOptions) -> Result<Client> {
     // The default of 30 seconds would end a connection that is only waiting for its share of a slow link.
     #[cfg(target_os = "linux")]
     let builder = builder.tcp_user_timeout(cairn_gateway_remote::IDLE_TIMEOUT);
-    let builder = if is_loopback(url) { builder.no_proxy() } else { builder };
+    let is_local = is_loopback(url) || own_server().is_some_and(|server| server.is_at(url));
+    let builder = if is_local { builder.no_proxy() } else { builder };
     let builder = match (&connection.ca, url.scheme()) {
         // Plain HTTP must work on machines that have no trust store.
         (_, "http") => builder.tls_certs_only([]),

@@ -1,7 +1,7 @@
 //! The cluster secret and the root credentials: given by the operator, or generated at the first start and kept in
 //! every data directory, so that the loss of the first disk does not lose them. They are never logged.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_storage_base::durable;
 use cairn_storage_base::text_file::{self, TextFile};
@@ -186,6 +186,11 @@ pub fn root_credentials(
         save_everywhere(&usable, ROOT_FILE, &credentials.to_text())?;
     }
     Ok((credentials, made))
+}
+
+/// Returns the root credentials saved in a directory, if they are readable and valid. Changes nothing.
+pub fn saved_root_credentials(directory: &Path) -> Option<RootCredentials> {
+    RootCredentials::from_file(&TextFile::open(&directory.join(ROOT_FILE), MAX_LEN).ok()?).ok()?
 }
 
 /// Saves the root credentials in every directory, in place of any that are there.

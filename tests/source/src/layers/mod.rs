@@ -19,7 +19,7 @@ const BINARY: &str = "cairn";
 const CLIENT: &str = "cairn-cli-client";
 
 fn workspace() -> Workspace {
-    let workspace = Workspace::load(Path::new(env!("CARGO_MANIFEST_DIR")));
+    let workspace = Workspace::load(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")));
     for name in [BINARY, CLIENT, "cairn-gateway", "cairn-storage"] {
         assert!(workspace.crates.contains_key(name), "{name} was not found in the manifests");
     }

@@ -22,7 +22,7 @@ impl Source {
 }
 
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let mut found = Vec::new();
     for module in ["src", "gateway", "storage", "tests"] {
         for entry in walkdir::WalkDir::new(root.join(module)) {
@@ -161,7 +161,7 @@ fn the_source_has_no_markers_of_unfinished_work() {
     let words = ["todo!(", "unimplemented!(", "FIXME", "XXX", "#[ignore]"];
     let offenders = sources()
         .iter()
-        .filter(|source| source.path != Path::new("tests/tidy.rs"))
+        .filter(|source| source.path != Path::new("tests/source/src/tidy.rs"))
         .flat_map(|source| {
             source.text.lines().enumerate().filter_map(move |(number, line)| {
                 words

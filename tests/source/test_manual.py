@@ -1,9 +1,10 @@
 """The manual stays short, and every page that the code or another page names exists."""
 
+import pathlib
 import re
 
-from pages import DOCS, TOP
-
+TOP = pathlib.Path(__file__).resolve().parents[2]
+DOCS = TOP / "docs"
 PAGES = [*TOP.glob("*.md"), *DOCS.rglob("*.md")]
 MAX_WORDS = 45_000
 # A generated part runs to its closing comment, or else to the end of the page.
@@ -27,6 +28,10 @@ def links():
 
 def test_the_written_pages_fit_the_word_budget():
     assert sum(len(GENERATED.sub("", page.read_text()).split()) for page in PAGES) <= MAX_WORDS
+
+
+def test_the_readme_fits_on_two_screens():
+    assert len((TOP / "README.md").read_text().splitlines()) <= 130
 
 
 def test_every_link_leads_to_its_file_and_heading():

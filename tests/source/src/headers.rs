@@ -1,0 +1,34 @@
+//! Checks that some code reads each header that the gateway lists as supported.
+
+const LISTS: &str = include_str!("../../../gateway/server/src/api/s3/header_support.rs");
+
+/// Also covers the few headers without the `x-amz-` prefix that imply a check.
+#[test]
+fn every_header_listed_as_read_appears_in_the_code() {
+    let mut code = String::new();
+    let mut directories = vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../gateway")];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+            let name = entry.to_string_lossy().into_owned();
+            if entry.ends_with("testing") || entry.ends_with("tests") {
+                continue;
+            }
+            if entry.is_dir() {
+                directories.push(entry);
+            } else if name.ends_with(".rs") && !name.ends_with("_test.rs") && !name.ends_with("header_support.rs") {
+                let text = std::fs::read_to_string(&entry).unwrap();
+                code.push_str(text.split("#[cfg(test)]").next().unwrap());
+            }
+        }
+    }
+    let (list, _) = LISTS.split_once("const READ:").unwrap().1.split_once("];").unwrap();
+    let read: Vec<_> = list.split('"').skip(1).step_by(2).collect();
+    assert!(read.contains(&"x-amz-acl"), "the list was not understood");
+    let here = ["x-amz-bucket-namespace", "x-amz-storage-class"];
+    for name in read.iter().filter(|name| !here.contains(name)) {
+        assert!(code.contains(&format!("\"{name}\"")), "{name} is listed in READ, but no code reads it");
+    }
+    for name in ["IF_MATCH", "IF_NONE_MATCH", "IF_MODIFIED_SINCE", "IF_UNMODIFIED_SINCE", "RANGE", "\"content-md5\""] {
+        assert!(code.contains(name), "{name}");
+    }
+}

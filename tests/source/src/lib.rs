@@ -1,0 +1,8 @@
+//! The checks of `make lint` that read the Rust source. They need none of Cairn's crates to be compiled.
+#![cfg(test)]
+#![allow(clippy::expect_used, reason = "checks should panic on anything unexpected")]
+
+mod headers;
+mod layers;
+mod tidy;
+mod translations;
