@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use crate::harness::{Server, body, cairn, free_port, responds_ok};
+use rustix::process::Signal;
+
+use crate::harness::{Server, body, cairn, eventually, free_port, responds_ok};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_on_the_same_directories_is_refused_by_name() {
@@ -61,17 +63,18 @@ async fn sigterm_finishes_requests_in_flight_and_exits_cleanly() {
     let mut server = Server::start(3, &[]).await;
     let s3 = server.s3();
     s3.create_bucket("end").await;
-    s3.put("end", "key", body(1, 3 << 20)).await;
-    let in_flight = tokio::spawn({
-        let s3 = s3.clone();
-        async move { s3.get("end", "key").await }
-    });
-    tokio::time::sleep(Duration::from_millis(5)).await;
-    let status = server.terminate().await;
+    // Larger than the socket buffers, so the server is still sending when the response's head has arrived.
+    let content = body(1, 24 << 20);
+    s3.put("end", "key", content.clone()).await;
+    let in_flight = s3.send("GET", "/end/key", "", Vec::new()).await.expect("a response");
+    server.send_signal(Signal::TERM);
+    eventually("the shutdown begins", Duration::from_secs(60), async || server.log_tail().contains("shutting down"))
+        .await;
+    assert!(in_flight.bytes().await.expect("the whole body") == content);
+    let status = server.ended().await;
     assert!(status.success(), "{status}");
-    assert_eq!(in_flight.await.expect("the read ends"), Some(body(1, 3 << 20)));
     server.restart().await;
-    assert_eq!(s3.get("end", "key").await, Some(body(1, 3 << 20)));
+    assert!(s3.get("end", "key").await == Some(content));
 }
 
 #[tokio::test(flavor = "multi_thread")]
