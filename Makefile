@@ -13,8 +13,9 @@ PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
 BIN := $(patsubst ~/%,$(HOME)/%,$(PREFIX)/bin)
 INSTALL ?= install
 
-.PHONY: run build install floor dev profiling test test-full test-rust test-clients fuzz deb wheel dist book lint
-.PHONY: deps-build deps-lint deps-faults deps-nextest deps-test deps-full old-release
+.PHONY: run build install floor dev profiling fuzz deb wheel dist book lint
+.PHONY: test test-integration test-full test-rust test-clients
+.PHONY: deps-build deps-lint deps-faults deps-nextest deps-clients deps-test deps-full old-release
 
 run: build
 	$(CAIRN) server $(DISKS)
@@ -47,8 +48,12 @@ SEED ?= 1
 RUN_TESTS = CAIRN_FUZZ_SEED=$(SEED) PROPTEST_RNG_SEED=$(SEED) scripts/test --name "$(TEST)" $(TEST_FLAGS)
 
 # Tests that start servers need the optimized binary: under load, the unoptimized one misses their deadlines.
-test: build deps-faults deps-nextest deps-test
-	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS)
+# Installing comes first, so that sudo does not ask for its password after the build.
+test: deps-build deps-clients build
+	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --suite quick
+
+test-integration: deps-build deps-faults deps-test deps-nextest build
+	CAIRN_BINARY=$(CAIRN) $(RUN_TESTS) --suite integration
 
 # AREA selects one part of the full suite; `scripts/test --list-areas` names them.
 IN_AREA = $(if $(AREA),--area "$(AREA)")
@@ -62,7 +67,7 @@ BINARY_build := $(CAIRN)
 BINARY_dev := $(CARGO_TARGET_DIR)/dev/release/cairn
 
 test-rust: $(BUILD) deps-faults deps-nextest
-	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only rust
+	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only rust $(if $(TEST)$(filter dev,$(BUILD)),--dev)
 
 test-clients: $(BUILD) deps-test
 	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
@@ -111,8 +116,11 @@ lint: deps-build deps-lint
 	$(CARGO) fmt --all --check
 	scripts/lint
 	scripts/check-features
-	scripts/check-dependencies
+	$(VENV)-lint/bin/python scripts/check-dependencies
+	$(VENV)-lint/bin/pytest -q -p no:cacheprovider tests/source
+	$(CARGO_DEV) test --quiet --package cairn-source-checks
 	$(CARGO_DEV) clippy --workspace --all-targets -- -D warnings
+	$(CARGO_DEV) clippy --workspace --test end_to_end -- -D warnings
 
 deps-build:
 	@scripts/install-build-dependencies
@@ -126,7 +134,10 @@ deps-faults:
 deps-nextest:
 	@scripts/install-nextest
 
-deps-test:
+deps-clients:
+	@scripts/install-client-dependencies
+
+deps-test: deps-clients
 	@scripts/install-test-dependencies
 
 deps-full: deps-build deps-test deps-lint

@@ -1,4 +1,4 @@
-# Runs every area of `make test-full` once a day. tests/areas.toml defines the areas.
+# Runs every area of `make test-full` once a day. tests/areas.ini defines the areas.
 name: Nightly
 
 on:

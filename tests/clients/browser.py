@@ -13,7 +13,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from PIL import Image
 from playwright.sync_api import expect, sync_playwright
-from tools import scaled
+from tools import run, scaled
 
 PICTURES = pathlib.Path(__file__).parents[2] / "docs/pictures/console"
 PICTURED = {"buckets", "explain", "objects", "share", "timeline-activity"}
@@ -26,7 +26,11 @@ expect.set_options(timeout=60_000)
 
 
 def full_chromium():
-    return shutil.which("chromium") or shutil.which("chromium-browser") or pytest.skip("chromium is not installed")
+    # Ubuntu's `chromium-browser` can be a stub that only advises to install the snap.
+    for path in filter(None, map(shutil.which, ["chromium", "chromium-browser", "google-chrome"])):
+        if run(path, "--version", ok=None).returncode == 0:
+            return path
+    pytest.skip("no working Chromium or Chrome is installed")
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""A pytest plugin that selects the tests of `make test` and `make test-full`, and skips those that lack a program.
+"""A pytest plugin that selects the default tests or those of `make test-full`, and skips those that lack a program.
 
 The markers are described in `pytest.ini`.
 """

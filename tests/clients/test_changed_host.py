@@ -91,7 +91,8 @@ def test_lasting_server_errors_that_no_client_causes_show_in_status_but_not_in_r
 
 @pytest.mark.full
 def test_a_server_that_boots_in_1970_is_neither_ready_nor_healthy_until_its_clock_is_set(server, tmp_path):
-    if not (libraries := glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")):
+    library = "faketime/libfaketimeMT.so.1"
+    if not (libraries := glob.glob(f"/usr/lib/*/{library}") + glob.glob(f"/usr/lib*/{library}")):
         pytest.skip("libfaketime is not installed")
     server.start()
     s3 = connect(server)

@@ -1,6 +1,7 @@
 """A snapshot keeps deleted data through garbage collection, and only as long as it exists."""
 
 import hashlib
+import os
 import pathlib
 import random
 import shutil
@@ -13,7 +14,7 @@ from test_encryption import customer
 from tools import run, scaled, tree
 
 MANY = 100_000
-MEMORY = pathlib.Path("/dev/shm")
+MEMORY = pathlib.Path(os.environ.get("CAIRN_TEST_MEMORY", "/dev/shm"))
 LAYOUTS = {"copies": (3, {}), "erasure": (4, {"CAIRN_REDUNDANCY": "2+2"})}
 # The key of the one object that is encrypted under the client's own key (SSE-C), which is `customer(ord("k"))`.
 PRIVATE, PRIVATE_KEY = "private", "k" * 32

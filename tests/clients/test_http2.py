@@ -1,12 +1,12 @@
 """HTTP/2 with curl, rclone and a browser. Hostile clients are in gateway/server/src/server/http2/http2_test.rs."""
 
 import os
-import shutil
 import subprocess
 
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
+from browser import full_chromium
 from conftest import REGION
 from pki import SecureServer
 from tools import eventually, make_file, run, sha256, tree
@@ -93,11 +93,10 @@ def test_rclone_moves_many_files_at_once(server, tmp_path):
     assert tree(tmp_path / "down") == tree(tmp_path / "up")
 
 
-@pytest.mark.needs("chromium")
 @pytest.mark.full
 def test_a_browser_with_other_cookies_logs_in_at_the_console(server):
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        browser = playwright.chromium.launch(executable_path=full_chromium())
         page = browser.new_page(ignore_https_errors=True)
         page.context.add_cookies([{"name": name, "value": "1", "url": server.url} for name in "az"])
         page.goto(f"{server.url}/_cairn/console")

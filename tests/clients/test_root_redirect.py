@@ -1,9 +1,8 @@
 """A browser at the root of the endpoint is redirected to the console, and no S3 client is."""
 
-import shutil
-
 import pytest
 import requests
+from browser import full_chromium
 from conftest import WEBSITES, Process
 from pki import SecureServer
 from playwright.sync_api import expect, sync_playwright
@@ -80,13 +79,12 @@ def test_a_console_on_loopback_is_offered_only_there_and_keeps_tls(tmp_path):
             assert visit(server.url, verify=server.ca, Host=name).status_code == 403
 
 
-@pytest.mark.needs("chromium")
 @pytest.mark.full
 def test_chromium_reaches_the_login_page_from_every_root(service, start):
     port = free_port()
     console, split = f"http://127.0.0.1:{port}", start("--console-address", f"127.0.0.1:{port}")
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        browser = playwright.chromium.launch(executable_path=full_chromium())
         page = browser.new_page()
         for url, origin in [(service.url, service.url), (split.url, console), (console, console)]:
             page.goto(url)

@@ -1,11 +1,15 @@
 """scripts/test reports every failure and skip of the runners that it calls."""
 
+import os
 import re
 import runpy
+import sys
 
 import pytest
 from pages import TOP
+from tools import run
 
+sys.path.append(str(TOP / "scripts"))
 RUNNER = runpy.run_path(str(TOP / "scripts/test"))
 Results = RUNNER["Results"]
 
@@ -67,3 +71,39 @@ def test_every_client_test_is_in_one_area_and_every_area_is_documented():
     assert [name for name, area in areas.items() if not (area.rust or area.clients)] == []
     rows = re.findall(r"^\| `(\w+)` \|", (TOP / "CONTRIBUTING.md").read_text(), re.MULTILINE)
     assert rows == list(areas)
+
+
+def test_every_client_test_is_in_one_of_the_default_suites():
+    quick, integration = (RUNNER["select_suite"](name).clients for name in ["quick", "integration"])
+    assert sorted(quick + integration) == sorted((TOP / "tests/clients").glob("test_*.py"))
+
+
+@pytest.mark.needs("rustc")
+def test_the_quick_suite_reports_each_outcome_of_a_rust_test(tmp_path):
+    (tmp_path / "sample.rs").write_text("""
+        #[test] fn passes() {}
+        #[test] fn fails() { panic!() }
+        #[test] fn exits() { std::process::exit(0) }
+        #[test] fn skips() { eprintln!("skipped: no FUSE") }
+        #[test] #[ignore = "a measurement"] fn ignored() {}
+    """)
+    run("rustc", "--test", "--out-dir", tmp_path, tmp_path / "sample.rs")
+    names = ["passes", "fails", "exits", "skips", "ignored", "absent"]
+    tests = [RUNNER["libtest"].Test("suite", name, str(tmp_path / "sample"), tmp_path) for name in names]
+    RUNNER["run_quick_rust_tests"](results := Results(), tests, 2)
+    assert results.passed == 1
+    assert results.skipped == [("suite::skips", "no FUSE"), ("suite::ignored", "ignored, a measurement")]
+    missing = {f"{name} does not exist" for name in RUNNER["QUICK_END_TO_END"]}
+    assert set(results.failed) == {"suite::fails", "suite::exits", "suite::absent"} | missing
+
+
+def test_a_run_removes_only_its_own_leftovers_from_shared_memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("CAIRN_TEST_MEMORY", "")
+    # Process ids end at 2^22.
+    earlier, kept = "faketime_shm_9999998", ["another-program", f"faketime_shm_{os.getpid()}"]
+    (tmp_path / earlier).touch()
+    with RUNNER["shared_memory_cleanup"](tmp_path):
+        os.mkdir(f"{os.environ['CAIRN_TEST_MEMORY']}/leak")
+        for name in [*kept, "faketime_shm_9999999", "sem.faketime_sem_9999999"]:
+            (tmp_path / name).touch()
+    assert {path.name for path in tmp_path.iterdir()} == {earlier, *kept}

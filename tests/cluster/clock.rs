@@ -19,7 +19,7 @@ const CACHE: Duration = Duration::from_secs(1);
 
 /// Finds the multi-threaded variant of the library in Debian's `libfaketime` package.
 pub fn library() -> Option<PathBuf> {
-    let places = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib"];
+    let places = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
     places.iter().map(|place| Path::new(place).join("faketime/libfaketimeMT.so.1")).find(|path| path.exists())
 }
 
