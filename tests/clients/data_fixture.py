@@ -26,7 +26,7 @@ ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")
 BACKUP_KEY = "the backup key of the data fixtures, long enough\n"
 KMS_KEYS = "archive: a named key of the data fixtures\n"
 SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
-RETAIN_UNTIL = datetime.datetime(2120, 1, 1, tzinfo=datetime.UTC)
+RETAIN_UNTIL = datetime.datetime(2120, 1, 1, tzinfo=datetime.timezone.utc)
 # A part of the least size that S3 allows. It repeats, so the archive stays small.
 FIRST_PART = b"p" * (5 << 20)
 # The sizes of the objects that the bucket `limited` shares with its snapshot.

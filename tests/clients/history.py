@@ -10,6 +10,7 @@ import uuid
 
 import pytest
 from conftest import BINARY, Cluster, Service
+from dateutil.parser import isoparse
 from tools import eventually
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -70,7 +71,7 @@ class Cairn:
         """Waits for the server's next second. Earlier changes are before the returned time, and later ones are not."""
 
         def second():
-            return datetime.datetime.fromisoformat(self.json("history", "show", bucket)["now"]).replace(microsecond=0)
+            return isoparse(self.json("history", "show", bucket)["now"]).replace(microsecond=0)
 
         first = second()
         return eventually(lambda: (now := second()) > first and now)

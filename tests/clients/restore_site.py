@@ -16,7 +16,7 @@ from tools import run
 
 KIB = 1 << 10
 MIB = 1 << 20
-UNTIL = datetime.datetime(2099, 1, 1, tzinfo=datetime.UTC)
+UNTIL = datetime.datetime(2099, 1, 1, tzinfo=datetime.timezone.utc)
 RULE = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "expiring/"}, "Expiration": {"Days": 1}}
 # An empty variable counts as unset, so a site has only the secrets that its test gives it.
 NO_SECRETS = dict.fromkeys(

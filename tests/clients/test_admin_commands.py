@@ -3,7 +3,6 @@
 # ruff: noqa: F811
 
 import concurrent.futures
-import datetime
 import json
 import os
 import subprocess
@@ -12,6 +11,7 @@ import time
 
 import pytest
 from conftest import BINARY, Keys, Process, Service, free_port
+from dateutil.parser import isoparse
 from expect import error
 from own_client import Proxy
 from test_faults import admin
@@ -72,7 +72,7 @@ def test_the_settings_of_a_server_are_shown_as_json():
 
 def test_each_group_shows_and_resets_its_clock(cairn):
     for clocks in [cairn("clock", "reset", "--json"), cairn("clock", "show", "--json")]:
-        times = [datetime.datetime.fromisoformat(group["time"]).timestamp() for group in clocks["groups"]]
+        times = [isoparse(group["time"]).timestamp() for group in clocks["groups"]]
         assert len(times) == 5 and all(abs(each - time.time()) < 600 for each in times)
     assert len(cairn("clock", "show").splitlines()) == 6
 

@@ -111,7 +111,7 @@ def test_a_retention_date_keeps_its_milliseconds(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
     target = {"Bucket": bucket, "Key": "key"}
-    until = datetime.datetime(2099, 1, 1, microsecond=123_000, tzinfo=datetime.UTC)
+    until = datetime.datetime(2099, 1, 1, microsecond=123_000, tzinfo=datetime.timezone.utc)
     # botocore drops the fraction from a date in a header, but not from one in a body.
     s3.put_object(**target, Body=b"x")
     s3.put_object_retention(**target, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": until})
@@ -129,7 +129,7 @@ def test_a_retention_date_that_was_stored_rounded_up_can_be_sent_again(s3, bucke
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
     target = {"Bucket": bucket, "Key": "key"}
-    original = datetime.datetime(2099, 1, 1, microsecond=123_000, tzinfo=datetime.UTC)
+    original = datetime.datetime(2099, 1, 1, microsecond=123_000, tzinfo=datetime.timezone.utc)
     # What 0.2.0 stored for the original date.
     stored = original.replace(second=1, microsecond=0)
     s3.put_object(**target, Body=b"x", ObjectLockMode=mode, ObjectLockRetainUntilDate=stored)

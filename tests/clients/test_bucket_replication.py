@@ -275,7 +275,7 @@ def test_a_replica_keeps_its_time_and_is_stored_once(service, s3, versioned):
     assert len(ids) == 1 and history(s3, versioned) == list(ids)
     found = s3.get_object(Bucket=versioned, Key="k")
     assert (found["Body"].read(), found["ReplicationStatus"]) == (b"two", "REPLICA")
-    assert found["LastModified"] == datetime.datetime.fromtimestamp(1_600_000_000, datetime.UTC)
+    assert found["LastModified"] == datetime.datetime.fromtimestamp(1_600_000_000, datetime.timezone.utc)
     s3.copy_object(Bucket=versioned, Key="copy", CopySource=f"{versioned}/k")
     assert status(s3, versioned, "copy") is None
 

@@ -103,7 +103,7 @@ def test_a_window_allows_a_rewind_to_a_time(page, s3, name):
     moment = int(time.time()) + 1
     eventually(lambda: time.time() > moment)
     s3.put_object(Bucket=name, Key="key", Body=b"spoiled")
-    typed = datetime.datetime.fromtimestamp(moment, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S")
+    typed = datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S")
     # Browsers normalize a time with zero seconds.
     fill(page, {"Time (UTC)": typed.removesuffix(":00")})
     press(page, "Compare or rewind…")

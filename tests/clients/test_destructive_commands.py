@@ -88,7 +88,7 @@ def test_an_ambiguous_command_removes_nothing(cairn, b, line, advice):
 @pytest.mark.parametrize("obstacle", ["snapshot", "unlisted snapshot", "AccessDenied", "held Lock", "timed Lock"])
 def test_rb_does_not_empty_a_bucket_that_it_cannot_remove(cairn, s3, obstacle):
     b = Bucket.create(s3, ObjectLockEnabledForBucket="Lock" in obstacle)
-    tomorrow = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
     locks = {
         "held Lock": {"ObjectLockLegalHoldStatus": "ON"},
         "timed Lock": {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": tomorrow},

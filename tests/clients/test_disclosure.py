@@ -38,7 +38,7 @@ def test_write_on_a_bucket_does_not_allow_appending_to_an_unreadable_object(s3, 
 
 def test_lock_headers_need_the_permissions_that_read_the_lock(s3, guest):
     bucket = create_bucket(s3, ObjectLockEnabledForBucket=True)
-    until = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    until = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until, "ObjectLockLegalHoldStatus": "ON"}
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", **lock)
     for actions, shown in [

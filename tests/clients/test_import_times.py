@@ -23,7 +23,7 @@ from test_import_dry_run import import_from
 from test_import_quirks import proxy
 from test_migration import minio, webhook  # noqa: F401
 
-LONG_AGO = datetime.datetime(2020, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
+LONG_AGO = datetime.datetime(2020, 1, 2, 3, 4, 5, tzinfo=datetime.timezone.utc)
 DATED = {"x-cairn-import-modified": str(int(LONG_AGO.timestamp()) * 1000)}
 
 
@@ -240,7 +240,7 @@ def test_lifecycle_ages_carry_over_and_a_default_retention_starts_with_the_copy(
     assert run(stores, bucket)["problems"] == []
     copy = new.head_object(Bucket=bucket, Key="a")
     assert "Mar 2120" in copy["Expiration"]
-    assert copy["ObjectLockRetainUntilDate"] > datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    assert copy["ObjectLockRetainUntilDate"] > datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
 
 
 @pytest.mark.parametrize("lacking", ["right", "signature"])

@@ -147,7 +147,7 @@ def test_existing_objects_are_sent_oldest_first_and_permanent_deletes_are_not(ne
 def test_changed_tags_and_locks_reach_the_right_version(near, far):
     bucket = versioned_bucket(near.s3, far.s3, lock=True)
     replicate(near.s3, bucket, rule("far", bucket))
-    now = datetime.datetime.now(datetime.UTC).replace(microsecond=0)
+    now = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
     soon, later = now + datetime.timedelta(days=1), now + datetime.timedelta(days=2)
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": soon, "ObjectLockLegalHoldStatus": "ON"}
     first = {"Bucket": bucket, "Key": "key"}

@@ -232,7 +232,7 @@ def test_a_real_minio_receives_versions_markers_parts_tags_and_locks(near, minio
     bucket = versioned_bucket(near.start("--storage-class", "STANDARD_IA").s3, there, lock=True)
     near.s3.put_object(Bucket=bucket, Key="existing", Body=b"before the rule", StorageClass="STANDARD_IA")
     replicate(near.s3, bucket, rule("minio", bucket, existing=True))
-    until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
+    until = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days=1)
     key, parts = "a b+c%25/ä", [os.urandom(5 << 20), b"tail"]
     lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
     first = near.s3.put_object(Bucket=bucket, Key=key, Body=b"first", Tagging="a=1", Metadata={"by": "me"}, **lock)[

@@ -112,7 +112,7 @@ def test_tags_and_locks_of_older_objects_arrive_after_the_rule_was_created_again
     put(primary, bucket, other=b"x")
     eventually(lambda: status(standby.s3, bucket, "other") == "REPLICA")
 
-    until = datetime.datetime(2099, 1, 1, tzinfo=datetime.UTC)
+    until = datetime.datetime(2099, 1, 1, tzinfo=datetime.timezone.utc)
     tags = [{"Key": "case", "Value": "17"}]
     primary.s3.put_object_legal_hold(Bucket=bucket, Key="held", LegalHold={"Status": "ON"})
     retention = {"Mode": "GOVERNANCE", "RetainUntilDate": until}

@@ -17,7 +17,7 @@ from sites import Site, put_in_parts, replicate, rule, status, versioned_bucket
 from tools import eventually
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
-UNTIL = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+UNTIL = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
 ENCRYPTED = {"ServerSideEncryption": "AES256"}
 RETAINED = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": UNTIL}
 HELD = {"ObjectLockLegalHoldStatus": "ON"}

@@ -238,7 +238,7 @@ def find_and_mend(near, there, target, bucket, versioned=True):
 
 def find_and_mend_locks(near, there, target):
     bucket = versioned_bucket(near.s3, there, lock=True)
-    until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
+    until = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days=1)
     replicate(near.s3, bucket, rule(target, bucket))
     for key in ["held", "retained"]:
         put(near.s3, bucket, key)

@@ -8,6 +8,7 @@ import re
 import shlex
 
 import pytest
+from dateutil.parser import isoparse
 from expect import error
 from history import CHUNKED, Bucket, b, cairn, service, site  # noqa: F401
 
@@ -62,10 +63,10 @@ def test_every_second_can_be_read_forked_or_kept_and_relative_times_count_back_f
     assert Bucket(s3, f"{b}-fork").contents() == {"key": b"1"}
     cairn("snapshot", "create", b, "kept", "--at", seconds[1].isoformat())
 
-    earliest = datetime.datetime.fromisoformat(cairn.json("history", "show", b)["now"]).replace(microsecond=0)
+    earliest = isoparse(cairn.json("history", "show", b)["now"]).replace(microsecond=0)
     [summary] = cairn.lines("rewind", f"s3://{b}", "--to", "1 second ago", "--dry-run", "--quiet")
-    latest = datetime.datetime.fromisoformat(cairn.json("history", "show", b)["now"])
-    assert earliest <= datetime.datetime.fromisoformat(summary["to"]) + datetime.timedelta(seconds=1) <= latest
+    latest = isoparse(cairn.json("history", "show", b)["now"])
+    assert earliest <= isoparse(summary["to"]) + datetime.timedelta(seconds=1) <= latest
 
     assert "from 1h to off" in cairn.fails("history", "window", b, "off", typed="no")
     assert b.at(seconds[0])["key"] == b"1"
@@ -79,7 +80,7 @@ def test_a_time_outside_the_window_is_refused_and_changes_nothing(cairn, b):
     b["key"] = b"1"
     assert "OutsideHistoryWindow" in cairn.fails("rewind", f"s3://{b}", "--to", "1 second ago")
     cairn("history", "window", b, "7d")
-    future = (datetime.datetime.now(datetime.UTC) + HOUR).isoformat()
+    future = (datetime.datetime.now(datetime.timezone.utc) + HOUR).isoformat()
     for time in ["10 minutes ago", "8 days ago", future]:
         assert "OutsideHistoryWindow" in cairn.fails("rewind", f"s3://{b}", "--to", time), time
     for time in ["10m", "2030-01-31 10:15", "yesterday"]:
@@ -92,7 +93,10 @@ def test_a_time_outside_the_window_is_refused_and_changes_nothing(cairn, b):
 def test_a_rewind_removes_no_locked_version(s3, cairn):
     b = Bucket.create(s3, ObjectLockEnabledForBucket=True)
     cairn("history", "window", b, "1h")
-    lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": datetime.datetime.now(datetime.UTC) + HOUR}
+    lock = {
+        "ObjectLockMode": "COMPLIANCE",
+        "ObjectLockRetainUntilDate": datetime.datetime.now(datetime.timezone.utc) + HOUR,
+    }
     b.put("changed", b"old", ObjectLockLegalHoldStatus="ON")
     then = cairn.next_second(b)
     locked = {key: b.put(key, b"locked", **lock)["VersionId"] for key in ["changed", "added"]}

@@ -6,10 +6,10 @@ import hashlib
 import json
 import random
 import shutil
-import tomllib
 
 import pytest
 import restore_site
+import tomli
 from history import KIB, MIB, Bucket, Site, b, site  # noqa: F401
 from test_encryption import customer
 from tools import eventually, run, scaled
@@ -234,8 +234,8 @@ def test_rules_are_declared_and_exported(site, b, tmp_path):
     declared = '[{ compression = "zstd" }, { prefix = "dumps/", dedup = "content", average_chunk = "1MiB" }]'
     assert 'add rule "*", add rule "dumps/*"' in apply(declared)
     assert "No changes" in apply(declared)
-    exported = tomllib.loads(site.root("export"))["buckets"][b.name]
-    assert exported["storage"] == tomllib.loads(f"list = {declared}")["list"]
+    exported = tomli.loads(site.root("export"))["buckets"][b.name]
+    assert exported["storage"] == tomli.loads(f"list = {declared}")["list"]
     assert "storage[0].dedup: The deduplication must be" in apply('[{ dedup = "on" }]', status=1)
     assert "the same prefix and suffix" in apply('[{ dedup = "fixed" }, { compression = "off" }]', status=1)
     apply("[]")

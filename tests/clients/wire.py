@@ -56,7 +56,7 @@ def head(request):
     target, headers = request.target, {"host": HOST, "content-length": len(request.body)} | request.headers
     headers = {name: value for name, value in headers.items() if value is not None}
     if request.keys:
-        time = datetime.datetime.now(datetime.UTC).strftime("%Y%m%dT%H%M%SZ")
+        time = datetime.datetime.now(datetime.timezone.utc).strftime("%Y%m%dT%H%M%SZ")
         credential = f"{request.keys.access_key}/{time[:8]}/{request.region}/{request.service}/aws4_request"
         if request.presigned:
             target += "&" if "?" in target else "?"
