@@ -1,10 +1,10 @@
 """Runs the README's upload examples."""
 
-import os
 import shutil
 
 import pytest
 from pages import TOP, blocks, follow
+from tools import require_fuse
 
 README = TOP / "README.md"
 # In the README's order: the first one creates the bucket.
@@ -16,8 +16,8 @@ def run_example(client, service, bucket, content, directory):
     """Has `client` upload a file with `content` and read it back."""
     if not shutil.which(client):
         pytest.skip(f"{client} is not installed")
-    if client == "rclone" and not (os.access("/dev/fuse", os.W_OK) and shutil.which("fusermount3")):
-        pytest.skip("FUSE is not available")
+    if client == "rclone":
+        require_fuse()
     [example] = [text for _, text in blocks(README.read_text()) if f"{client}.md" in text]
     (directory / README.name).write_bytes(content)
     variables = {name: service.environment()[name] for name in VARIABLES}

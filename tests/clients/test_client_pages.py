@@ -8,7 +8,7 @@ import pytest
 from conftest import REGION, Process, free_port
 from pages import DOCS, PATH, follow, program, section
 from test_secrets import store
-from tools import run
+from tools import require_fuse, run
 
 # Sections, and the programs that they need beyond those of all tests.
 PLAIN = {
@@ -118,8 +118,7 @@ def test_the_page_of_spark_works(variables, home):
 @pytest.mark.full
 def test_the_page_of_s3fs_works(variables, home):
     program("s3fs")
-    if not os.access("/dev/fuse", os.W_OK):
-        pytest.skip("no /dev/fuse on this machine")
+    require_fuse()
     follow(page("s3fs"), home, variables, cleanup="fusermount3 -uz mount")
 
 

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tools import LARGE, make_file, run, sha256, tree
+from tools import LARGE, make_file, require_fuse, run, sha256, tree
 
 
 @pytest.fixture
@@ -74,8 +74,7 @@ def test_a_server_side_copy_and_move(rclone, bucket, tmp_path):
 
 @pytest.fixture
 def mount(environment, bucket, tmp_path):
-    if not (os.access("/dev/fuse", os.W_OK) and shutil.which("fusermount3")):
-        pytest.skip("FUSE is not available")
+    require_fuse()
     at = tmp_path / "mount"
     at.mkdir()
     log = (tmp_path / "mount.log").open("w")

@@ -4,6 +4,7 @@ import hashlib
 import os
 import pathlib
 import random
+import shutil
 import subprocess
 import tempfile
 import time
@@ -19,6 +20,13 @@ def run(*command, env=None, ok=True, timeout=300):
     if ok is not None and (done.returncode == 0) != ok:
         raise AssertionError(f"{command} ended with {done.returncode}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
     return done
+
+
+def require_fuse():
+    if not (os.access("/dev/fuse", os.W_OK) and shutil.which("fusermount3")):
+        pytest.skip("FUSE is not available")
+    if os.geteuid() != 0 and not os.path.exists("/etc/mtab"):
+        pytest.skip("without /etc/mtab, only root can unmount FUSE; link it to /proc/self/mounts")
 
 
 def scaled(default, full):
