@@ -6,3 +6,6 @@ mod headers;
 mod layers;
 mod tidy;
 mod translations;
+
+// With the features of the release build, tempfile need not be compiled again.
+use rustix as _;
