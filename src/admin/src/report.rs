@@ -1,16 +1,22 @@
 //! Renders the cluster's health report as the text of `cairn status`. It draws no conclusions of its own.
 
 use std::io::IsTerminal;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytesize::ByteSize;
-use cairn_gateway_admin_types::status::{Conversion, EventQueue, Health, RefusedNode, Space, Status};
+use cairn_cli_common::confirm::count;
+use cairn_gateway_admin_types::status::{Backup, Conversion, EventQueue, Health, RefusedNode, Space, Status};
+use cairn_storage_base::types::{UnixMillis, now_ms};
 
 /// Width of a disk usage bar, in characters.
 const BAR: usize = 20;
 
+/// The last time that RFC 3339 can express.
+const MAX_TIME_MS: UnixMillis = 253_402_300_799_999;
+
 pub(crate) fn render(status: &Status) -> String {
-    let mut out = heading(status) + &nodes(status) + "\n" + &disks(status) + "\n" + &groups(status);
+    let mut out = heading(status) + &last_backup(status.backup, now_ms());
+    out = out + &nodes(status) + "\n" + &disks(status) + "\n" + &groups(status);
     out += &space(status.space);
     if let Some(deleted) = status.deleted_buckets.filter(|deleted| deleted.buckets > 0) {
         let (buckets, size) = (deleted.buckets, ByteSize(deleted.bytes));
@@ -50,6 +56,19 @@ fn heading(status: &Status) -> String {
     // Older releases report no tolerance.
     let tolerance = if status.tolerance.text.is_empty() { "unknown" } else { &status.tolerance.text };
     format!("Cluster {} is {health}; {protection}\nTolerance: {tolerance}\n", status.cluster)
+}
+
+fn last_backup(backup: Option<Backup>, now_ms: UnixMillis) -> String {
+    let Some(backup) = backup else { return "Last backup: unknown\n".to_owned() };
+    let last = backup.last_completed_ms.map_or("none".to_owned(), |time_ms| {
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS)));
+        let age = now_ms.saturating_sub(time_ms) / 1000;
+        let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
+        let (seconds, unit) = units.into_iter().find(|(seconds, _)| age >= 2 * seconds).unwrap_or((1, "second"));
+        format!("{time} ({} ago)", count(age / seconds, unit))
+    });
+    let partial = if backup.lost_chunks.is_some() { ", not counting a partial one" } else { "" };
+    format!("Last backup: {last}{partial}{}\n", if backup.running { "; a backup is running" } else { "" })
 }
 
 fn figure(value: Option<impl ToString>) -> String {
@@ -166,6 +185,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_last_backup_is_a_time_none_or_unknown() {
+        let at = |time_ms| Some(Backup { last_completed_ms: Some(time_ms), ..Backup::default() });
+        let partial = Backup { running: true, last_completed_ms: None, lost_chunks: Some(1) };
+        for (backup, text) in [
+            (None, "unknown"),
+            (Some(partial), "none, not counting a partial one; a backup is running"),
+            (at(0), "1970-01-01T00:00:00Z (25 hours ago)"),
+            (at(u64::MAX), "9999-12-31T23:59:59Z (0 seconds ago)"),
+        ] {
+            assert_eq!(last_backup(backup, 90_000_000), format!("Last backup: {text}\n"));
+        }
+    }
 
     #[test]
     fn the_status_shows_failures_progress_and_advice() {
