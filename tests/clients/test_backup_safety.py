@@ -17,7 +17,7 @@ from history import Cairn
 from saved import save
 from test_faults import admin
 from test_fixtures import FIXTURES
-from test_online_backup import BUCKET, flip, proxy, shared, shared_server, site  # noqa: F401
+from test_online_backup import BUCKET, flip, proxy, remote, shared, shared_server, site  # noqa: F401
 from tools import eventually, run, tree
 
 
@@ -152,15 +152,26 @@ def test_a_backup_records_the_keys_of_deleted_buckets_history_and_access_keys(si
     assert keys() == (1, ["a", "b"])
 
 
-def test_an_alias_is_not_taken_for_a_directory(shared, monkeypatch):
+def test_an_alias_is_not_taken_for_a_directory(shared, remote, monkeypatch):
     site = shared
     monkeypatch.chdir(site.directory)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(site.directory))
     (site.directory / "cairn").mkdir()
-    save(site.directory / "cairn" / "aliases.toml", f'[offsite]\nurl = "{site.service.url}"\n')
-    assert f"s3://vault --s3-endpoint {site.service.url}" in site.refusal("backup", "offsite/vault")
+    root, aliases = remote.store.root, site.directory / "cairn" / "aliases.toml"
+    keys = f'access_key = "{root.access_key}"\nsecret_key = "{root.secret_key}"\n'
+    save(aliases, f'[own]\nurl = "{site.service.url}"\n[offsite]\nurl = "{remote.service.url}"\n{keys}')
+    assert "its own backup" in site.refusal("backup", "own/vault")
+    assert "offsite/BUCKET" in site.refusal("backup", "offsite")
+    assert "both name a store" in site.refusal("backup", "offsite/vault", "--s3-endpoint", site.service.url)
+    name = site.json("backup", "offsite/vault/a")["name"]
+    remote.s3.head_object(Bucket="vault", Key=f"a/backups/{name}")
+    assert name in site.run("backup", "list", "offsite/vault/a").stdout
     assert not (site.directory / "offsite").exists()
     assert f"new repository in {site.directory}/offsite/vault" in site.run("backup", "./offsite/vault").stdout
+    assert "write ./offsite/vault" in site.refusal("backup", "offsite/vault")
+    aliases.write_text("not TOML")
+    site.run("backup", "list", "offsite/vault")
+    assert "cannot check" in site.refusal("backup", "offsite/other")
 
 
 def test_a_repository_that_is_gone_is_created_again_only_with_init(shared, monkeypatch):

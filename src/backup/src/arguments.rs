@@ -71,10 +71,12 @@ pub(crate) enum Action {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Where to store the backup: a directory, or s3://BUCKET/PREFIX with --s3-endpoint.
+    /// Where to store the backup: a directory, ALIAS/BUCKET/PREFIX, or s3://BUCKET/PREFIX with --s3-endpoint.
     ///
     /// It must be empty or absent the first time, and cannot be a bucket of the same cluster. Lists of chunks are
     /// sorted in TMPDIR, which needs up to 300 bytes for each chunk.
+    ///
+    /// Write ./NAME for a new directory whose name looks like HOST:PATH or a command.
     #[arg(value_name = "DEST", required = true)]
     pub location: Option<String>,
     #[command(flatten)]
@@ -97,7 +99,7 @@ pub(crate) struct Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct Destination {
-    /// Where the backups are stored: a directory, or s3://BUCKET/PREFIX with --s3-endpoint.
+    /// Where the backups are stored: a directory, ALIAS/BUCKET/PREFIX, or s3://BUCKET/PREFIX with --s3-endpoint.
     #[arg(value_name = "DEST")]
     pub location: String,
     #[command(flatten)]

@@ -2,9 +2,11 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
+mod choice;
 mod command;
 pub mod contents;
 mod create;
+mod place;
 pub mod progress;
 pub mod repository;
 mod retention;
@@ -12,4 +14,6 @@ mod sort;
 pub mod task;
 
 pub use self::arguments::{Backup, MasterKeys};
+pub use self::choice::choose_backup;
 pub use self::command::run;
+pub use self::place::check_output_directory;

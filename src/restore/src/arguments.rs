@@ -4,8 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_backup::repository::RepositoryOptions;
+use cairn_cli_backup::repository::{Index, Repository, RepositoryOptions};
+use cairn_cli_backup::{check_output_directory, choose_backup};
+use cairn_cli_common::confirm::must_ask;
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place::bucket_name;
 use cairn_storage::types::Form;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
@@ -26,7 +29,7 @@ const NOT_FOR_OBJECTS: [&str; 5] = ["directories", "damaged", "owner", "abandon"
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --damaged"
 )]
 pub struct Restore {
-    /// The repository that `cairn backup` wrote: a directory, or s3://BUCKET/PREFIX.
+    /// The repository that `cairn backup` wrote: a directory, ALIAS/BUCKET/PREFIX, or s3://BUCKET/PREFIX.
     #[arg(value_name = "SOURCE", required = true)]
     pub(crate) source: String,
 
@@ -44,6 +47,9 @@ pub struct Restore {
     pub(crate) repository: RepositoryOptions,
 
     /// The backup to restore, as `cairn backup list` names it [default: the newest]
+    ///
+    /// If the repository has several clusters, the command lists them, and asks on a terminal. A script gets the newest
+    /// backup, but fails if that has no objects and another cluster's has.
     #[arg(long, value_name = "NAME", conflicts_with = "damaged")]
     pub(crate) backup: Option<String>,
 
@@ -107,7 +113,7 @@ pub struct Restore {
     pub(crate) verify: bool,
 
     /// Create this bucket of the backup, with its settings and versions. With --key, --prefix or --to, read from it.
-    #[arg(long, value_name = "NAME", help_heading = RUNNING_CLUSTER)]
+    #[arg(long, value_name = "NAME", value_parser = bucket_name, help_heading = RUNNING_CLUSTER)]
     pub(crate) bucket: Option<String>,
 
     /// With --bucket: give the restored bucket another name, or put the objects into this bucket.
@@ -115,7 +121,7 @@ pub struct Restore {
     /// A restored bucket is also renamed in its own policy. Restoring objects requires this option if the bucket's
     /// owner has changed since the backup.
     #[arg(long = "as", value_name = "NEW", conflicts_with_all = ["directories", "damaged"])]
-    #[arg(help_heading = RUNNING_CLUSTER)]
+    #[arg(value_parser = bucket_name, help_heading = RUNNING_CLUSTER)]
     pub(crate) new_name: Option<String>,
 
     /// With --bucket: the user who is to own it [default: its owner in the backup]
@@ -166,7 +172,7 @@ pub struct ObjectOptions {
     #[arg(conflicts_with = "skip_existing")]
     pub(crate) overwrite: bool,
 
-    /// Do not ask before replacing.
+    /// Do not ask which backup to use, or before replacing.
     #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
     pub(crate) yes: bool,
 
@@ -189,6 +195,17 @@ impl ObjectOptions {
 }
 
 impl Restore {
+    pub(crate) async fn choose_backup(&self, repository: &Repository) -> Result<Index> {
+        Box::pin(choose_backup(repository, self.backup.as_deref(), must_ask(self.objects.yes))).await
+    }
+
+    /// Refuses local outputs that were probably meant as remote ones.
+    pub(crate) fn check_outputs(&self) -> Result<()> {
+        let is_url = self.objects.to.as_ref().is_some_and(|path| path.to_string_lossy().contains("://"));
+        ensure!(!is_url, "--to takes a local directory; name a bucket with --as");
+        self.directories.iter().chain(&self.objects.to).try_for_each(|path| check_output_directory(path))
+    }
+
     /// Returns the name of the bucket to write, which is safe to use in a URL. The server checks the other naming rules.
     pub(crate) fn target_name<'a>(&'a self, old_name: &'a str) -> Result<&'a str> {
         let name = self.new_name.as_deref().unwrap_or(old_name);

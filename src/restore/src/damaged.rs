@@ -32,10 +32,10 @@ struct Totals {
 }
 
 pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
-    let endpoint = &arguments.endpoint;
+    let (endpoint, flags) = (&arguments.endpoint, arguments.endpoint.flags());
     let status = endpoint.call(routes::status()).await?;
     let groups: Vec<u32> = status.groups.iter().map(|group| group.group).filter(|group| *group > 0).collect();
-    ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
+    ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status{flags}`");
     let mut metadata = Faults::default();
     for disk in status.disks.iter().filter(|disk| disk.up) {
         check_metadata(arguments, &disk.id, &mut metadata).await?;
@@ -44,7 +44,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     for group in groups {
         let restored = restore_group(repository, arguments, group, &mut totals).await;
         // Damaged metadata is the likely cause of a failure.
-        restored.or_else(|error| ensure_intact(&metadata).and(Err(error)))?;
+        restored.or_else(|error| ensure_intact(&metadata, &flags).and(Err(error)))?;
     }
     let Totals { checked, restored, bytes, unreachable, not_restored } = totals;
     let report = json!({
@@ -61,12 +61,15 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
             outln!("Damage that no read or scrub has noticed yet is found only with --verify.");
         }
     });
-    not_restored.ensure_none("damaged chunks that could not be restored", "`cairn fsck` names their objects.")?;
+    not_restored.ensure_none(
+        "damaged chunks that could not be restored",
+        &format!("`cairn fsck{flags}` names their objects."),
+    )?;
     ensure!(
         unreachable == 0,
-        "{unreachable} chunks could not be checked, because their disks are down; see `cairn status`"
+        "{unreachable} chunks could not be checked, because their disks are down; see `cairn status{flags}`"
     );
-    ensure_intact(&metadata)
+    ensure_intact(&metadata, &flags)
 }
 
 /// Adds the damage in a disk's metadata, with the small objects whose bodies it affects, to `faults`.
@@ -84,11 +87,13 @@ async fn check_metadata(arguments: &Restore, disk: &str, faults: &mut Faults) ->
     }
 }
 
-fn ensure_intact(metadata: &Faults) -> Result<()> {
+fn ensure_intact(metadata: &Faults, flags: &str) -> Result<()> {
     metadata.ensure_none(
         "problems with the metadata, which --damaged cannot repair",
-        "The cluster repairs metadata from other replicas; see `cairn status`. If there are none, restore the bucket \
-         with --bucket and --as, and copy the objects back.",
+        &format!(
+            "The cluster repairs metadata from other replicas; see `cairn status{flags}`. If there are none, restore \
+             the bucket with --bucket and --as, and copy the objects back."
+        ),
     )
 }
 

@@ -75,6 +75,7 @@ async fn into_running_cluster_unboxed(arguments: &Restore) -> Result<()> {
 /// Runs `work` under a lock that keeps the repository from being pruned. After a signal, the lock and the temporary
 /// files of `work` are removed too.
 async fn with_repository(arguments: &Restore, work: impl AsyncFnOnce(&Repository) -> Result<()>) -> Result<()> {
+    arguments.check_outputs()?;
     let repository = Repository::open(&arguments.source, &arguments.repository).await?;
     let shutdown = Shutdown::listen()?;
     let lock = repository.lock(Purpose::Restore).await?;

@@ -4,11 +4,13 @@
 //! for a new one. If it has only backups from before that level, any new repository needs `--init`.
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{Endpoint, parse};
 use cairn_gateway_admin_types::routes;
 
 use super::session::status_at_start;
 use crate::arguments::Create;
+use crate::place::Place;
 use crate::repository::{Location, Repository};
 use crate::task::retry;
 
@@ -25,14 +27,20 @@ impl Destination {
     pub async fn open(arguments: &Create) -> Result<Self> {
         let Create { options, endpoint, .. } = arguments;
         let location = arguments.location.as_deref().context("DEST is required")?;
+        let place = Place::parse(location, options.s3_endpoint.as_deref())?;
+        let store = match place {
+            Place::Directory(_) => None,
+            Place::Bucket(_) => options.s3_endpoint.clone(),
+            Place::Alias(name, _) => Some(alias::find(name)?.url),
+        };
         // A gateway of an earlier release does not report its cluster's id.
-        if let Some(store) = options.s3_endpoint.as_deref().filter(|_| location.starts_with("s3://")) {
+        if let Some(store) = store {
             ensure!(
-                parse(store)? != parse(&endpoint.endpoint)?,
-                "`--s3-endpoint` and `--endpoint` are the same: a cluster cannot hold its own backup"
+                parse(&store)? != parse(&endpoint.endpoint)?,
+                "the store of {location} and the cluster's endpoint are the same: a cluster cannot hold its own backup"
             );
         }
-        let location = Location::examine(location, options).await?;
+        let location = Location::examine(place, options).await?;
         ensure_other_cluster(&location, endpoint).await?;
         let (address, is_new) = (location.address()?, !location.has_repository());
         let id = blake3::hash(address.as_bytes()).to_string();
@@ -48,8 +56,8 @@ async fn ensure_other_cluster(location: &Location<'_>, endpoint: &Endpoint) -> R
     let status = retry(status_at_start, || endpoint.call(routes::status())).await.context("cannot start a backup")?;
     ensure!(
         status.cluster != cluster,
-        "{location} is in cluster {cluster}, which is the one to back up: a cluster cannot hold its own backup; pass \
-         another store as `--s3-endpoint`"
+        "{location} is in cluster {cluster}, which is the one to back up: a cluster cannot hold its own backup; choose \
+         another store"
     );
     Ok(())
 }

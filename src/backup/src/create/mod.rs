@@ -56,7 +56,8 @@ pub(crate) async fn back_up(
             result => return result,
         };
         if attempt == ATTEMPTS {
-            return Err(error.context(format!("copying the metadata failed {ATTEMPTS} times; see `cairn status`")));
+            let advice = format!("see `cairn status{}`", arguments.endpoint.flags());
+            return Err(error.context(format!("copying the metadata failed {ATTEMPTS} times; {advice}")));
         }
         attempt += 1;
         errln!("warning: starting again from a new moment (attempt {attempt} of {ATTEMPTS}): {error:#}");

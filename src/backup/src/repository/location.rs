@@ -4,13 +4,15 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use cairn_cli_common::errln;
 
 use super::header::Header;
 use super::keys::Secret;
 use super::layout::HEADERS;
 use super::medium::Medium;
 use super::{Repository, RepositoryOptions};
+use crate::place::Place;
 
 pub(crate) struct Location<'a> {
     medium: Medium,
@@ -20,12 +22,18 @@ pub(crate) struct Location<'a> {
 }
 
 impl<'a> Location<'a> {
-    /// Reads the key file, and the repository's header if there is one.
-    pub async fn examine(location: &str, options: &'a RepositoryOptions) -> Result<Self> {
+    /// Reads the key file, and the repository's header if there is one. A place that is likely a mistake is accepted
+    /// only if it already holds a repository.
+    pub async fn examine(place: Place<'_>, options: &'a RepositoryOptions) -> Result<Self> {
         let key_file = options.key_file.as_deref().context("`--key-file` is required")?;
         let secret = Secret::read(key_file)?;
-        let medium = Medium::new(location, options)?;
-        Ok(Self { header: Header::read(&medium).await?, medium, secret, key_file })
+        let medium = Medium::new(place, options)?;
+        let header = Header::read(&medium).await?;
+        if let Some(mistake) = place.likely_mistake() {
+            ensure!(header.is_some(), "{mistake}");
+            errln!("warning: {mistake}");
+        }
+        Ok(Self { medium, header, secret, key_file })
     }
 
     pub fn has_repository(&self) -> bool {

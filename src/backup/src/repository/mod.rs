@@ -66,13 +66,14 @@ pub use self::series::Series;
 pub(crate) use self::series::{Part, SeriesWriter, chunk_entry};
 pub(crate) use self::shared::FrameWriter;
 pub(crate) use self::sweep::{Swept, explain_unreadable};
+use crate::place::Place;
 use crate::task::blocking;
 
 /// The most bytes that are read of one object, whatever size the store reports.
 const MAX_OBJECT_LEN: usize = 32 << 20;
 
 /// Concurrent requests when listing, verifying and deleting.
-const PARALLEL_REQUESTS: usize = 16;
+pub(crate) const PARALLEL_REQUESTS: usize = 16;
 
 /// An object that a backup needs and cannot use, with its name in the repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -94,12 +95,12 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Opens the repository at `location`, which is a directory or `s3://BUCKET/PREFIX`.
+    /// Opens the repository at `location`, which is a directory, `ALIAS/BUCKET/PREFIX` or `s3://BUCKET/PREFIX`.
     ///
     /// # Errors
     /// The key file is unusable or belongs to another repository, or `location` holds no repository.
     pub async fn open(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        Location::examine(location, options).await?.open()
+        Location::examine(Place::parse(location, options.s3_endpoint.as_deref())?, options).await?.open()
     }
 
     /// Returns the copies of the header that are missing or damaged. The next backup replaces them.

@@ -36,7 +36,8 @@ impl Fixture {
         }
         let options =
             RepositoryOptions { key_file: Some(key_file), s3_endpoint: None, s3_region: String::new(), s3_ca: None };
-        let repository = Location::examine(root.to_str().unwrap(), &options).await?.open_or_create().await?;
+        let place = crate::place::Place::Directory(root.to_str().unwrap());
+        let repository = Location::examine(place, &options).await?.open_or_create().await?;
         Ok(Self { directory, repository })
     }
 

@@ -41,7 +41,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
     let (endpoint, name) = (&arguments.endpoint, arguments.target_name(old_name)?);
     // Not retried, so that a wrong endpoint or key is reported at once.
     endpoint.call(routes::status()).await?;
-    let index = repository.select(arguments.backup.as_deref()).await?;
+    let index = arguments.choose_backup(repository).await?;
     let source = Source::open(repository, &index, old_name).await?;
     let settings = settings(&source, name, arguments.keep_lifecycle)?;
     let totals = Totals::new();

@@ -37,7 +37,7 @@ pub struct NewNode {
 }
 
 pub(crate) async fn restore(repository: &Repository, arguments: &Restore, new: NewNode) -> Result<()> {
-    let index = repository.select(arguments.backup.as_deref()).await?;
+    let index = arguments.choose_backup(repository).await?;
     let options = node_options(&index, arguments, &new)?;
     let paths = new.directories.clone();
     blocking(move || directories::check_usable(&paths)).await?;

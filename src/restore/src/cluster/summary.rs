@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use cairn_cli_backup::repository::Index;
-use cairn_cli_common::confirm::count;
+use cairn_cli_common::confirm::{count, quoted};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{json::show, outln};
 use cairn_storage::cluster::secret::{ROOT_FILE, SECRET_FILE};
@@ -108,7 +108,7 @@ impl Summary {
                 file(SECRET_FILE)
             ),
         }
-        let directories: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
+        let directories: Vec<String> = directories.iter().map(|path| quoted(&path.to_string_lossy())).collect();
         outln!("  cairn server {}", directories.join(" "));
     }
 }

@@ -39,17 +39,14 @@ pub(crate) async fn restore(repository: &Repository, arguments: &Restore, keys: 
         Some("null") => VersionSelector::Null,
         Some(id) => VersionSelector::Id(id.parse().ok().with_context(|| format!("{id} is not a version id"))?),
     };
-    let index = repository.select(arguments.backup.as_deref()).await?;
+    let index = arguments.choose_backup(repository).await?;
     let source = Source::open(repository, &index, name).await?;
     let scope = scope(&source, &index, arguments, which)?;
     let (keys, progress) = (object_keys(&source, &index, keys)?, Progress::new("Restoring", None));
     let reader = Reader { repository, source: &source, keys, which, progress };
     let target = match &options.to {
         Some(path) if path.as_os_str() == "-" => return print_object(&reader, &scope, arguments).await,
-        Some(path) => {
-            ensure!(!path.to_string_lossy().contains("://"), "--to takes a local directory; name a bucket with --as");
-            Target::Directory(path.clone())
-        }
+        Some(path) => Target::Directory(path.clone()),
         None => {
             let owner = arguments.new_name.is_none().then_some(source.entry.owner);
             let bucket = upload::Bucket::connect(&arguments.endpoint, arguments.target_name(name)?, owner);

@@ -41,6 +41,15 @@ pub fn chunks_in(frame: &[u8]) -> Result<Vec<ChunkEntry>, MetaError> {
     chunks_of(&Frame::decode(frame)?)
 }
 
+/// Returns whether a frame has a version, a delete marker or an inline body.
+///
+/// # Errors
+/// As [`chunks_in`].
+pub fn has_objects(frame: &[u8]) -> Result<bool, MetaError> {
+    let Content::Records(records) = Frame::decode(frame)?.content else { return Ok(false) };
+    Ok(records.iter().any(|(cf, ..)| matches!(Cf::from_tag(*cf), Some(Cf::Current | Cf::Versions | Cf::Inline))))
+}
+
 /// Splits a frame into its head, which depends on all earlier frames, and its content, which is the same in every
 /// export until its records change. Returns `None` if the head is malformed.
 pub fn split_frame(frame: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -6,9 +6,8 @@ mod s3;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use anyhow::{Context, Error, Result, bail, ensure};
+use anyhow::{Context, Error, Result};
 use bytes::Bytes;
-use cairn_cli_common::alias;
 use cairn_cli_tools::store::status_of;
 use cairn_storage_base::types::UnixMillis;
 use futures::stream::BoxStream;
@@ -19,6 +18,7 @@ use self::directory::Directory;
 pub(super) use self::directory::is_temporary;
 use self::s3::Bucket;
 use super::RepositoryOptions;
+use crate::place::Place;
 
 #[derive(Clone)]
 pub(super) enum Medium {
@@ -37,22 +37,12 @@ pub(super) struct Entry {
 }
 
 impl Medium {
-    pub fn new(location: &str, options: &RepositoryOptions) -> Result<Self> {
-        if let Some(place) = location.strip_prefix("s3://") {
-            return Ok(Self::S3(Arc::new(Bucket::new(place, options)?)));
-        }
-        let is_url = location.contains("://") || location.to_ascii_lowercase().starts_with("s3:");
-        ensure!(
-            !is_url && !location.is_empty(),
-            "the location of backups must be a directory, or s3://BUCKET/PREFIX with `--s3-endpoint URL`"
-        );
-        // Otherwise a forgotten `s3://` would leave the backup on this machine.
-        ensure!(
-            options.s3_endpoint.as_deref().is_none_or(str::is_empty) || location.starts_with(['/', '.']),
-            "`--s3-endpoint` is set, so {location} is ambiguous: write s3://{location}, or ./{location} for a directory"
-        );
-        refuse_alias(location)?;
-        Ok(Self::Directory(Directory::new(location.as_ref())))
+    pub fn new(place: Place<'_>, options: &RepositoryOptions) -> Result<Self> {
+        Ok(match place {
+            Place::Directory(path) => Self::Directory(Directory::new(path.as_ref())),
+            Place::Bucket(bucket) => Self::S3(Arc::new(Bucket::new(bucket, options)?)),
+            Place::Alias(name, bucket) => Self::S3(Arc::new(Bucket::of_alias(name, bucket, options)?)),
+        })
     }
 
     /// Returns the absolute path or the URL, which does not depend on whether the location exists.
@@ -155,24 +145,6 @@ impl fmt::Display for Medium {
             Self::S3(bucket) => bucket.fmt(formatter),
         }
     }
-}
-
-/// Refuses a path that `cairn cp` would take for a remote one.
-fn refuse_alias(location: &str) -> Result<()> {
-    let (first, rest) = location.split_once('/').unwrap_or((location, ""));
-    if matches!(first, "" | "." | "..") {
-        return Ok(());
-    }
-    let unknown = || format!("cannot check whether {first} is an alias; write ./{location} for a directory");
-    if let Some(alias) = alias::load().with_context(unknown)?.get(first) {
-        bail!(
-            "{first} is an alias, so {location} is ambiguous: write `s3://{} --s3-endpoint {}` and set \
-             CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY, or write ./{location} for a directory",
-            if rest.is_empty() { "BUCKET" } else { rest },
-            alias.url
-        );
-    }
-    Ok(())
 }
 
 /// Returns whether a write failed because the medium is read-only or full.

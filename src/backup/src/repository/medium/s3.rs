@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{ConnectOptions, parse};
 use cairn_cli_tools::store::{S3Request, Store, code_of, elements, is_transient, status_of, with_md5};
 use cairn_gateway_protocol::lineage::CLUSTER;
@@ -56,6 +57,20 @@ impl Bucket {
             bucket,
             prefix,
         })
+    }
+
+    /// Like [`Self::new`], with the URL and the credentials of an alias.
+    pub fn of_alias(name: &str, place: &str, options: &RepositoryOptions) -> Result<Self> {
+        let ((bucket, prefix), alias) = (split(place)?, alias::find(name)?);
+        let (url, keys) = (parse(&alias.url)?, alias.keys()?);
+        ensure!(
+            url.username().is_empty() && url.password().is_none(),
+            "the URL of alias {name} must not include credentials"
+        );
+        let connection = ConnectOptions { ca: options.s3_ca.clone().or(alias.ca), timeout: None };
+        let region = alias.region.unwrap_or_else(|| options.s3_region.clone());
+        let store = cairn_cli_tools::store::connect(&alias.url, &connection, keys.pair, region)?;
+        Ok(Self { store: store.with_session_token(keys.session_token), url, bucket, prefix })
     }
 
     pub fn address(&self) -> String {
