@@ -139,7 +139,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             Err(Rejection::Invalid) if attributes.label(Label::Replication).is_some() => {
                 return Err(replica::not_versioned());
             }
-            Err(rejection) => return Err(group::rejected(rejection, &request.key)),
+            Err(rejection) => return Err(group::rejected_write(rejection, &request.key, &condition)),
         }
     }
 }

@@ -78,7 +78,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
         return Err(versioned());
     }
     let evaluated = condition.judge(object.as_ref().map(|object| &object.record.etag));
-    evaluated.map_err(|rejection| group::rejected(rejection, access.key()))?;
+    evaluated.map_err(|rejection| group::rejected_write(rejection, access.key(), &condition))?;
     let Some(object) = object else {
         return if offset == 0 { create(access, request).await } else { Err(Code::InvalidWriteOffset.into()) };
     };
@@ -158,7 +158,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
         }
         Err(Rejection::LimitExceeded) => Err(Code::TooManyParts.into()),
         Err(Rejection::Invalid) if access.found().versioning != Versioning::Unversioned => Err(versioned()),
-        Err(rejection) => Err(group::rejected(rejection, access.key())),
+        Err(rejection) => Err(group::rejected_write(rejection, access.key(), &condition)),
     }
 }
 

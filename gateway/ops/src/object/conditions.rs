@@ -212,7 +212,17 @@ pub fn range_applies(headers: &HeaderMap, record: &VersionRecord) -> bool {
     }
 }
 
-fn precondition_failed(condition: &str) -> S3Error {
+/// Returns the name of the header that a write condition came from.
+pub(super) fn header_name(condition: &WriteCondition) -> Option<&'static str> {
+    match condition {
+        WriteCondition::Always => None,
+        WriteCondition::Exists | WriteCondition::ETag(_) => Some("If-Match"),
+        WriteCondition::Absent | WriteCondition::NotETag(_) => Some("If-None-Match"),
+    }
+}
+
+/// Builds a 412. Clients such as Python's s3fs choose their exception by its `Condition` element.
+pub(super) fn precondition_failed(condition: &str) -> S3Error {
     S3Error::from(Code::PreconditionFailed).detail("Condition", condition)
 }
 

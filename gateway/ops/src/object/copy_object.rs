@@ -126,7 +126,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
             }
             Ok(None) => return Err(sse::changed()),
             Err(Rejection::SourceChanged) => {}
-            Err(rejection) => return Err(group::rejected(rejection, &request.key)),
+            Err(rejection) => return Err(group::rejected_write(rejection, &request.key, &options.condition)),
         }
     }
     Err(group::rejected(Rejection::SourceChanged, &request.key))

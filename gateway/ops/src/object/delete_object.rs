@@ -13,13 +13,16 @@ use cairn_storage_base::types::UnixMillis;
 use futures::future::Either;
 use http::HeaderMap;
 
-use super::conditions::delete_condition;
+use super::conditions::{delete_condition, header_name, precondition_failed};
 use super::dates::parse_any_date;
-use super::{group, replica, version};
+use super::{force_delete, group, replica, version};
 use crate::no_content;
 
 /// The IAM action required to delete a version that is locked in `GOVERNANCE` mode.
 pub(crate) const BYPASS: &str = "s3:BypassGovernanceRetention";
+
+const IF_MATCH_TIME: &str = "x-amz-if-match-last-modified-time";
+const IF_MATCH_SIZE: &str = "x-amz-if-match-size";
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObject.html>
 pub async fn handle(access: Access, request: Request) -> Reply {
@@ -27,8 +30,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let target = DeleteTarget {
         key: access.key().to_owned(),
         condition: delete_condition(&request.headers)?,
-        modified_ms: header(&request.headers, "x-amz-if-match-last-modified-time", modified_ms)?,
-        size: header(&request.headers, "x-amz-if-match-size", |text| text.parse().ok())?,
+        modified_ms: header(&request.headers, IF_MATCH_TIME, modified_ms)?,
+        size: header(&request.headers, IF_MATCH_SIZE, |text| text.parse().ok())?,
     };
     let marks = replica::marks(&access, &request)?;
     if let Some(marks) = &marks {
@@ -45,6 +48,9 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     }
     if let Some(marks) = &marks {
         return Box::pin(receive_marker(&access, marks, &target.condition)).await;
+    }
+    if which == VersionSelector::Current && force_delete::is_requested(&request.headers) {
+        Box::pin(force_delete::check(&access)).await?;
     }
     let bypass = wants_bypass(&request.headers);
     if bypass {
@@ -85,7 +91,7 @@ async fn receive_marker(access: &Access, marks: &replica::Marks, condition: &Wri
     };
     let rejected = |rejection| match rejection {
         Rejection::Invalid => replica::not_versioned(),
-        rejection => group::rejected(rejection, access.key()),
+        rejection => group::rejected_write(rejection, access.key(), condition),
     };
     let marker = match access.submit(command).await?.1.map_err(rejected)? {
         Written::AlreadyReplicated(version) => version,
@@ -125,6 +131,15 @@ pub(super) fn check_outcome(result: Result<Deletion, Rejection>, target: &Delete
     match result {
         Ok(deletion) => Ok(deletion),
         Err(Rejection::NoSuchKey) if target.condition == WriteCondition::Always => Ok(Deletion::Nothing),
+        Err(Rejection::PreconditionFailed) => {
+            // The rejection does not say which of several conditions failed, so all are named.
+            let sent = [
+                header_name(&target.condition),
+                target.modified_ms.and(Some(IF_MATCH_TIME)),
+                target.size.and(Some(IF_MATCH_SIZE)),
+            ];
+            Err(precondition_failed(&sent.into_iter().flatten().collect::<Vec<_>>().join(",")))
+        }
         Err(rejection) => Err(group::rejected(rejection, &target.key)),
     }
 }

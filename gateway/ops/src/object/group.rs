@@ -24,7 +24,7 @@ use cairn_storage_base::types::{BucketId, GroupId, UploadId, now_ms};
 use http::HeaderMap;
 
 use super::response::no_such_part;
-use super::version;
+use super::{conditions, version};
 
 /// Maximum number of chunks listed in the response to the initial object query. The reader of the object's bytes
 /// fetches the rest of the list.
@@ -282,6 +282,14 @@ pub fn rejected(rejection: Rejection, key: &str) -> S3Error {
             Code::ServiceUnavailable.into()
         }
         rejection => unexpected_rejection(rejection),
+    }
+}
+
+/// Maps the rejection of a conditional write as [`rejected`] does, and names the condition if it failed.
+pub(crate) fn rejected_write(rejection: Rejection, key: &str, condition: &WriteCondition) -> S3Error {
+    match (rejection, conditions::header_name(condition)) {
+        (Rejection::PreconditionFailed, Some(header)) => conditions::precondition_failed(header),
+        (rejection, _) => rejected(rejection, key),
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) mod append;
 pub(crate) mod conditions;
 pub(super) mod dates;
 mod disclosure;
+mod force_delete;
 pub mod group;
 pub(crate) mod lineage;
 pub mod locate;

@@ -11,7 +11,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if access.key().is_empty() {
         access.settings().await?;
         let problem = "Bucket POST must be of the enclosure-type multipart/form-data";
-        return Err(S3Error::with(Code::PreconditionFailed, problem));
+        return Err(S3Error::with(Code::PreconditionFailed, problem).detail("Condition", problem));
     }
     put_object::handle(access, request).await
 }

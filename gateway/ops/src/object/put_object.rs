@@ -63,7 +63,9 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     intake.key = sealing.as_ref().map(Sealing::key);
     if condition != WriteCondition::Always && intake.length > MAX_INLINE_LEN as u64 {
         let current = group::current_etag(&access).await?;
-        condition.judge(current.as_ref()).map_err(|rejection| group::rejected(rejection, access.key()))?;
+        condition
+            .judge(current.as_ref())
+            .map_err(|rejection| group::rejected_write(rejection, access.key(), &condition))?;
     }
 
     let stored = group::store(&access, access.entry().group, intake, None).await?;
@@ -120,6 +122,6 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
         Err(Rejection::Invalid) if marks.as_ref().is_some_and(|marks| marks.replica.is_some()) => {
             Err(replica::not_versioned())
         }
-        Err(rejection) => Err(group::rejected(rejection, access.key())),
+        Err(rejection) => Err(group::rejected_write(rejection, access.key(), &condition)),
     }
 }

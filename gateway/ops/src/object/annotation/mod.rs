@@ -35,7 +35,7 @@ use cairn_storage_base::types::{BucketId, GroupId};
 use futures::stream::BoxStream;
 use http::{HeaderMap, HeaderName};
 
-use super::conditions::parse_etag;
+use super::conditions::{parse_etag, precondition_failed};
 use super::delete_object::BYPASS;
 use super::{group, version};
 
@@ -101,7 +101,7 @@ impl<'a> Change<'a> {
     async fn object(&self) -> Result<VersionRecord, S3Error> {
         let object = group::get(self.access, Wanted::Nothing).await?.1.record;
         let holds = self.if_match.as_ref().is_none_or(|etag| etag == "*" || parse_etag(etag) == Some(object.etag));
-        if holds { Ok(object) } else { Err(Code::PreconditionFailed.into()) }
+        if holds { Ok(object) } else { Err(precondition_failed("x-amz-object-if-match")) }
     }
 
     fn command(&self, bucket: BucketId, object: &VersionRecord, content: Option<NewContent>) -> SetAnnotation {

@@ -5,6 +5,7 @@
 
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::table::{HeaderFamily as P, OperationSpec};
 use cairn_gateway_protocol::{checksum, lineage, replica};
 use http::HeaderMap;
@@ -29,6 +30,11 @@ const UNIMPLEMENTED: &[&str] = &[
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-";
 const SOURCE_KEY: &str = "x-amz-copy-source-server-side-encryption-customer-";
+
+/// Makes MinIO store the files in a PutObject's tar archive, instead of the archive.
+const SNOWBALL: &str = "x-amz-meta-snowball-auto-extract";
+const SNOWBALL_REFUSAL: &str = "Cairn does not unpack snowball archives. Upload the files individually, or omit the \
+                                metadata snowball-auto-extract to store the archive itself.";
 
 /// The `x-amz-*` headers that Cairn honors: in this module, in authentication, or in the operations that accept them.
 const READ: &[&str] = &[
@@ -108,6 +114,9 @@ pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
             "x-amz-acl" if row.promises.contains(&P::OwnersAcl) && !OWNERS_ACLS.contains(&value.as_bytes()) => {
                 return Err(not_implemented(name));
             }
+            SNOWBALL if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(row, headers) => {
+                return Err(S3Error::with(Code::NotImplemented, SNOWBALL_REFUSAL).detail("Header", name));
+            }
             "x-amz-storage-class" => storage_class::check(value)?,
             "x-amz-bucket-namespace" if value.as_bytes() != b"global" => return Err(not_implemented(name)),
             // An empty tag set is the same as no tags.
@@ -164,6 +173,13 @@ fn reads(row: &OperationSpec, name: &str) -> bool {
     }
 }
 
+/// Returns whether a request is a PutObject other than a replica or an import, which only repeat stored metadata.
+fn is_new_upload(row: &OperationSpec, headers: &HeaderMap) -> bool {
+    row.operation == Operation::PutObject
+        && !headers.contains_key(replica::REPLICA_OF)
+        && !headers.contains_key(lineage::IMPORT_MODIFIED)
+}
+
 fn is_read(name: &str) -> bool {
     let is_open = ["x-amz-meta-", ENCRYPTION, SOURCE_KEY].iter().any(|start| name.starts_with(start));
     READ.contains(&name) || is_open || checksum::is_header(name)
@@ -185,7 +201,6 @@ fn not_implemented(header: &str) -> S3Error {
 #[cfg(test)]
 mod tests {
 
-    use cairn_gateway_protocol::operation::Operation;
     use cairn_gateway_protocol::table::ROWS;
     use http::HeaderValue;
 
