@@ -1,5 +1,6 @@
 //! MinIO's conventions for the first start of a single server: empty subdirectories become buckets, and in the image
-//! `MINIO_ACCESS_KEY` and `MINIO_SECRET_KEY` become the root user's keys.
+//! `MINIO_ACCESS_KEY` and `MINIO_SECRET_KEY` become the root user's keys. The host of `MINIO_SERVER_URL` becomes a
+//! path-style endpoint.
 //!
 //! A bucket's directory is renamed to a marker that the node ignores, and the marker is removed once the bucket
 //! exists. A start that fails in between therefore loses no bucket, and a bucket may be named `chunks` or `meta`.
@@ -7,6 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use cairn_gateway::operation::Target;
 use cairn_storage::cluster::{RootCredentials, secret};
 use cairn_storage::durable;
 
@@ -15,6 +17,9 @@ use crate::survey::{self, Contents};
 use crate::{credentials, image, invocation};
 
 const MARKER_PREFIX: &str = ".cairn-bucket-";
+
+/// An empty file in each data directory of a server that has applied [`ServerUrl`] since its first start.
+const SERVER_URL_MARKER: &str = ".cairn-path-style-url";
 
 /// The effect of MinIO's conventions on this start. Empty unless the server runs in the image or as `minio`.
 #[derive(Default)]
@@ -32,8 +37,7 @@ impl FirstStart {
     /// # Errors
     /// Other root keys are invalid, or a bucket's directory cannot be renamed.
     pub async fn prepare(directories: &[PathBuf], settings: &Settings) -> Result<Self> {
-        let is_alone = settings.join.is_empty() && !settings.mdns && settings.bootstrap_expect.unwrap_or(1) <= 1;
-        if !(is_alone && (image::is_active() || invocation::is_minio())) {
+        if !(is_alone(settings) && (image::is_active() || invocation::is_minio())) {
             return Ok(Self::default());
         }
         let directories = directories.to_vec();
@@ -42,7 +46,7 @@ impl FirstStart {
 
     fn read(directories: &[PathBuf]) -> Result<Self> {
         let contents = survey::each(directories, survey::contents);
-        let is_new = contents.iter().all(|found| matches!(found, Some(Contents::Unused { .. } | Contents::Unformed)));
+        let is_new = are_new(&contents);
         let needs_keys = is_new && image::is_active() && credentials::root()?.is_none();
         let root = if needs_keys { usable_deprecated_root() } else { None };
         let mut responsive = Vec::new();
@@ -82,6 +86,71 @@ impl FirstStart {
             std::fs::remove_dir(marker).with_context(|| format!("failed to remove {}", marker.display()))
         })
     }
+}
+
+/// The host of `MINIO_SERVER_URL` or `--console-s3-url`, where it would be taken for a bucket, like `minio.localhost`.
+///
+/// A new single server makes that host path-style, and remembers this across restarts. An existing cluster keeps its
+/// routing, because its clients may reach a bucket through that host.
+pub struct ServerUrl {
+    host: String,
+}
+
+impl ServerUrl {
+    /// Returns `None` if there is no such URL, or if its host is path-style already.
+    pub fn of(settings: &Settings) -> Option<Self> {
+        let url = reqwest::Url::parse(settings.console_options.s3_url.as_ref()?).ok()?;
+        let host = url.host_str()?.trim_end_matches('.').to_owned();
+        Target::parse(&host, "/", None, &settings.domains).ok()?.virtual_host.then_some(Self { host })
+    }
+
+    /// Adds the host to the S3 domains if this server is new or did so before, and returns whether it did. Call it
+    /// before the node starts.
+    pub async fn adopt(directories: &[PathBuf], settings: &mut Settings) -> Result<bool> {
+        let Some(url) = Self::of(settings) else { return Ok(false) };
+        let (directories, is_alone) = (directories.to_vec(), is_alone(settings));
+        let inspect = move || {
+            survey::each(&directories, |path| path.join(SERVER_URL_MARKER).exists()).contains(&Some(true))
+                || (is_alone && are_new(&survey::each(&directories, survey::contents)))
+        };
+        let applies = tokio::task::spawn_blocking(inspect).await?;
+        if applies {
+            tracing::info!(host = url.host, "the host of the server's URL counts as a --domain");
+            settings.domains.push(url.host);
+        } else {
+            url.warn();
+        }
+        Ok(applies)
+    }
+
+    /// Records the adoption in every directory that lacks the record, so that it outlives any one disk.
+    pub async fn remember(directories: Vec<PathBuf>) {
+        let write = |directory: &Path| {
+            let path = directory.join(SERVER_URL_MARKER);
+            if !path.exists()
+                && let Err(error) = durable::write_atomic(&path, &[], 0o644)
+            {
+                tracing::warn!(%error, path = %path.display(), "failed to record that the server's URL is path-style");
+            }
+        };
+        drop(tokio::task::spawn_blocking(move || survey::each(&directories, write)).await);
+    }
+
+    /// Warns that the host keeps naming a bucket.
+    pub fn warn(&self) {
+        tracing::warn!(
+            host = self.host,
+            "the host of MINIO_SERVER_URL or --console-s3-url names a bucket; add it to --domain to make it an endpoint"
+        );
+    }
+}
+
+fn is_alone(settings: &Settings) -> bool {
+    settings.join.is_empty() && !settings.mdns && settings.bootstrap_expect.unwrap_or(1) <= 1
+}
+
+fn are_new(contents: &[Option<Contents>]) -> bool {
+    contents.iter().all(|found| matches!(found, Some(Contents::Unused { .. } | Contents::Unformed)))
 }
 
 /// Invalid values do not stop the server, because they may be meant for an application that shares its environment.

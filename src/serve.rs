@@ -31,7 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::banner::{Endpoints, SecretKey};
 use crate::credentials::{self, Root};
-use crate::first_start::FirstStart;
+use crate::first_start::{FirstStart, ServerUrl};
 use crate::image::own_server;
 use crate::memory::{DefaultBudget, Process};
 use crate::options::{ConsolePort, Settings, TlsCertificates};
@@ -65,10 +65,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// A port is in use, a directory is unusable, the settings conflict, or the declared state cannot be applied.
-pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral: bool) -> Result<()> {
+pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_ephemeral: bool) -> Result<()> {
     let (shutdown, recorded) = process::start()?;
     let Some(first_start) = shutdown.unless(FirstStart::prepare(&directories, &settings)).await else { return Ok(()) };
-    let first_start = first_start?;
+    let Some(adopted) = shutdown.unless(ServerUrl::adopt(&directories, &mut settings)).await else { return Ok(()) };
+    let (first_start, is_url_adopted) = (first_start?, adopted?);
     let buckets: Vec<_> = settings.startup.buckets.iter().cloned().chain(first_start.buckets()).collect();
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &buckets)?;
     if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
@@ -88,6 +89,9 @@ pub async fn server(directories: Vec<PathBuf>, settings: Settings, is_ephemeral:
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
     first_start.save_keys(&directories, node.root_credentials().0)?;
+    if is_url_adopted {
+        ServerUrl::remember(directories.clone()).await;
+    }
     match directories.len() {
         _ if is_ephemeral => tracing::info!("the data is temporary, and is removed at exit"),
         _ if !settings.join.is_empty() => {}
@@ -282,6 +286,9 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     }
     shutdown.unless(tokio::time::timeout(USERS_TIMEOUT, gateway.refresh_users())).await;
     settings.compatibility.log(gateway.has_minio_defaults());
+    if let Some(url) = ServerUrl::of(&settings) {
+        url.warn();
+    }
     let announcement = match gateway.master_key_problem() {
         Some(problem) => format!("Cairn's gateway at {} is not ready. {problem}", endpoints.s3),
         None => format!("Cairn's gateway serves S3 at {}.", endpoints.s3),

@@ -147,8 +147,8 @@ impl Target {
     }
 
     /// Parses a raw URI. If the host is `bucket.DOMAIN` for one of `domains`, it names the bucket. For any other host,
-    /// including an IP address, the first path segment does. Nothing is normalised: `//`, `.` and `..` are part of the
-    /// key, and `+` is a literal plus.
+    /// including `s3.DOMAIN` and an IP address, the first path segment does. Nothing is normalised: `//`, `.` and `..`
+    /// are part of the key, and `+` is a literal plus.
     ///
     /// The path is decoded before it is split, because the signature covers the decoded path. All spellings for which
     /// one signature is valid therefore address the same resource.
@@ -274,6 +274,9 @@ fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
         })
         .max_by_key(|domain| domain.len())
         .map(|domain| host[..host.len() - domain.len() - 1].to_owned())
+        // `s3` is too short for a bucket, and a common name for an endpoint. Other invalid names stay errors, because
+        // path style would send a request for a mistyped bucket to the bucket that its key begins with.
+        .filter(|bucket| bucket != "s3")
 }
 
 fn without_port(host: &str) -> &str {
@@ -331,6 +334,8 @@ mod tests {
         assert_eq!(target("a.b.s3.example.org", "/k"), pair("a.b", "k"));
         assert_eq!(target("s3.example.org", "/a/k"), pair("a", "k"));
         assert_eq!(target("b.example.org", "//k"), pair("b", "/k"));
+        assert_eq!(target("S3.localhost:9000", "/a/k"), pair("a", "k"));
+        assert_eq!(target("no_bucket.localhost", "/a/k"), pair("no_bucket", "a/k"));
         assert_eq!(target("notlocalhost", "/a/k"), pair("a", "k"));
     }
 

@@ -99,6 +99,14 @@ pub struct Mismatch {
     pub canonical_request: Option<String>,
 }
 
+impl Mismatch {
+    /// Returns the names of the signed headers, in lower case, or `None` if there is no canonical request.
+    pub fn signed_headers(&self) -> Option<Vec<&str>> {
+        // A canonical request ends with this list and the hash of the body.
+        Some(self.canonical_request.as_ref()?.rsplit('\n').nth(1)?.split(';').collect())
+    }
+}
+
 fn place_code(place: Place) -> Code {
     match place {
         Place::Header => Code::AuthorizationHeaderMalformed,

@@ -88,12 +88,15 @@ async fn dispatch(request: Request) -> Reply {
     if exchange.level == ServiceLevel::HealthOnly && api != Api::Health {
         return Err(S3Error::with(Code::SlowDown, "Too many connections. Please reduce your request rate."));
     }
+    let is_virtual_host = target.virtual_host;
     let incoming = Incoming { exchange, head, target, body };
     // The other futures are boxed, so that they do not enlarge that of an S3 request.
     match api {
         Api::S3 => match console::redirect_from_root(&incoming, &host) {
             Some(redirect) => Ok(redirect),
-            None => s3::respond(incoming).await,
+            None => s3::respond(incoming)
+                .await
+                .map_err(|error| if is_virtual_host { s3::compatibility::advise_domain(error, &host) } else { error }),
         },
         Api::Website => website::respond(incoming)?.await,
         Api::Health => health::respond(incoming).await,

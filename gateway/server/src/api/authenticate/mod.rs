@@ -3,6 +3,7 @@
 //! Nobody can use up the rate limit of somebody else's access key.
 
 pub(super) mod certificate;
+mod proxy;
 pub(super) mod reauthenticate;
 mod status_auth;
 
@@ -76,7 +77,8 @@ pub(super) async fn authenticate(
         headers: &head.headers,
         bucket_of_host: if target.virtual_host { &target.bucket } else { "" },
     };
-    let claim = match auth::parse(&parts, rules, now_ms())? {
+    let received_ms = now_ms();
+    let claim = match auth::parse(&parts, rules, received_ms)? {
         Parsed::Signed(claim) => claim,
         Parsed::Anonymous(payload) => {
             reject_duplicate_headers(&head.headers)?;
@@ -99,7 +101,15 @@ pub(super) async fn authenticate(
         found => found?,
     };
     trail.claimed(key);
-    let payload = claim.verify_cached(known.secret_key(&gateway.settings().keyring, key)?, &known.signing_key)?;
+    let secret = known.secret_key(&gateway.settings().keyring, key)?;
+    let payload = claim.verify_cached(secret, &known.signing_key).or_else(|error| {
+        proxy::retry(error, head, gateway.settings(), |headers| {
+            match auth::parse(&RequestHead { headers, ..parts }, rules, received_ms).ok()? {
+                Parsed::Signed(restored) => restored.verify_cached(secret, &known.signing_key).ok(),
+                Parsed::Anonymous(_) => None,
+            }
+        })
+    })?;
     trail.signed_by(&known.caller);
     for (name, value) in claim.presigned_headers() {
         match head.headers.get(name) {

@@ -1,4 +1,5 @@
-//! Requests from software that was written for MinIO: region discovery, canned ACLs and MinIO's own replication.
+//! Requests from software that was written for MinIO: region discovery, canned ACLs, endpoint names and MinIO's own
+//! replication.
 
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::auth::Rules;
@@ -60,6 +61,22 @@ pub(crate) fn advise(gateway: &Gateway, mut error: S3Error, operation: &str, buc
         if may_warn("acl") {
             tracing::warn!(operation, bucket, advice = ACL_ADVICE, "refused a request that sets an ACL");
         }
+    }
+    error
+}
+
+/// Names `--domain` if the bucket of a virtual-hosted-style request is missing, because `host` may be meant as an
+/// endpoint, like `minio.localhost`. Returns other errors unchanged, including that for a copy's source.
+pub(crate) fn advise_domain(mut error: S3Error, host: &str) -> S3Error {
+    let is_from_host = |(name, bucket): &(&str, String)| {
+        *name == "BucketName" && host.to_ascii_lowercase().starts_with(&format!("{bucket}."))
+    };
+    if error.code == Code::NoSuchBucket && error.details.iter().any(is_from_host) {
+        error.message = Some(format!(
+            "{}. Its name was taken from the host {host}. If that is not intended, add the host name of your endpoint \
+             to --domain (CAIRN_DOMAIN) on the server.",
+            error.message().trim_end_matches('.')
+        ));
     }
     error
 }

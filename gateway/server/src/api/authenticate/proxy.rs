@@ -1,0 +1,89 @@
+//! Signature mismatches that a proxy causes. This code runs only after a request has failed to verify as received.
+//!
+//! Two changes are undone, because they do not alter a request's meaning: the removal of `Expect: 100-continue`, and
+//! the addition of the scheme's default port to `Host`. Every signed header is still verified.
+
+use cairn_gateway_core::settings::Settings;
+use cairn_gateway_protocol::auth::{AuthError, Payload};
+use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::origin::{Origin, Peer};
+use http::header::{EXPECT, HOST};
+use http::{HeaderMap, HeaderValue, Version, request};
+
+/// Headers that proxies add. Any client can send them, so they affect only the text of an error.
+const ADDED: &[&str] = &["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+
+/// Headers besides `Host` that some clients sign and some proxies rewrite.
+const REWRITTEN: &[&str] = &["accept-encoding", "connection", "user-agent"];
+
+/// Calls `verify` with each set of headers that the client may have signed, at most three times.
+///
+/// # Errors
+/// `error`, which is about the request as received, with the name of the header that probably changed.
+#[cold]
+pub(super) fn retry(
+    error: AuthError,
+    head: &request::Parts,
+    settings: &Settings,
+    verify: impl Fn(&HeaderMap) -> Option<Payload>,
+) -> Result<Payload, S3Error> {
+    let AuthError::SignatureDoesNotMatch(mismatch) = &error else { return Err(error.into()) };
+    // Signature Version 2 covers neither header.
+    let Some(signed) = mismatch.signed_headers() else { return Err(error.into()) };
+    let (peer, trusted) = (head.extensions.get::<Peer>(), &settings.trusted_proxies);
+    let is_secure = peer.is_some_and(|peer| Origin::of(*peer, &head.headers, trusted).secure);
+    if let Some(payload) = candidates(&head.headers, &signed, is_secure).iter().find_map(verify) {
+        return Ok(payload);
+    }
+    // With its default settings, nginx adds no header, but uses HTTP/1.0.
+    let is_proxied = head.version == Version::HTTP_10
+        || ADDED.iter().any(|name| head.headers.contains_key(*name))
+        || peer.is_some_and(|peer| trusted.iter().any(|network| network.contains(peer.address.to_canonical())));
+    let hint = hint(&head.headers, &signed, is_proxied);
+    let mut error = S3Error::from(error);
+    if let Some(hint) = hint {
+        error.message = Some(format!("{} {hint}", error.message()));
+    }
+    Err(error)
+}
+
+/// Returns the headers with either change undone, and with both.
+fn candidates(received: &HeaderMap, signed: &[&str], is_secure: bool) -> Vec<HeaderMap> {
+    let expect = lost_expect(received, signed).then(|| (EXPECT, HeaderValue::from_static("100-continue")));
+    let bare_host = text(received, "host").and_then(|host| host.strip_suffix(if is_secure { ":443" } else { ":80" }));
+    let host = bare_host.and_then(|host| HeaderValue::from_str(host).ok()).map(|host| (HOST, host));
+    let mut candidates: Vec<HeaderMap> = Vec::new();
+    for (name, value) in expect.into_iter().chain(host) {
+        for mut headers in candidates.clone().into_iter().chain([received.clone()]) {
+            headers.insert(&name, value.clone());
+            candidates.push(headers);
+        }
+    }
+    candidates
+}
+
+/// Names the signed header that probably changed in transit. Returns `None` if nothing suggests such a change.
+fn hint(headers: &HeaderMap, signed: &[&str], is_proxied: bool) -> Option<String> {
+    if let Some(name) = signed.iter().find(|name| **name != "expect" && !headers.contains_key(**name)) {
+        let remedy = if name.contains(['_', '.']) { " (nginx: ignore_invalid_headers off)" } else { "" };
+        return Some(format!(
+            "The signed header {name} is missing: the client must send it, and a proxy must forward it{remedy}."
+        ));
+    }
+    let host = text(headers, "host").filter(|_| is_proxied || lost_expect(headers, signed))?;
+    let is_replaced = text(headers, "x-forwarded-host").is_some_and(|original| original != host);
+    let rewritten = REWRITTEN.iter().copied().filter(|name| !is_replaced && signed.contains(name));
+    let suspects = rewritten.chain(["Host"]).collect::<Vec<_>>().join(" or ");
+    Some(format!(
+        "If the key is right, a proxy probably changed the signed header {suspects}. Host arrived as {host}, and must \
+         be forwarded unchanged (nginx: proxy_set_header Host $http_host)."
+    ))
+}
+
+fn lost_expect(headers: &HeaderMap, signed: &[&str]) -> bool {
+    signed.contains(&"expect") && !headers.contains_key(EXPECT)
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
