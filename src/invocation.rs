@@ -32,6 +32,7 @@ pub fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
         // `mc ready` waits, and scripts rely on that.
         return Ok(["cairn", "health", "--wait", "1m"].map(OsString::from).into());
     }
+    let words = without_compat(words);
     let Some(arguments) = minio_arguments(&words) else { return Ok(words) };
     let mut arguments = arguments.to_vec();
     // MinIO accepts its switches before the command too.
@@ -44,6 +45,18 @@ pub fn translate(words: Vec<OsString>) -> Result<Vec<OsString>> {
     }
     arguments.insert(0, "cairn".into());
     Ok(arguments)
+}
+
+/// Removes `--compat` and `--no-compat` from a `server` command. They select whether MinIO's ETags must be S3's, as
+/// Cairn's are anyway.
+fn without_compat(mut words: Vec<OsString>) -> Vec<OsString> {
+    let command = words.iter().skip(1).find(|word| *word != "minio" && !word.as_encoded_bytes().starts_with(b"-"));
+    if command.is_some_and(|command| command == "server") {
+        let operands = words.split_off(words.iter().position(|word| word == "--").unwrap_or(words.len()));
+        words.retain(|word| word != "--compat" && word != "--no-compat");
+        words.extend(operands);
+    }
+    words
 }
 
 /// Returns the arguments that follow `minio`, if the command line starts with `minio` or `cairn minio`.
@@ -74,6 +87,9 @@ mod tests {
         for (line, expected) in [
             ("/opt/minio server /data", "cairn server /data"),
             ("cairn minio minio --quiet --json server minio", "cairn server --quiet --json minio"),
+            ("minio --compat server /data", "cairn server /data"),
+            ("cairn server --no-compat -- --compat", "cairn server -- --compat"),
+            ("cairn ls --compat server", "cairn ls --compat server"),
             ("minio --version", "cairn --version"),
             ("cairn import minio URL", "cairn import minio URL"),
             ("cairn mc --insecure ready local", "cairn health --wait 1m"),

@@ -21,13 +21,7 @@ nethish/experiments: {command: "server /data --console-address :9001", mount: /d
 # Bitnami's image, without a command. Its check passes shell syntax to curl, which treats it as more URLs; that part is omitted.
 compose-5: {environment: {MINIO_DEFAULT_BUCKETS: uploads}, check: live, buckets: [uploads]}
 compose-6: {command: "server --console-address :9091 --address :9090 /data", port: 9090, check: live}
-compose-7:
-  command: server --compat /data
-  keys: deprecated
-  mount: /data
-  check: live
-  symptom: unexpected argument '--compat'
-  change: {command: server /data}
+compose-7: {command: server --compat /data, keys: deprecated, mount: /data, check: live}
 compose-8: {command: "server /data --console-address :9001", mount: /data, check: mc}
 compose-10: {command: "server /data --console-address :9090", check: live}
 # The original's keys are in an environment file that was not available.
