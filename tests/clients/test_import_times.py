@@ -237,7 +237,7 @@ def test_lifecycle_ages_carry_over_and_a_default_retention_starts_with_the_copy(
     new.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=rules)
     assert "expiration rules of its own" in str(run(stores, bucket, "--dry-run")["problems"])
     old.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=rules)
-    assert run(stores, bucket)["problems"] == []
+    assert run(stores, bucket)["problems"] == [f"{bucket}: object-lock: it is set in the target, but not in the source"]
     copy = new.head_object(Bucket=bucket, Key="a")
     assert "Mar 2120" in copy["Expiration"]
     assert copy["ObjectLockRetainUntilDate"] > datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)

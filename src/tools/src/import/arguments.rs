@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use cairn_cli_common::endpoint::{Endpoint, LOCAL_URL};
+use cairn_cli_common::place::bucket_name;
 use clap::{Arg, Args, Subcommand};
 
 /// The source kind defaults to `s3`.
@@ -42,12 +43,12 @@ pub enum Kind {
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("endpoint", target_endpoint))]
 pub struct Options {
-    /// URL of the source store. Set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
+    /// Alias or URL of the source store. For a URL, set its credentials in CAIRN_SOURCE_ACCESS_KEY and CAIRN_SOURCE_SECRET_KEY, and for
     /// temporary credentials also CAIRN_SOURCE_SESSION_TOKEN.
     #[arg(value_name = "URL", required = true)]
     pub url: Option<String>,
     /// Buckets to import [default: all that the source credentials can list]
-    #[arg(value_name = "BUCKET")]
+    #[arg(value_name = "BUCKET", value_parser = bucket_name)]
     pub buckets: Vec<String>,
     /// Region to sign source requests for, unless the source reports its own.
     #[arg(long, value_name = "NAME", default_value = "us-east-1")]
@@ -101,8 +102,8 @@ pub struct Options {
     /// After importing, compare every version in both stores. Write the result to FILE and its signature to FILE.sig.
     ///
     /// Each version gets a line of JSON, with "difference" if its copy is missing or unreadable, or has other content,
-    /// metadata, tags or locks. Bucket settings are not compared. The last line has the totals, and "complete" is true
-    /// if nothing differs or failed. An incomplete report is also signed, and the exit status is 1.
+    /// metadata, tags or locks. Of bucket settings, only policies are compared. The last line has the totals, and
+    /// "complete" is true if nothing differs or failed. An incomplete report is also signed, and exits with 1.
     #[arg(long, value_name = "FILE", requires = "signing_key")]
     pub report: Option<PathBuf>,
     /// Private key (ECDSA P-256, PEM) that signs the report.
@@ -115,17 +116,19 @@ pub struct Options {
     pub endpoint: Endpoint,
 }
 
-/// Keeps `--endpoint` from defaulting to `AWS_ENDPOINT_URL` or `MINIO_ADDRESS`, which may name the source.
+/// Describes `--endpoint` as [`Endpoint::as_import_target`] resolves it.
 fn target_endpoint(argument: Arg) -> Arg {
-    argument
-        .default_value(LOCAL_URL)
-        .hide_default_value(false)
-        .help("URL of the Cairn server or gateway to import into")
+    argument.default_value(LOCAL_URL).help("URL of the Cairn server or gateway to import into")
 }
 
 impl Options {
     /// Whether the target should end up as an exact mirror of the source.
     pub fn mirrors(&self) -> bool {
         self.delete && self.overwrite
+    }
+
+    /// Whether success claims that the stores match, so that access which only the target grants is a failure.
+    pub(super) fn is_strict(&self) -> bool {
+        self.mirrors() || self.report.is_some()
     }
 }

@@ -24,10 +24,14 @@ pub struct Counts {
     pub identities: AtomicU64,
     pub newer: AtomicU64,
     pub deleted: AtomicU64,
+    /// Number of current objects that the source lacks, and that remain because `--delete` is not set.
+    pub only_in_target: AtomicU64,
     pub failed: AtomicU64,
     /// Number of problems counted against [`MAX_REPORTED`].
     pub capped: AtomicUsize,
     pub problems: Mutex<Vec<String>>,
+    /// The identities and bucket settings that `--overwrite` has replaced.
+    pub replaced: Mutex<Vec<String>>,
     /// Whether the source has turned out to be MinIO.
     pub is_from_minio: AtomicBool,
     pub omissions: Arc<Omissions>,
@@ -58,8 +62,8 @@ impl Counts {
         }
     }
 
-    /// Records an identity or setting that only the target has. Always reported, because it may grant access that the
-    /// source has revoked.
+    /// Records a remaining difference in buckets, settings or identities. Always reported, because the target may grant
+    /// access that the source has revoked.
     pub fn leftover(&self, what: String, fails: bool) {
         self.failed.fetch_add(u64::from(fails), Relaxed);
         self.problems.lock().push(what);
@@ -77,6 +81,8 @@ impl Counts {
             "identities_copied": self.identities.load(Relaxed),
             "newer_in_target": self.newer.load(Relaxed),
             "deleted": self.deleted.load(Relaxed),
+            "objects_only_in_target": self.only_in_target.load(Relaxed),
+            "replaced": *self.replaced.lock(),
             "failed": self.failed.load(Relaxed),
             "problems": *self.problems.lock(),
             "not_copied": self.omissions.lines(),

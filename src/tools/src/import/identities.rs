@@ -19,7 +19,7 @@ use super::Counts;
 use super::arguments::Options;
 use super::dry_run::Action;
 use super::export::{Export, Group, Mapping, ServiceAccount, User, normalize_policy};
-use super::policy::{lost_rights, translate};
+use super::policy::{lost_rights, translate, with_buckets};
 use crate::store::{S3Request, Store, code_of};
 
 /// Client for a store's MinIO admin API.
@@ -81,6 +81,14 @@ impl Admin {
     }
 }
 
+/// The result of importing one identity.
+enum Outcome {
+    Unchanged,
+    Created,
+    /// Holds a suffix for messages that names what only the target had attached; may be empty.
+    Replaced(String),
+}
+
 struct Identities<'a> {
     export: &'a Export,
     target: &'a Store,
@@ -117,13 +125,7 @@ pub(super) async fn import(source: &Store, target: &Store, options: &Options, co
     let admin = Admin::of(target, options.dry_run);
     let mut all = Identities { export, target, admin, overwrite, counts, policies, groups, users };
     for (name, policy) in &export.policies {
-        // Built-in policies cannot be replaced, so a different policy of the same name gets the prefix `minio-`.
-        let built_in = builtin::find(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
-        let is_taken = built_in.is_some_and(|built_in| normalize_policy(&built_in) != normalize_policy(policy));
-        let mut here = name.clone();
-        while is_taken && export.policies.contains_key(&here) {
-            here.insert_str(0, "minio-");
-        }
+        let here = name_in_target(export, name, policy);
         if all.count("policy", name, all.policy(&here, policy).await) {
             if builtin::find(&here).is_none() {
                 all.report_lost_rights(&format!("policy {here}"), policy);
@@ -151,18 +153,33 @@ pub(super) async fn import(source: &Store, target: &Store, options: &Options, co
             all.report_lost_rights(&format!("service account {name}"), policy);
         }
     }
-    all.report_target_only(options.mirrors()).await
+    all.report_target_only(options.is_strict()).await
 }
 
-/// Each method that imports one identity returns whether it changed anything.
+/// Returns a policy's name in the target. Built-in policies cannot be replaced, so a different policy of the same name
+/// gets the prefix `minio-`.
+fn name_in_target(export: &Export, name: &str, policy: &Value) -> String {
+    let built_in = builtin::find(name).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let is_taken = built_in.is_some_and(|built_in| normalize_policy(&built_in) != normalize_policy(policy));
+    let mut name = name.to_owned();
+    while is_taken && export.policies.contains_key(&name) {
+        name.insert_str(0, "minio-");
+    }
+    name
+}
+
 impl Identities<'_> {
     /// Counts the outcome of importing one identity, and returns whether it succeeded.
-    fn count(&self, kind: &str, name: &str, done: Result<bool>) -> bool {
+    fn count(&self, kind: &str, name: &str, done: Result<Outcome>) -> bool {
         match &done {
-            Ok(false) => {}
-            Ok(true) => {
+            Ok(Outcome::Unchanged) => {}
+            Ok(outcome) => {
                 self.counts.identities.fetch_add(1, Relaxed);
-                self.counts.plan(Action::ImportIdentity, || format!("{kind} {name}"));
+                if !self.counts.plan(Action::ImportIdentity, || format!("{kind} {name}"))
+                    && let Outcome::Replaced(detail) = outcome
+                {
+                    self.counts.replaced.lock().push(format!("{kind} {name}{detail}"));
+                }
             }
             Err(error) => self.counts.failed(format!("{kind} {name}: {error:#}")),
         }
@@ -175,20 +192,39 @@ impl Identities<'_> {
         }
     }
 
-    fn may_replace(&self) -> Result<()> {
-        ensure!(self.overwrite, "it already exists in the target and differs; see --overwrite");
-        Ok(())
+    /// Checks that an identity may be replaced. `extra` lists the policies and groups that it has only in the target.
+    fn may_replace(&self, extra: &[String]) -> Result<Outcome> {
+        let detail =
+            if extra.is_empty() { String::new() } else { format!(" (not in the source: {})", extra.join(", ")) };
+        ensure!(self.overwrite, "it already exists in the target and differs{detail}; see --overwrite");
+        Ok(Outcome::Replaced(detail))
     }
 
-    async fn policy(&self, name: &str, policy: &Value) -> Result<bool> {
-        let policy = &translate(policy, Kind::Identity)?;
-        match self.admin.get("info-canned-policy", &[("name", name)]).await? {
-            Some(present) if normalize_policy(&present) == normalize_policy(policy) => return Ok(false),
-            Some(_) => self.may_replace()?,
-            None => {}
+    /// Returns whether the policy that is `present` in the target can stay. Earlier releases stored the `translated`
+    /// policy without its buckets, which is reported but is no conflict.
+    fn can_keep(&self, holder: &str, present: &Value, translated: &Value) -> bool {
+        let present = normalize_policy(present);
+        if present == normalize_policy(&with_buckets(translated)) {
+            return true;
         }
-        self.admin.put("add-canned-policy", &[("name", name)], policy.to_string().as_bytes()).await?;
-        Ok(true)
+        let is_kept = !self.overwrite && present == normalize_policy(translated);
+        if is_kept {
+            self.counts.problem(format!("{holder}: BUCKET/* does not allow listing in the target; see --overwrite"));
+        }
+        is_kept
+    }
+
+    async fn policy(&self, name: &str, policy: &Value) -> Result<Outcome> {
+        let policy = &translate(policy, Kind::Identity)?;
+        let outcome = match self.admin.get("info-canned-policy", &[("name", name)]).await? {
+            Some(present) if self.can_keep(&format!("policy {name}"), &present, policy) => {
+                return Ok(Outcome::Unchanged);
+            }
+            Some(_) => self.may_replace(&[])?,
+            None => Outcome::Created,
+        };
+        self.admin.put("add-canned-policy", &[("name", name)], with_buckets(policy).to_string().as_bytes()).await?;
+        Ok(outcome)
     }
 
     /// Returns the target's names for the policies that `mapping` attaches to a user or IAM group. Like MinIO, skips
@@ -205,24 +241,24 @@ impl Identities<'_> {
             .collect()
     }
 
-    async fn group(&self, name: &str, group: &Group) -> Result<bool> {
+    async fn group(&self, name: &str, group: &Group) -> Result<Outcome> {
         let policies = self.attached(self.export.group_mappings.get(name))?;
-        match self.admin.get("group", &[("group", name)]).await? {
-            Some(present)
-                if present["status"] == group.status
-                    && names(present["policy"].as_str().unwrap_or_default()) == policies =>
-            {
-                return Ok(false);
+        let outcome = if let Some(present) = self.admin.get("group", &[("group", name)]).await? {
+            let attached = names(present["policy"].as_str().unwrap_or_default());
+            if present["status"] == group.status && attached == policies {
+                return Ok(Outcome::Unchanged);
             }
-            Some(_) => self.may_replace()?,
-            None => self.admin.set_members(name, &[], false).await?,
-        }
+            self.may_replace(&extra("policy", &attached, &policies))?
+        } else {
+            self.admin.set_members(name, &[], false).await?;
+            Outcome::Created
+        };
         self.admin.attach(name, true, &policies).await?;
         self.admin.put("set-group-status", &[("group", name), ("status", &group.status)], b"").await?;
-        Ok(true)
+        Ok(outcome)
     }
 
-    async fn user(&self, name: &str, user: &User) -> Result<bool> {
+    async fn user(&self, name: &str, user: &User) -> Result<Outcome> {
         let policies = self.attached(self.export.user_mappings.get(name))?;
         let mut groups = BTreeSet::new();
         for (group, Group { members, .. }) in &self.export.groups {
@@ -234,16 +270,19 @@ impl Identities<'_> {
         let present = self.admin.get("user-info", &[("accessKey", name)]).await?.unwrap_or_default();
         let member_of: BTreeSet<&str> =
             present["memberOf"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        if !present.is_null() {
+        let outcome = if present.is_null() {
+            Outcome::Created
+        } else {
+            let attached = names(present["policyName"].as_str().unwrap_or_default());
             if present["status"] == user.status
-                && names(present["policyName"].as_str().unwrap_or_default()) == policies
+                && attached == policies
                 && member_of == groups
                 && self.has_secret(name, &user.secret_key, user.status == "enabled").await?
             {
-                return Ok(false);
+                return Ok(Outcome::Unchanged);
             }
-            self.may_replace()?;
-        }
+            self.may_replace(&[extra("policy", &attached, &policies), extra("group", &member_of, &groups)].concat())?
+        };
         let disabled = json!({ "secretKey": user.secret_key, "status": "disabled" });
         self.admin.put_sealed("add-user", &[("accessKey", name)], disabled).await?;
         self.admin.attach(name, false, &policies).await?;
@@ -251,7 +290,7 @@ impl Identities<'_> {
             self.admin.set_members(group, &[name], !groups.contains(group)).await?;
         }
         self.admin.put("set-user-status", &[("accessKey", name), ("status", &user.status)], b"").await?;
-        Ok(true)
+        Ok(outcome)
     }
 
     /// Disables a user that an earlier run imported and this run could not update, so that the user and their service
@@ -264,13 +303,13 @@ impl Identities<'_> {
         Ok(())
     }
 
-    async fn service_account(&self, name: &str, account: &ServiceAccount, is_roots: bool) -> Result<bool> {
+    async fn service_account(&self, name: &str, account: &ServiceAccount, is_roots: bool) -> Result<Outcome> {
         let ServiceAccount { parent, secret_key, status, .. } = account;
         let expires = expiry(account.expiration.as_deref())?;
         let has_expired = expires.is_some_and(|at| at <= OffsetDateTime::now_utc().unix_timestamp());
         let present = self.admin.get("info-service-account", &[("accessKey", name)]).await?;
         if has_expired && present.is_none() {
-            return Ok(false);
+            return Ok(Outcome::Unchanged);
         }
         ensure!(
             is_roots || self.users.contains(parent.as_str()),
@@ -281,22 +320,24 @@ impl Identities<'_> {
         let policy = policy.filter(|policy| policy["Version"] != "" || !policy["Statement"].is_null());
         // Defer a translation error until the service account from an earlier run has been removed.
         let policy = policy.map(|policy| translate(policy, Kind::Session)).transpose();
+        let mut outcome = Outcome::Created;
         if let Some(present) = present {
-            let narrowed = serde_json::from_str(present["policy"].as_str().unwrap_or_default())
+            let narrowed: Option<Value> = serde_json::from_str(present["policy"].as_str().unwrap_or_default())
                 .ok()
                 .filter(|_| present["impliedPolicy"] == false);
             let is_enabled = self.export.users.get(parent).is_none_or(|user| user.status == "enabled");
             if present["accountStatus"] == *status
                 && (is_roots || present["parentUser"] == *parent)
-                && policy.as_ref().is_ok_and(|policy| {
-                    narrowed.as_ref().map(normalize_policy) == policy.as_ref().map(normalize_policy)
+                && policy.as_ref().is_ok_and(|policy| match (&narrowed, policy) {
+                    (Some(present), Some(policy)) => self.can_keep(&format!("service account {name}"), present, policy),
+                    (present, policy) => present.is_none() && policy.is_none(),
                 })
                 && expiry(present["expiration"].as_str())? == expires
                 && self.has_secret(name, secret_key, is_enabled && status == "on" && !has_expired).await?
             {
-                return Ok(false);
+                return Ok(Outcome::Unchanged);
             }
-            self.may_replace()?;
+            outcome = self.may_replace(&[])?;
             ensure!(
                 name != self.target.credentials().access_key,
                 "the access key cannot be replaced, because the import is using it; run the import with other keys"
@@ -309,14 +350,14 @@ impl Identities<'_> {
                 "accessKey": name,
                 "secretKey": secret_key,
                 "status": status,
-                "policy": policy?,
+                "policy": policy?.as_ref().map(with_buckets),
                 "expiration": account.expiration,
                 "name": account.name,
                 "description": account.description,
             });
             self.admin.put_sealed("add-service-account", &[], wanted).await?;
         }
-        Ok(true)
+        Ok(outcome)
     }
 
     /// Returns whether an access key has this secret key in the target. Checks by signing a request, because Cairn
@@ -336,14 +377,17 @@ impl Identities<'_> {
         }
     }
 
-    /// Reports users and service accounts that only the target has. They are not removed, because one that was revoked
+    /// Reports the identities and policies that only the target has. They are not removed, because one that was revoked
     /// in the source since an earlier run looks like one created in the target. The operator must decide.
-    async fn report_target_only(&self, mirrors: bool) -> Result<()> {
+    async fn report_target_only(&self, is_strict: bool) -> Result<()> {
+        let report = |kind: &str, name: &str, grants_access: bool| {
+            let line = format!("{kind} {name}: it is in the target, but not in the source");
+            self.counts.leftover(line, is_strict && grants_access);
+        };
         let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
         for (name, user) in users.as_object().into_iter().flatten() {
             if !self.export.users.contains_key(name) {
-                let fails = mirrors && user["status"] != "disabled";
-                self.counts.leftover(format!("user {name}: it is in the target, but not in the source"), fails);
+                report("user", name, user["status"] != "disabled");
             }
         }
         let keys = self.admin.get("list-access-keys-bulk", &[("all", "true")]).await?.unwrap_or_default();
@@ -355,13 +399,31 @@ impl Identities<'_> {
         {
             let name = key["accessKey"].as_str().unwrap_or_default();
             if !self.export.service_accounts.contains_key(name) {
-                let fails = mirrors && key["accountStatus"] != "off";
-                self.counts
-                    .leftover(format!("service account {name}: it is in the target, but not in the source"), fails);
+                report("service account", name, key["accountStatus"] != "off");
+            }
+        }
+        // Groups and policies grant nothing without a holder, and every user has been compared by now.
+        let groups = self.admin.get("groups", &[]).await?.unwrap_or_default();
+        for name in groups.as_array().into_iter().flatten().filter_map(Value::as_str) {
+            if !self.export.groups.contains_key(name) {
+                report("group", name, false);
+            }
+        }
+        let expected: BTreeSet<_> =
+            self.export.policies.iter().map(|(name, policy)| name_in_target(self.export, name, policy)).collect();
+        let policies = self.admin.get("list-canned-policies", &[]).await?.unwrap_or_default();
+        for (name, _) in policies.as_object().into_iter().flatten() {
+            if !expected.contains(name) && builtin::find(name).is_none() {
+                report("policy", name, false);
             }
         }
         Ok(())
     }
+}
+
+/// Returns `KIND NAME` for each name that is `present` but not `wanted`.
+fn extra(kind: &str, present: &BTreeSet<&str>, wanted: &BTreeSet<&str>) -> Vec<String> {
+    present.difference(wanted).map(|name| format!("{kind} {name}")).collect()
 }
 
 fn names(list: &str) -> BTreeSet<&str> {

@@ -126,6 +126,17 @@ impl<'a> Checked<'a> {
     }
 }
 
+/// Returns whether the source still lists a version, which distinguishes an unreadable one from one that was deleted.
+pub async fn is_listed(pair: &BucketPair, key: &str, version: &Version) -> Result<bool> {
+    let first = Lister::below(&pair.source, &pair.bucket, key.to_owned()).next().await?;
+    let is_same = |listed: &Version| {
+        (version.id.is_empty() || listed.id == version.id)
+            && listed.etag == version.etag
+            && listed.modified_ms == version.modified_ms
+    };
+    Ok(first.is_some_and(|(first, versions)| first == key && versions.iter().any(is_same)))
+}
+
 enum Source<'a> {
     Ordered(Box<Checked<'a>>),
     Seaweedfs(seaweedfs::Keys<'a>),

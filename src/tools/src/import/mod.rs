@@ -6,6 +6,7 @@
 
 mod arguments;
 mod attributes;
+mod buckets;
 mod consent;
 mod copy;
 mod counts;
@@ -24,6 +25,7 @@ mod report;
 mod seaweedfs;
 mod settings;
 mod sort;
+mod stores;
 mod summary;
 mod treatment;
 mod unchanged;
@@ -36,7 +38,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::confirm::must_ask;
-use cairn_cli_common::endpoint::session_token;
 use cairn_cli_common::json::show;
 use cairn_gateway_protocol::lineage::LINEAGE;
 use cairn_gateway_remote::plan::{Plan, copies, is_same, plan};
@@ -53,7 +54,7 @@ use self::arguments::{Kind, Options};
 use self::copy::{BucketPair, Guard};
 use self::counts::Counts;
 use self::dry_run::{Action, Planned};
-use self::list::{Scan, Version, list_both};
+use self::list::{Scan, Version, is_listed, list_both};
 use self::preserve::{Preservation, on_top};
 use self::repair::Damage;
 use self::report::Report;
@@ -88,19 +89,12 @@ async fn run_unboxed(args: Import) -> Result<()> {
         Some(Kind::S3(options)) => (options, false),
         None => (args.options, false),
     };
-    let Options { url, buckets, source_region, endpoint, .. } = &options;
-    let url = url.as_ref().context("the URL of the source is missing")?;
+    let Options { buckets, endpoint, .. } = &options;
     let report = options.report.as_ref().zip(options.signing_key.as_ref());
     let report = report.map(|(path, key)| Report::create(path, key, options.read_all)).transpose()?;
-    let variable = |name: &str| std::env::var(name).with_context(|| format!("{name} is not set"));
-    let keys = (variable("CAIRN_SOURCE_ACCESS_KEY")?, variable("CAIRN_SOURCE_SECRET_KEY")?);
-    let source = crate::store::connect(url, &endpoint.connection, keys, source_region.clone())?;
-    let source = Arc::new(source.with_session_token(std::env::var("CAIRN_SOURCE_SESSION_TOKEN").ok()));
-    let region = endpoint.region.clone().unwrap_or_else(|| "us-east-1".to_owned());
-    let keys = cairn_cli_common::endpoint::import_credentials()?;
-    let target = crate::store::connect(&endpoint.endpoint, &endpoint.connection, keys, region)?;
-    let target = Arc::new(target.with_session_token(session_token()));
-    let buckets = &select_buckets(&source, buckets).await?;
+    let (source, target) = stores::connect(&options)?;
+    let buckets = &buckets::select(&source, buckets).await?;
+    check_distinct(&source, &target)?;
     match target.list_bucket_names().await {
         Err(error) if code_of(&error) != Some("AccessDenied") => return Err(error.context(target.name())),
         _ => {}
@@ -120,6 +114,7 @@ async fn run_unboxed(args: Import) -> Result<()> {
         consent::ask(&preview, &target.name(), options.overwrite)?;
     }
     let (ways, bar) = import_all(&source, &target, buckets, &options, is_minio, &counts).await?;
+    buckets::compare(&target, buckets, &options, is_minio, &counts).await;
     if is_minio || counts.is_from_minio.load(Relaxed) {
         counts.omissions.add_minio_defaults(&target).await;
     }
@@ -143,7 +138,10 @@ async fn run_unboxed(args: Import) -> Result<()> {
     show(endpoint, &output, || summary::print(&counts, is_minio, options.repair, compared.as_ref()));
     let failed = counts.failed.load(Relaxed);
     let verb = if options.dry_run { "would" } else { "could" };
-    ensure!(failed == 0, "{failed} keys, settings, buckets or identities {verb} not be imported");
+    ensure!(
+        failed == 0,
+        "{failed} keys, settings, buckets or identities {verb} not be imported, or exist only in the target"
+    );
     ensure!(compared.is_none_or(|compared| compared.differences == 0), "the stores differ; see the report");
     Ok(())
 }
@@ -176,25 +174,15 @@ async fn import_all(
     Ok((ways, bar))
 }
 
-/// Returns the buckets to import: those in `named`, which must exist, or else all that the source lists.
-async fn select_buckets(source: &Store, named: &[String]) -> Result<Vec<String>> {
-    let url = source.name();
-    if named.is_empty() {
-        return source.list_bucket_names().await.map_err(|error| match code_of(&error) {
-            Some("AccessDenied") => error.context(format!("cannot list the buckets of {url}; name the ones to import")),
-            _ => error.context(url),
-        });
-    }
-    for bucket in named {
-        let Err(error) = source.probe(bucket).await else { continue };
-        match code_of(&error) {
-            Some("NoSuchBucket") => bail!("{url} has no bucket {bucket}"),
-            // This bucket fails later on its own, without stopping the others.
-            Some("AccessDenied") => {}
-            _ => return Err(error.context(url)),
-        }
-    }
-    Ok(named.to_vec())
+/// Refuses to import a store into itself, which would report every object as already present.
+fn check_distinct(source: &Store, target: &Store) -> Result<()> {
+    let address = |store: &Store| store.name().replace("//localhost", "//127.0.0.1");
+    ensure!(
+        address(source) != address(target),
+        "the source and the target are both {}; name the target with --alias or --endpoint",
+        target.name()
+    );
+    Ok(())
 }
 
 /// Imports one bucket with its settings.
@@ -263,12 +251,11 @@ async fn import(
     }
     settings.problems.iter().for_each(|what| counts.failed(format!("{bucket}: {what}")));
     settings.notes.iter().for_each(|what| counts.problem(format!("{bucket}: {what}")));
-    for setting in settings.leftovers {
-        counts.leftover(
-            format!("{bucket}: {setting}: it is set in the target, but not in the source"),
-            options.mirrors(),
-        );
+    for (setting, difference) in settings.differences {
+        let fails = if setting == "policy" { options.is_strict() } else { options.mirrors() };
+        counts.leftover(format!("{bucket}: {setting}: {difference}"), fails);
     }
+    counts.replaced.lock().extend(settings.replaced.iter().map(|setting| format!("{bucket}: {setting}")));
     copied.map(|()| run.way)
 }
 
@@ -344,10 +331,12 @@ impl Run {
     async fn key(&self, key: &str, versions: &[Version], known: &[Version]) {
         let counts = &self.counts;
         if versions.is_empty() {
-            if self.delete
-                && known.last().is_some_and(|newest| !newest.is_marker)
-                && let Err(error) = self.remove(key, known).await
-            {
+            if known.last().is_none_or(|newest| newest.is_marker) {
+                return;
+            }
+            if !self.delete {
+                counts.only_in_target.fetch_add(1, Relaxed);
+            } else if let Err(error) = self.remove(key, known).await {
                 counts.failed(format!("{}/{key}: {error:#}", self.way.bucket));
             }
             return;
@@ -455,7 +444,9 @@ impl Run {
             (false, true) => place.update(&present, &wanted).await?,
             (false, false) => {
                 for version in on_top(std::slice::from_ref(version), std::slice::from_ref(copy)) {
-                    self.version(key, &version, &mut None).await?;
+                    if self.version(key, &version, &mut None).await?.is_none() {
+                        return Ok(());
+                    }
                 }
             }
         }
@@ -476,7 +467,12 @@ impl Run {
                 }
                 Err(error) => match code_of(&error) {
                     // A HEAD response has no error code.
-                    Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found") => return Ok(None),
+                    Some("NoSuchKey" | "NoSuchVersion" | "404 Not Found") => {
+                        if Box::pin(is_listed(&self.way, key, &version)).await? {
+                            return Err(error.context("the source lists this object, but it could not be copied"));
+                        }
+                        return Ok(None);
+                    }
                     // The response to an earlier write may have been lost. A DELETE is retried within one attempt.
                     Some("PreconditionFailed")
                         if (attempt > 1 || version.is_marker) && self.way.has(key, &version).await =>

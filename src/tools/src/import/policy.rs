@@ -1,8 +1,8 @@
 //! Translates MinIO policies to AWS semantics, which Cairn follows. Copied verbatim, some would deny less in Cairn.
 //!
 //! A Deny, and the `NotAction` or `NotResource` of an Allow, are extended to the versions and buckets that they cover
-//! in MinIO. No permission is added, so a translated policy can allow less than it did. `cairn import s3` does not
-//! translate.
+//! in MinIO. An Allow is extended to buckets, but not to versions: few applications name one, and the operator
+//! should decide who may delete them permanently. `cairn import s3` does not translate.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,8 @@ const BUCKET_ACTIONS: &[&str] = &[
     "s3:ListBucketMultipartUploads",
     "s3:ListBucketVersions",
 ];
+
+const IN_MINIO: &str = "in MinIO, and import with --overwrite";
 
 /// Translates a policy in the form that MinIO returns, where statements, actions and resources are always arrays.
 ///
@@ -68,7 +70,32 @@ pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
     Ok(policy)
 }
 
-/// Describes the rights that an identity policy gives in MinIO but not in AWS or Cairn, and how to restore each.
+/// Returns an identity or session policy in which each Allow of bucket actions on `BUCKET/*` also names `BUCKET`, which
+/// it covers in MinIO.
+pub fn with_buckets(policy: &Value) -> Value {
+    let mut policy = policy.clone();
+    for statement in policy.get_mut("Statement").and_then(Value::as_array_mut).into_iter().flatten() {
+        let is_for_buckets = statement.get("NotAction").is_some() || texts(statement, "Action").any(is_bucket_action);
+        if statement["Effect"] == "Allow" && is_for_buckets {
+            extend(statement.get_mut("Resource"), |resource| bucket_of(resource).filter(|name| is_safe_to_add(name)));
+        }
+    }
+    policy
+}
+
+/// Whether an action pattern may cover an action on a bucket.
+fn is_bucket_action(pattern: &str) -> bool {
+    pattern.contains("Bucket") || !(pattern.contains("Object") || pattern.contains("Multipart"))
+}
+
+/// Whether the pattern `BUCKET` matches no objects beyond those of `BUCKET/*`. Wildcards match slashes too, so `*-logs`
+/// would add the object `private/my-logs`.
+fn is_safe_to_add(bucket: &str) -> bool {
+    !bucket.trim_end_matches('*').contains(['*', '?'])
+}
+
+/// Describes the rights that an identity policy gives in MinIO but not after its import, and how to restore each. The
+/// change belongs in MinIO, because `--overwrite` replaces the policy in the target.
 pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
     let statements = policy["Statement"].as_array().into_iter().flatten();
     let allows: Vec<_> = statements.filter(|statement| statement["Effect"] == "Allow").collect();
@@ -79,18 +106,21 @@ pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
     for statement in &allows {
         for resource in texts(statement, "Resource") {
             if let Some(bucket) = bucket_of(resource)
+                && !is_safe_to_add(&bucket)
                 && BUCKET_ACTIONS
                     .iter()
                     .any(|action| covers(statement, "Action", action) && !is_allowed(action, &bucket))
             {
                 lost.insert(format!(
-                    "listing and other actions on the bucket itself, which MinIO allows by {resource} alone (add the \
-                     resource {bucket})"
+                    "listing and other actions on the bucket itself, which MinIO allows by {resource} alone (add a \
+                     statement for those actions on {bucket} {IN_MINIO})"
                 ));
             }
             for action in texts(statement, "Action").flat_map(version_actions) {
-                if !is_allowed(&action, resource) {
-                    lost.insert(format!("access by version ID, which MinIO allows without {action} (add that action)"));
+                if resource.contains(['/', '*']) && !is_allowed(&action, resource) {
+                    lost.insert(format!(
+                        "access by version ID, which MinIO allows without {action} (add that action {IN_MINIO})"
+                    ));
                 }
             }
         }
@@ -168,6 +198,22 @@ mod tests {
                 assert_eq!(translated("Deny", "NotAction", &given, kind), json!(given));
                 assert_eq!(translated("Allow", "Action", &given, kind), json!(given));
             }
+        }
+    }
+
+    #[test]
+    fn an_allow_gains_its_bucket_unless_that_is_needless_or_adds_objects() {
+        for (action, resource, added, is_advised) in [
+            ("s3:*", "a/*", Some("a"), false),
+            ("s3:ListBucketMultipartUploads", "team-*/*", Some("team-*"), false),
+            ("s3:PutObject", "a/*", None, false),
+            ("s3:*", "a/x/*", None, false),
+            ("s3:*", "*-logs/*", None, true),
+        ] {
+            let policy = json!({ "Statement": [{ "Effect": "Allow", "Action": [action], "Resource": [resource] }] });
+            let expected: Vec<_> = std::iter::once(resource).chain(added).collect();
+            assert_eq!(with_buckets(&policy)["Statement"][0]["Resource"], json!(expected));
+            assert_eq!(lost_rights(&policy).len(), usize::from(is_advised), "{action} {resource}");
         }
     }
 

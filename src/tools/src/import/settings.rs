@@ -10,6 +10,7 @@ use cairn_gateway_protocol::xml::{Element, event_name};
 use http::{HeaderMap, HeaderValue, Method};
 
 use super::dry_run::{self, Action, Planned};
+use super::export::normalize_policy;
 use super::policy::translate;
 use super::treatment::{self, Setting, Stage};
 use crate::store::{S3Request, Store, code_of, with_md5};
@@ -33,8 +34,10 @@ pub struct Settings<'a> {
     pub problems: Vec<String>,
     /// Notices for the user that are not failures.
     pub notes: Vec<String>,
-    /// Subresources that are set only in the target. Collected only with `overwrite`.
-    pub leftovers: Vec<&'static str>,
+    /// Subresources that still differ from the source's, each with a description of the difference.
+    pub differences: Vec<(&'static str, &'static str)>,
+    /// Subresources that had another value before this run.
+    pub replaced: BTreeSet<&'static str>,
     /// False if a dry run has not created the target bucket.
     pub target_exists: bool,
     /// In a dry run, receives the changes in place of the target.
@@ -46,7 +49,7 @@ pub struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     pub fn new(source: &'a Store, target: &'a Store, bucket: &'a str, overwrite: bool, is_minio: bool) -> Self {
-        let (problems, notes, leftovers) = Default::default();
+        let (problems, notes, differences, replaced) = Default::default();
         let (target_exists, planned, versioning) = (true, None, None);
         Self {
             source,
@@ -55,7 +58,8 @@ impl<'a> Settings<'a> {
             overwrite,
             problems,
             notes,
-            leftovers,
+            differences,
+            replaced,
             target_exists,
             planned,
             is_minio,
@@ -178,9 +182,17 @@ impl<'a> Settings<'a> {
                     if self.planned.is_none() || changes(there.as_ref(), &document) {
                         is_done &= self.set(setting.0, &document).await;
                     }
+                    if let Some(before) = there.filter(|there| self.planned.is_none() && *there != document) {
+                        self.note_replacement(*setting, &before).await;
+                    }
                 }
-                (Ok(Some(_)), Ok(None)) if self.overwrite && stage != Stage::Guard => {
-                    self.leftovers.push(setting.0);
+                (Ok(Some(_)), Ok(None)) if stage != Stage::Guard => {
+                    self.differences.push((setting.0, "it is set in the target, but not in the source"));
+                }
+                (Ok(Some(there)), Ok(Some(wanted)))
+                    if setting.0 == "policy" && stage != Stage::Guard && !is_same(&there, &wanted) =>
+                {
+                    self.differences.push((setting.0, "it differs in the target; see --overwrite"));
                 }
                 // A cluster that encrypts everything reports an encryption setting for every bucket.
                 (Ok(Some(there)), Ok(Some(here)))
@@ -198,6 +210,18 @@ impl<'a> Settings<'a> {
             }
         }
         is_done
+    }
+
+    /// Records a setting as replaced unless it still has the value `before`. Reads it back, because the two stores may
+    /// format the same value differently.
+    async fn note_replacement(&mut self, setting: Setting, before: &[u8]) {
+        match self.read_target(setting).await {
+            Ok(Some(after)) if is_same(before, &after) => {}
+            Ok(_) => {
+                self.replaced.insert(setting.0);
+            }
+            Err(error) => self.problems.push(format!("{error:#}")),
+        }
     }
 
     /// Returns the source's setting, translated if it is a MinIO policy.
@@ -316,6 +340,14 @@ pub async fn read(store: &Store, bucket: &str, (subresource, sign): Setting) -> 
             Ok(None)
         }
         Err(error) => Err(error.context(format!("{subresource} cannot be read"))),
+    }
+}
+
+/// Whether two documents are equal, or are policies with the same rules.
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    match (serde_json::from_slice(one), serde_json::from_slice(other)) {
+        (Ok(one), Ok(other)) => normalize_policy(&one) == normalize_policy(&other),
+        _ => one == other,
     }
 }
 

@@ -33,6 +33,9 @@ pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: O
         outln!("Repaired         {} versions", count(&counts.repaired));
     }
     outln!("Newer in target  {}", count(&counts.newer));
+    if counts.only_in_target.load(Relaxed) > 0 {
+        outln!("Only in target   {} objects; --delete --dry-run lists them", count(&counts.only_in_target));
+    }
     outln!("Deleted          {}", count(&counts.deleted));
     outln!("Failed           {}", count(&counts.failed));
     if let Some(compared) = compared {
@@ -41,6 +44,13 @@ pub(super) fn print(counts: &Counts, is_minio: bool, has_read: bool, compared: O
     }
     for problem in &*counts.problems.lock() {
         outln!("  {problem}");
+    }
+    let replaced = counts.replaced.lock();
+    if !replaced.is_empty() {
+        outln!("Replaced, including any changes made in the target");
+    }
+    for line in &*replaced {
+        outln!("  {line}");
     }
     outln!("Not copied");
     for omission in counts.omissions.lines() {
