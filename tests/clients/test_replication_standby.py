@@ -1,7 +1,10 @@
 """Copying settings and identities to a second site: `cairn export`, `cairn replication standby`, and drift."""
 
+import contextlib
+import http.server
 import json
 import subprocess
+import threading
 
 import pytest
 import requests
@@ -20,6 +23,11 @@ NO_LISTING = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Action":
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
     yield from running_pair(tmp_path_factory.mktemp("pair"))
+
+
+@pytest.fixture
+def new_pair(tmp_path):
+    yield from running_pair(tmp_path)
 
 
 def block_public_policy(s3, bucket, flags):
@@ -190,9 +198,162 @@ def test_verify_reports_drift_and_only_overwrite_removes_it(pair):
     standby.command("user", "remove", "monitor")
 
 
-@pytest.mark.full
-def test_a_standby_is_refused_before_its_first_change(pair, tmp_path):
+def test_one_buckets_problem_blocks_neither_revocations_nor_other_buckets(pair):
     primary, standby = pair
+    command = ["replication", "standby", "standby", "--overwrite", versioned_bucket(primary.s3)]
+    user = primary.add_user("dismissed")
+    primary.command(*command)
+    primary.command("user", "disable", "dismissed")
+    primary.s3.create_bucket(Bucket="scratch")
+    new, filled = versioned_bucket(primary.s3), versioned_bucket(primary.s3, standby.s3)
+    standby.s3.put_object(Bucket=filled, Key="theirs")
+    foreign = versioned_bucket(primary.s3, standby.signed(user))
+    skipped = ["scratch", filled, foreign, "deleted"]
+
+    planned = primary.report(*command, new, *skipped, "--dry-run", ok=False)
+    assert standby.accepts(user)
+    done = primary.command(*command, new, *skipped, "--json", ok=False)
+    assert not standby.accepts(user)
+    assert json.loads(done.stdout) == planned | {"dry_run": False} and len(planned["problems"]) == len(skipped)
+    assert all(name in done.stderr for name in skipped)
+    assert "Status" not in primary.s3.get_bucket_versioning(Bucket="scratch")
+    assert primary.backlog(new) and standby.signed(LINK).list_objects_v2(Bucket=new)
+    for name in (filled, foreign):
+        with error("AccessDenied", 403):
+            standby.signed(LINK).put_object(Bucket=name, Key="replica")
+        with error("ReplicationConfigurationNotFoundError", 404):
+            primary.s3.get_bucket_replication(Bucket=name)
+
+
+def test_verify_names_roots_keys_and_what_only_the_standby_has(pair):
+    primary, standby = pair
+    bucket, deleted = versioned_bucket(primary.s3), versioned_bucket(primary.s3)
+    command, verify = ["replication", "standby", "standby", "--overwrite", bucket], ["replication", "verify", bucket]
+    here, there = (site.new_keys("key", "add", "root") for site in pair)
+    primary.command(*command, deleted)
+    primary.s3.delete_bucket(Bucket=deleted)
+    standby.iam().create_group(GroupName="leftover")
+
+    shown, left_out = primary.command(*verify).stdout, primary.report(*command)["left_out"]
+    assert "no drift" not in shown and primary.keys.access_key not in shown
+    (line,) = [line for line in shown.splitlines() if here.access_key in line]
+    assert "does not work at standby" in line and "its own user" in line and not standby.accepts(here)
+    for item in (f"buckets.{deleted}", "groups.leftover", f"keys.{there.access_key} (of root)"):
+        assert f"{item} exists only at standby" in shown and f"{item} (only at standby)" in left_out
+    warnings = " ".join(primary.report(*verify, "--except", f"buckets.{deleted}")["warnings"])
+    assert here.access_key in warnings and deleted not in warnings
+    assert here.access_key in standby.command("replication", "failover", "primary", bucket, "--dry-run").stderr
+
+
+def test_an_alias_stands_for_the_target_only_if_it_has_its_url_or_is_named(pair, tmp_path):
+    primary, standby = pair
+    bucket, variables = versioned_bucket(primary.s3), {"XDG_CONFIG_HOME": str(tmp_path), "CAIRN_TARGET_ACCESS_KEY": ""}
+
+    def set_alias(name, site, keys):
+        primary.command("alias", "set", name, site.url, keys.access_key, keys.secret_key, **variables)
+
+    def replication(*words, ok=True):
+        return standby.command("replication", *words, ok=ok, **variables)
+
+    for name, site in [("primary", primary), ("standby", primary), ("remote", standby)]:
+        set_alias(name, site, site.keys)
+    command, verify = ["standby", "standby", bucket, "--alias", "primary"], ["verify", f"primary/{bucket}"]
+    assert f"no keys for standby at {standby.url}" in replication(*command, ok=False).stderr
+    replication(*command, "--overwrite", "--target-alias", "remote")
+    standby.s3.head_bucket(Bucket=bucket)
+    assert "Not compared: identities" in replication(*verify).stdout
+    set_alias("standby", standby, standby.keys)
+    assert "Identities and bucket settings at standby" in replication(*verify).stdout
+
+    set_alias("primary", primary, primary.new_keys("user", "add", "auditor"))
+    statement = {"Effect": "Allow", "Action": ["admin:ServerInfo", "admin:ReplicationDiff"], "Resource": "*"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": statement})
+    primary.iam().put_user_policy(UserName="auditor", PolicyName="verify", PolicyDocument=policy)
+    assert "only root can read" in replication(*verify).stdout
+
+
+@contextlib.contextmanager
+def refusing(site, word):
+    """The URL of a proxy for `site`, which refuses the changes whose path contains `word`."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def forward(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, content = 400, b"<Error><Code>InvalidRequest</Code><Message>Refused.</Message></Error>"
+            if self.command == "GET" or word not in self.path:
+                url, headers = site.url + self.path, dict(self.headers)
+                response = requests.request(self.command, url, data=body, headers=headers, timeout=30)
+                status, content = response.status_code, response.content
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        do_GET = do_PUT = do_POST = do_DELETE = forward
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.full
+def test_a_failed_change_or_an_outdated_exception_does_not_block_revocations(new_pair):
+    primary, standby = new_pair
+    command = ["replication", "standby", "standby", "--overwrite"]
+    users = {name: primary.add_user(name) for name in ("anna", "ben", "carl")}
+    versioned_bucket(primary.s3, name="photos")
+    primary.command(*command)
+
+    for name in ("first", "second"):
+        versioned_bucket(primary.s3, name=name)
+    primary.command("user", "disable", "carl")
+    assert "matches nothing" in primary.command(*command, "--except", "buckets.firs", ok=False).stderr
+    assert not standby.accepts(users["carl"]) and len(standby.s3.list_buckets()["Buckets"]) == 1
+
+    with refusing(standby, "first") as url:
+        assert "buckets.first: failed to create" in primary.command(*command, "--target-endpoint", url, ok=False).stderr
+    assert {queue["bucket"] for queue in primary.report("replication", "status")["buckets"]} == {"photos", "second"}
+
+    for name in ("anna", "ben"):
+        primary.command("user", "disable", name)
+    with refusing(standby, "anna") as url:
+        assert "users.anna: failed to disable" in primary.command(*command, "--target-endpoint", url, ok=False).stderr
+    assert not standby.accepts(users["ben"])
+    primary.command(*command)
+    primary.command("replication", "verify")
+
+
+@pytest.mark.full
+def test_a_user_who_cannot_be_copied_does_not_block_revocations(new_pair):
+    primary, standby = new_pair
+    command = ["replication", "standby", "standby", "--overwrite"]
+    disabled, rotated, renamed, owner = map(primary.add_user, ["disabled", "rotated", "renamed", "owner"])
+    removed, kept = (primary.new_keys("key", "add", "renamed") for _ in range(2))
+    versioned_bucket(primary.s3)
+    primary.command(*command)
+    bucket = versioned_bucket(standby.signed(owner))
+    primary.command("user", "remove", "owner")
+    namesake = [primary.add_user("owner"), primary.new_keys("key", "add", "owner")]
+    primary.command("user", "disable", "disabled")
+    primary.command("key", "remove", removed.access_key)
+    fresh = primary.new_keys("key", "set", rotated.access_key, "--new-secret")
+    primary.iam().update_user(UserName="renamed", NewUserName="other")
+
+    assert "need --overwrite" in primary.command(*command[:-1], ok=False).stderr and standby.accepts(disabled)
+    assert "a different user of this name owns" in primary.command(*command, ok=False).stderr
+    assert not any(standby.accepts(keys) for keys in (disabled, rotated, removed, owner, *namesake))
+    assert all(standby.accepts(keys) for keys in (fresh, renamed, kept, LINK))
+    standby.s3.delete_bucket(Bucket=bucket)
+    primary.command(*command)
+    assert "no drift" in primary.command("replication", "verify").stdout
+
+
+@pytest.mark.full
+def test_a_standby_is_refused_before_its_first_change(new_pair, tmp_path):
+    primary, standby = new_pair
     user = primary.add_user("waiting")
     primary.s3.create_bucket(Bucket="plain")
     block_public_policy(primary.s3, "plain", FLAGS)

@@ -28,9 +28,9 @@ pub enum Replication {
     /// Compare buckets with their destinations, list the differences, and exit with 1 if there are any.
     ///
     /// A version is missing or changed if the target lacks it or a change to it. A key is extra or newer if it was
-    /// written at the target. Disabled rules, and versions older than their rule, are compared too. Parts that are
-    /// reported as not compared do not affect the exit status. With --json, only the first 1,000 differences of each
-    /// destination are listed.
+    /// written at the target. Disabled rules, and versions older than their rule, are compared too. Warnings and
+    /// parts that were not compared do not affect the exit status. With --json, only the first 1,000 differences of
+    /// each destination are listed.
     ///
     /// Needs admin:ServerInfo and admin:ReplicationDiff, and the bucket's owner needs s3:ListBucketVersions. Comparing
     /// users and settings needs the root keys of both sites.
@@ -76,8 +76,11 @@ pub struct Selection {
 }
 
 impl Selection {
-    fn split(self) -> (Endpoint, Scope) {
-        (self.endpoint, Scope { buckets: self.buckets, target: self.target, ..Scope::default() })
+    fn split(mut self) -> Result<(Endpoint, Scope)> {
+        for bucket in &mut self.buckets {
+            self.endpoint.locate_bucket(bucket)?;
+        }
+        Ok((self.endpoint, Scope { buckets: self.buckets, target: self.target, ..Scope::default() }))
     }
 }
 
@@ -149,30 +152,30 @@ pub fn replication(command: Replication) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn run_status(selection: Selection) -> Result<()> {
-    let (endpoint, scope) = selection.split();
+    let (endpoint, scope) = selection.split()?;
     let state = scope.state(&endpoint).await?;
     show(&endpoint, &state, || status::print_all(&state.buckets));
     Ok(())
 }
 
-async fn run_approve(Approve { bucket, destination, endpoint }: Approve) -> Result<()> {
-    let bucket = bucket.trim_start_matches("s3://").trim_end_matches('/');
+async fn run_approve(Approve { mut bucket, destination, mut endpoint }: Approve) -> Result<()> {
+    endpoint.locate_bucket(&mut bucket)?;
     let (target, name) = destination.split_once('/').context("give the destination as TARGET/BUCKET")?;
     let approval = DestinationApproval { target: target.to_owned(), destination: name.to_owned() };
-    endpoint.call(routes::approve_replication(bucket, &approval)).await?;
+    endpoint.call(routes::approve_replication(&bucket, &approval)).await?;
     show(&endpoint, &approval, || outln!("Approved replication of {bucket} to {destination}."));
     Ok(())
 }
 
 async fn run_verify(arguments: Verify) -> Result<()> {
-    let (endpoint, scope) = arguments.selection.split();
+    let (endpoint, scope) = arguments.selection.split()?;
     let mut report = verify::verify_each(&endpoint, &scope).await?;
     let compared = sites::drift::compare(&endpoint, &scope, &arguments.other, &mut report).await;
     conclude(&endpoint, report).and(compared)
 }
 
 async fn run_resync(Resync { dry_run, overwrite_target, yes, stall_timeout, other, selection }: Resync) -> Result<()> {
-    let (endpoint, scope) = selection.split();
+    let (endpoint, scope) = selection.split()?;
     if overwrite_target && !dry_run {
         sites::guard::check_overwrite(&endpoint, &scope, &other).await?;
     }
@@ -189,6 +192,7 @@ async fn run_resync(Resync { dry_run, overwrite_target, yes, stall_timeout, othe
 fn conclude(endpoint: &Endpoint, report: Report) -> Result<()> {
     show(endpoint, &report, || {
         report.drift.iter().for_each(|line| outln!("drift    {}", printable(line)));
+        report.warnings.iter().for_each(|line| outln!("warning  {}", printable(line)));
         report.not_compared.iter().for_each(|line| outln!("Not compared: {}", printable(line)));
     });
     let report = report.complete()?;

@@ -28,15 +28,15 @@ pub(super) fn summary(report: &BucketReport) -> String {
     text
 }
 
-pub(super) fn advice(report: &BucketReport) -> String {
+pub(super) fn advice(report: &BucketReport, flags: &str) -> String {
     let (bucket, versions) = (&report.bucket, count(report.to_send, "version"));
-    let send =
-        (report.to_send > 0).then(|| format!("  To send {versions}, run `cairn replication resync {bucket}`.\n"));
-    send.unwrap_or_default() + &ahead(report, false)
+    let send = (report.to_send > 0)
+        .then(|| format!("  To send {versions}, run `cairn replication resync {bucket}{flags}`.\n"));
+    send.unwrap_or_default() + &ahead(report, false, flags)
 }
 
-pub(super) fn plan(report: &BucketReport, overwrite: bool) -> String {
-    format!("  To send: {}.\n{}", count(report.to_send, "version"), ahead(report, overwrite))
+pub(super) fn plan(report: &BucketReport, overwrite: bool, flags: &str) -> String {
+    format!("  To send: {}.\n{}", count(report.to_send, "version"), ahead(report, overwrite, flags))
 }
 
 pub(super) fn queued(report: &BucketReport) -> String {
@@ -44,7 +44,7 @@ pub(super) fn queued(report: &BucketReport) -> String {
 }
 
 /// Describes what becomes of the changes that only the target has.
-fn ahead(report: &BucketReport, overwrite: bool) -> String {
+fn ahead(report: &BucketReport, overwrite: bool, flags: &str) -> String {
     let (bucket, changes) = (&report.bucket, count(report.to_overwrite, "change"));
     let effect = match report.versioned {
         true => "The target keeps replaced objects as noncurrent versions.",
@@ -55,7 +55,7 @@ fn ahead(report: &BucketReport, overwrite: bool) -> String {
         (_, true) => format!("  To overwrite at the target: {changes}. {effect}\n"),
         (_, false) => format!(
             "  A resync leaves {changes} at the target, which may have the only copy. Copy back what you need, then run\n  \
-             `cairn replication resync {bucket} --overwrite-target`. {effect}\n"
+             `cairn replication resync {bucket} --overwrite-target{flags}`. {effect}\n"
         ),
     }
 }

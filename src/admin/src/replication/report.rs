@@ -17,6 +17,8 @@ pub struct Report {
     pub drift: Vec<String>,
     /// The settings and identities whose drift is unknown, with the reasons.
     pub not_compared: Vec<String>,
+    /// The differences that `cairn replication standby` never removes, such as root's keys, each with its remedy.
+    pub warnings: Vec<String>,
 }
 
 /// The result for one bucket and destination.

@@ -35,16 +35,14 @@ impl Scope {
                 || state.buckets.iter().any(|own| own.target == *name);
             ensure!(is_known, "there is no target {name} in --replication-target, and no rule names it");
         }
-        let named: Vec<_> =
-            self.buckets.iter().map(|it| it.trim_start_matches("s3://").trim_end_matches('/')).collect();
         state.buckets.retain(|queue| {
-            let is_named = named.is_empty() || named.contains(&queue.bucket.as_str());
+            let is_named = self.buckets.is_empty() || self.buckets.contains(&queue.bucket);
             is_named
                 && (!self.same_name || queue.destination == queue.bucket)
                 && self.target.as_ref().is_none_or(|target| *target == queue.target)
         });
-        for bucket in named {
-            let has_rules = state.buckets.iter().any(|queue| queue.bucket == bucket);
+        for bucket in &self.buckets {
+            let has_rules = state.buckets.iter().any(|queue| queue.bucket == *bucket);
             ensure!(has_rules, "the bucket {bucket} does not exist or has no replication rule{}", self.for_target());
         }
         Ok(state)

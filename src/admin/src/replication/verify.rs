@@ -57,8 +57,10 @@ pub(super) async fn run(endpoint: &Endpoint, scope: &Scope, pass: Pass) -> Resul
         bucket.error = result.err().map(|error| format!("{}: {}", name(&queue), format_error_chain(&error)));
         if !endpoint.json && bucket.error.is_none() {
             print(&match pass {
-                Pass::Verify => output::summary(&bucket) + &output::advice(&bucket),
-                Pass::Plan { overwrite } => output::summary(&bucket) + &output::plan(&bucket, overwrite),
+                Pass::Verify => output::summary(&bucket) + &output::advice(&bucket, &endpoint.flags()),
+                Pass::Plan { overwrite } => {
+                    output::summary(&bucket) + &output::plan(&bucket, overwrite, &endpoint.flags())
+                }
                 Pass::Mend { .. } => output::queued(&bucket),
             });
         }

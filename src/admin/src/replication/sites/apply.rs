@@ -1,6 +1,7 @@
 //! Makes a plan's changes, and reports them.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::confirm::{confirm_changes, must_ask};
@@ -11,13 +12,26 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Common;
-use super::plan::{Change, Plan, Side, Step, check_exceptions};
+use super::plan::{Change, Plan, Side, Step};
 use super::site::{Site, State};
 use crate::declare::call_api;
 use crate::replication::verify;
 
 /// Maximum rounds of changes. More than one is needed only if something else changes a site meanwhile.
 const MAX_ROUNDS: u32 = 4;
+
+/// The context of an error that occurred while making a change.
+#[derive(Debug)]
+pub(super) struct FailedChange {
+    pub item: String,
+    description: String,
+}
+
+impl fmt::Display for FailedChange {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: failed to {}; the command can be repeated", self.item, self.description)
+    }
+}
 
 /// The result of a command, as `--json` prints it.
 #[derive(Default, Serialize)]
@@ -26,6 +40,8 @@ pub(super) struct Outcome {
     changes: Vec<Value>,
     pub left_out: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
+    /// The reasons why `standby` did only a part of its work.
+    pub problems: Vec<String>,
     /// Whether the objects of all buckets were compared, and none is lacking.
     pub verified: bool,
     /// The comparison of each direction.
@@ -42,9 +58,6 @@ impl Outcome {
         mut to: Option<&mut Site>,
         make_plan: impl Fn(&mut Plan, &State, &State),
     ) -> Result<()> {
-        if let Some(to) = &to {
-            check_exceptions(&arguments.other.except, [&from.state, &to.state])?;
-        }
         for round in 0..=MAX_ROUNDS {
             let mut plan = Plan::new(&arguments.other.except);
             make_plan(&mut plan, &from.state, to.as_ref().map_or(&State::default(), |to| &to.state));
@@ -66,7 +79,7 @@ impl Outcome {
                     bail!("{item} keeps changing: check whether another process changes either site");
                 }
                 let taken = self.take(step, from, to.as_deref()).await;
-                taken.with_context(|| format!("{item}: failed to {description}; the command can be repeated"))?;
+                taken.with_context(|| FailedChange { item: item.clone(), description: description.clone() })?;
                 self.report(arguments, change);
             }
             from.read().await?;

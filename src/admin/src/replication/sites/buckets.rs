@@ -20,8 +20,7 @@ pub(super) fn versioning(plan: &mut Plan, from: &State, names: &BTreeSet<String>
     for (name, _) in from.buckets.iter().filter(|(name, bucket)| names.contains(*name) && !bucket.versioned) {
         let item = format!("buckets.{name}");
         if !may_enable {
-            plan.problems
-                .push(format!("{item}: replication needs versioning; pass --enable-versioning, or --except {item}"));
+            plan.block(name, &format!("replication needs versioning; pass --enable-versioning, or --except {item}"));
         }
         let mut document = Document::new("VersioningConfiguration");
         document.text("Status", "Enabled");
@@ -44,12 +43,11 @@ pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<S
         plan.left_out.extend(bucket.left_out.iter().map(|setting| format!("{item}.{setting}")));
         let old = to.buckets.get(name);
         if bucket.unfinished || old.is_some_and(|old| old.unfinished) {
-            plan.problems.push(format!("{item}: a fork or a restore is still filling it; finish that first"));
+            plan.block(name, "a fork or a restore is still filling it; finish that first");
         }
         let new = wanted(plan, name, &bucket.copy, old);
         if block(&new).union(block(&bucket.copy)) != block(&new) {
-            plan.problems
-                .push(format!("{item}: it could become public without its public_access_block; do not except that"));
+            plan.block(name, "it could become public without its public_access_block; do not except that");
         }
         // The setting is stored only while ACLs are enabled.
         if new.settings.contains_key(describe(Setting::OwnershipControls).name) {
@@ -62,10 +60,10 @@ pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<S
             .iter()
             .filter(|user| from.site.users.contains_key(*user) && !to.site.users.contains_key(*user))
         {
-            plan.problems.push(format!("{item}: its owner, ACL or grants need users.{user}, which is left out"));
+            plan.block(name, &format!("its owner, ACL or grants need users.{user}, which is left out"));
         }
         if let Some(description) =
-            old.map_or_else(|| Some("create".to_owned()), |old| compare(plan, &item, &old.copy, &new))
+            old.map_or_else(|| Some("create".to_owned()), |old| compare(plan, name, &old.copy, &new))
         {
             plan.push(&item, description, old.is_some(), Step::at_destination(routes::copy_bucket(name, &new)));
         }
@@ -96,18 +94,21 @@ fn users_of(bucket: &BucketCopy) -> BTreeSet<String> {
     entries.filter_map(|entry| entry[0].as_str().map(str::to_owned)).chain([bucket.owner.clone()]).collect()
 }
 
-fn compare(plan: &mut Plan, item: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
+fn compare(plan: &mut Plan, name: &str, old: &BucketCopy, new: &BucketCopy) -> Option<String> {
+    let item = format!("buckets.{name}");
     if old.owner != new.owner {
-        plan.problems.push(format!(
-            "{item}: it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner \
+        plan.block(
+            name,
+            &format!(
+                "it belongs to {} at the other site, not to {}; delete it there, or pass --except {item}.owner \
              if each owner may overwrite the other's objects",
-            old.owner, new.owner
-        ));
+                old.owner, new.owner
+            ),
+        );
     }
     let lock = describe(Setting::ObjectLock).name;
     if old.settings.contains_key(lock) && !new.settings.contains_key(lock) {
-        plan.problems
-            .push(format!("{item}: the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"));
+        plan.block(name, &format!("the other site's Object Lock cannot be disabled; pass --except {item}.{lock}"));
     }
     let names: BTreeSet<_> = old.settings.keys().chain(new.settings.keys()).collect();
     let changes = names.into_iter().filter_map(|name| match (old.settings.get(name), new.settings.get(name)) {

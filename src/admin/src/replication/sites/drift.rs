@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::outln;
+use cairn_gateway_remote::code_of;
 
 use super::plan::{Plan, check_exceptions};
 use super::rules::Role;
@@ -24,11 +25,20 @@ pub async fn compare(endpoint: &Endpoint, scope: &Scope, options: &Pairing, repo
 }
 
 async fn find(endpoint: &Endpoint, scope: &Scope, options: &Pairing, report: &mut Report) -> Result<()> {
-    if target_keys().is_none() {
-        report.not_compared.push(format!("identities and bucket settings; for a Cairn standby, {NO_KEYS}"));
+    let is_requested = target_keys().is_some() || options.site.target_alias.is_some();
+    let no_keys = || format!("identities and bucket settings; for a Cairn standby, {NO_KEYS}");
+    if !is_requested && endpoint.alias().is_none() {
+        report.not_compared.push(no_keys());
         return Ok(());
     }
-    let own = Site::open(endpoint).await?;
+    let own = match Site::open(endpoint).await {
+        // Users other than root may compare objects.
+        Err(error) if !is_requested && code_of(&error) == Some("AccessDenied") => {
+            report.not_compared.push("identities and bucket settings, which only root can read".to_owned());
+            return Ok(());
+        }
+        own => own?,
+    };
     let mut pairs: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for BucketReport { bucket, target, destination, .. } in &report.buckets {
         if bucket != destination || own.state.role(bucket, target).is_none() {
@@ -40,8 +50,15 @@ async fn find(endpoint: &Endpoint, scope: &Scope, options: &Pairing, report: &mu
             pairs.entry(target).or_default().extend((!is_excepted).then(|| bucket.clone()));
         }
     }
-    ensure!(pairs.len() < 2, "the target's keys can be those of one standby only; choose it with --target");
+    ensure!(
+        pairs.len() < 2 || !is_requested,
+        "the target's keys can be those of one standby only; choose it with --target"
+    );
     for (target, names) in pairs {
+        if !own.has_keys_for(target, &options.site)? {
+            report.not_compared.push(no_keys());
+            continue;
+        }
         let other = own.open_target(target, &options.site).await?;
         check_exceptions(&options.except, [&own.state, &other.state])?;
         let is_serving = other.state.failed_over_bucket().is_none()
@@ -59,8 +76,17 @@ async fn find(endpoint: &Endpoint, scope: &Scope, options: &Pairing, report: &mu
                 eligible.filter(|name| !report.buckets.iter().any(|own| own.bucket == *name && own.target == target));
             report.drift.extend(unprotected.map(|name| format!("buckets.{name} is not replicated to {target}")));
         }
+        report.warnings.extend(identities::never_copied(from, to, place));
+        // A rule may send to a bucket of another name, which is no leftover.
+        let queues = Scope { target: Some(target.to_owned()), ..Scope::default() }.state(endpoint).await?.buckets;
+        let destinations = queues.iter().filter(|_| is_serving).map(|queue| format!("buckets.{}", queue.destination));
+        let expected: Vec<_> = destinations.chain(options.except.iter().cloned()).collect();
+        for item in to.items_missing_from(from, &expected) {
+            report.warnings.push(format!("{item} exists only at {place}, and stays usable until you remove it there"));
+        }
         if report.drift.is_empty() && !endpoint.json {
-            outln!("Identities and bucket settings at {target}: no drift");
+            let verdict = if report.warnings.is_empty() { "no drift" } else { "equal, except for the warnings below" };
+            outln!("Identities and bucket settings at {target}: {verdict}");
         }
         report.not_compared.extend(plan.except);
     }

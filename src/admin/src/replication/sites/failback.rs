@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 
 use super::apply::{Outcome, describe};
-use super::plan::{Plan, Side};
+use super::plan::{Plan, Side, check_exceptions};
 use super::rules::{Link, Role};
 use super::site::{Site, State};
 use super::{Common, buckets, identities, objects};
@@ -45,6 +45,8 @@ pub async fn run(Arguments { common, enable_versioning, accept_missing, standby_
     let mut outcome = Outcome::default();
 
     if let Some(since_ms) = since_ms {
+        check_exceptions(&common.other.except, [&standby.state, &primary.state])?;
+        outcome.warnings.extend(identities::never_copied(&standby.state, &primary.state, target));
         // The primary never stopped serving a bucket that it replicates and that was not failed over.
         names.retain(|name| role(name).and_then(Role::failover_ms).is_some() || !primary.state.sends(name, own_name));
         // Only a new primary is known to lack identities because they were lost, and not because they were revoked.
@@ -63,7 +65,8 @@ pub async fn run(Arguments { common, enable_versioning, accept_missing, standby_
         let is_repeated = !names.is_empty() && names.iter().all(|name| primary.state.sends(name, own_name));
         ensure!(
             is_repeated,
-            "this site has not taken over from {target}; run `cairn replication failover {target}` first"
+            "this site has not taken over from {target}; run `cairn replication failover {target}{}` first",
+            common.endpoint.flags()
         );
         outcome.left_out.insert("identities and settings, because the failback was already made".to_owned());
     }
@@ -130,6 +133,6 @@ fn connect(plan: &mut Plan, back: &Link<'_>, forward: &Link<'_>, names: &BTreeSe
         back.approve(plan, primary, name);
         forward.approve(plan, standby, name);
     }
-    let only_there = primary.buckets.keys().filter(|name| !standby.buckets.contains_key(*name));
-    plan.left_out.extend(only_there.map(|name| format!("buckets.{name} (only at {})", back.target)));
+    let only_there = primary.items_missing_from(standby, &plan.except);
+    plan.left_out.extend(only_there.iter().map(|item| format!("{item} (only at {})", back.target)));
 }

@@ -9,10 +9,10 @@ use cairn_gateway_admin_types::status::Health;
 use clap::Args;
 
 use super::apply::{Outcome, describe};
-use super::plan::{Plan, Side};
+use super::plan::{Plan, Side, check_exceptions};
 use super::rules::{Link, Role};
 use super::site::{Site, State};
-use super::{Common, objects, standby};
+use super::{Common, identities, objects, standby};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -85,6 +85,8 @@ async fn hand_over(
 ) -> Result<()> {
     let (common, target) = (&arguments.common, &arguments.common.target);
     let mut primary = standby.open_target(target, &common.other.site).await?;
+    check_exceptions(&common.other.except, [&primary.state, &standby.state])?;
+    outcome.warnings.extend(identities::never_copied(&primary.state, &standby.state, "this site"));
     let own_name = primary.state.name_of_standby(arguments.standby_name.as_deref(), &common.endpoint.endpoint)?;
     let sent: BTreeSet<_> = names.iter().filter(|name| primary.state.sends(name, &own_name)).cloned().collect();
     for name in names.difference(&sent) {

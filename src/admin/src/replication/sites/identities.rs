@@ -33,6 +33,57 @@ pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, shared_until_ms: u
     planner.to
 }
 
+/// Plans only that keys stop working at `to` if they do not work at `from`. No such change depends on another, so they
+/// are safe where the full plan is not, and a later full plan builds on them.
+pub(super) fn plan_revocations(plan: &mut Plan, from: &State, to: &State) {
+    let mut planner = Planner { plan, from: &from.site, to: to.clone(), shared_until_ms: 0 };
+    planner.except_replication_users();
+    let (from, to) = (&from.site, &to.site);
+    let is_rotated = |key: &String| from.digests.get(key).is_some_and(|digest| to.digests.get(key) != Some(digest));
+    for (name, old) in &to.users {
+        if old.rights.disabled || plan.is_excepted("users", name) {
+            continue;
+        }
+        let renamed = || from.users.values().find(|user| user.id == old.id);
+        let source = from.users.get(name).filter(|user| old.can_become(user)).or_else(renamed);
+        let item = format!("users.{name}");
+        if source.is_none_or(|user| user.rights.disabled) {
+            plan.push(&item, "disable", true, Step::at_destination(routes::switch_user(name, "disable")));
+        } else if old.first_key.as_ref().is_some_and(is_rotated) {
+            let step = Step::User { name: name.clone(), user: Box::new(old.clone()), secret_of: old.first_key.clone() };
+            plan.push(&item, "replace secret", true, step);
+        }
+    }
+    for (name, old) in &to.keys {
+        let is_revoked = from.keys.get(name).is_none_or(|key| key.disabled) || is_rotated(name);
+        if is_revoked && !(old.disabled || plan.is_excepted("keys", name) || plan.is_excepted("users", &old.user)) {
+            plan.push(
+                &format!("keys.{name}"),
+                "disable",
+                true,
+                Step::at_destination(routes::switch_key(name, "disable")),
+            );
+        }
+    }
+}
+
+/// Describes root's additional keys, the roles and the identity providers of `from`. `place` names `to`.
+pub(super) fn never_copied(from: &State, to: &State, place: &str) -> Vec<String> {
+    let describe = |item: &String| {
+        if to.site.left_out.contains(item) {
+            format!("{item} is never copied; {place} has its own, which was not compared")
+        } else if item.starts_with("keys.") {
+            format!(
+                "{item} is never copied, so it does not work at {place}; give the application its own user with \
+                 `cairn key create --app NAME --bucket BUCKET`"
+            )
+        } else {
+            format!("{item} is never copied; create it at {place}")
+        }
+    };
+    from.site.left_out.iter().map(describe).collect()
+}
+
 struct Planner<'a> {
     plan: &'a mut Plan,
     from: &'a Site,

@@ -21,20 +21,26 @@ pub mod failover;
 pub mod guard;
 mod identities;
 mod objects;
+mod partial;
 mod plan;
 mod rules;
 mod site;
 pub mod standby;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place::bucket_name;
 use clap::Args;
 
 // Not doc comments, because clap would use them as the command's description.
 #[derive(Debug, Args)]
 pub struct OtherSite {
+    /// Alias with the target's URL and root keys. It overrides --target-endpoint [default: with --alias, the alias that
+    /// has the target's name and URL]
+    #[arg(long, value_name = "NAME")]
+    target_alias: Option<String>,
+
     /// URL at which this machine reaches the target, whose root keys are in CAIRN_TARGET_ACCESS_KEY and
     /// CAIRN_TARGET_SECRET_KEY [default: the URL in --replication-target]
     #[arg(long, env = "CAIRN_TARGET_ENDPOINT", value_name = "URL")]
@@ -88,10 +94,6 @@ struct Common {
 
     #[command(flatten)]
     endpoint: Endpoint,
-}
-
-fn bucket_name(text: &str) -> Result<String, Infallible> {
-    Ok(text.trim_start_matches("s3://").trim_end_matches('/').to_owned())
 }
 
 #[cfg(test)]

@@ -54,6 +54,8 @@ pub(super) struct Plan {
     pub changes: Vec<Change>,
     /// Differences that no change can remove, each with its remedy.
     pub problems: Vec<String>,
+    /// The buckets that have a problem of their own, each with its entry in `problems`.
+    pub blocked: Vec<(String, String)>,
     pub left_out: Vec<String>,
     pub warnings: Vec<String>,
     pub except: Vec<String>,
@@ -70,6 +72,13 @@ impl Plan {
 
     pub fn push(&mut self, item: &str, description: impl Into<String>, overwrites: bool, step: Step) {
         self.changes.push(Change { item: item.to_owned(), description: description.into(), overwrites, step });
+    }
+
+    /// Records a problem that concerns only `bucket`.
+    pub fn block(&mut self, bucket: &str, reason: &str) {
+        let problem = format!("buckets.{bucket}: {reason}");
+        self.problems.push(problem.clone());
+        self.blocked.push((bucket.to_owned(), problem));
     }
 
     /// Describes the changes that need `--overwrite`.
@@ -91,7 +100,8 @@ impl Plan {
     }
 }
 
-fn lines(all: &[String]) -> String {
+/// Formats a list for the end of an error message.
+pub(super) fn lines(all: &[String]) -> String {
     let more = (all.len() > MAX_LINES).then(|| format!("and {} more", all.len() - MAX_LINES));
     all.iter().take(MAX_LINES).chain(&more).flat_map(|line| ["\n  ", line]).collect()
 }

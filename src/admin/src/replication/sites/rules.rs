@@ -174,7 +174,7 @@ impl Link<'_> {
                 let call = Call::s3(Method::PUT, bucket, "replication").with_body(document);
                 plan.push(&item, description, doubt.is_some(), Step::Send(self.side, call));
             }
-            Err(error) => plan.problems.push(format!("{item}: it cannot replicate to {target}: {error}")),
+            Err(error) => plan.block(bucket, &format!("it cannot replicate to {target}: {error}")),
         }
     }
 

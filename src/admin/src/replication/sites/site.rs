@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::endpoint::{Endpoint, is_same_url};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::site::{self, SiteBucket, SiteTarget};
 use cairn_gateway_remote::code_of;
@@ -12,7 +12,8 @@ use futures::{StreamExt, stream};
 use super::{Common, OtherSite};
 use crate::declare::{Client, call_api};
 
-pub(super) const NO_KEYS: &str = "set CAIRN_TARGET_ACCESS_KEY and CAIRN_TARGET_SECRET_KEY to the target's root keys";
+pub(super) const NO_KEYS: &str = "set CAIRN_TARGET_ACCESS_KEY and CAIRN_TARGET_SECRET_KEY to the target's root keys, \
+                                  or pass --target-alias with an alias that has them";
 
 const CONCURRENT_READS: usize = 8;
 
@@ -47,16 +48,39 @@ impl Site {
         Ok(site)
     }
 
-    /// Returns the endpoint of a target. Its keys are empty if the environment has none.
+    /// Returns the endpoint of the target's alias, if it has one. The name alone is not enough, because an unrelated
+    /// cluster must never receive the secrets.
+    fn alias_of(&self, target: &str, options: &OtherSite) -> Result<Option<Endpoint>> {
+        let url = self.url_of(target, options)?;
+        if let Some(name) = &options.target_alias {
+            return self.endpoint.other_by_alias(name).map(Some);
+        }
+        let namesake = self.endpoint.alias().and_then(|_| self.endpoint.other_by_alias(target).ok());
+        Ok(namesake.filter(|other| is_same_url(&other.endpoint, url)))
+    }
+
+    fn url_of<'a>(&'a self, target: &str, options: &'a OtherSite) -> Result<&'a str> {
+        Ok(options.target_endpoint.as_ref().unwrap_or(&self.state.target(target)?.endpoint))
+    }
+
+    pub fn has_keys_for(&self, target: &str, options: &OtherSite) -> Result<bool> {
+        Ok(target_keys().is_some() || self.alias_of(target, options)?.is_some())
+    }
+
+    /// Returns the endpoint of a target. Its keys are empty if neither an alias nor the environment has any.
     pub fn endpoint_of(&self, target: &str, options: &OtherSite) -> Result<Endpoint> {
-        let url = options.target_endpoint.as_ref().unwrap_or(&self.state.target(target)?.endpoint);
-        let ca = options.target_ca.as_ref().or(self.endpoint.connection.ca.as_ref());
-        Ok(self.endpoint.other(url, target_keys().unwrap_or_default(), ca.cloned()))
+        let (url, ca) = (self.url_of(target, options)?, self.endpoint.given_options().ca.clone());
+        let from_variables = || self.endpoint.other(url, target_keys().unwrap_or_default(), ca);
+        let mut endpoint = self.alias_of(target, options)?.unwrap_or_else(from_variables);
+        if options.target_ca.is_some() {
+            endpoint.connection.ca.clone_from(&options.target_ca);
+        }
+        Ok(endpoint)
     }
 
     pub async fn open_target(&self, target: &str, options: &OtherSite) -> Result<Self> {
         let endpoint = self.endpoint_of(target, options)?;
-        ensure!(target_keys().is_some(), NO_KEYS);
+        ensure!(self.has_keys_for(target, options)?, "no keys for {target} at {}; {NO_KEYS}", endpoint.endpoint);
         let other = Self::with_salt(endpoint, self.salt.clone()).await?;
         let url = &other.endpoint.endpoint;
         ensure!(other.state.site.cluster != self.state.site.cluster, "the target at {url} is this cluster itself");
@@ -106,7 +130,7 @@ impl State {
             return self.target(name).map(|_| name.to_owned()).context("at the primary");
         }
         let targets = &self.site.targets;
-        let is_at_url = |target: &SiteTarget| target.endpoint.trim_end_matches('/') == url.trim_end_matches('/');
+        let is_at_url = |target: &SiteTarget| is_same_url(&target.endpoint, url);
         match targets.iter().filter(|(_, target)| targets.len() == 1 || is_at_url(target)).collect::<Vec<_>>()[..] {
             [(name, _)] => Ok(name.clone()),
             _ if targets.is_empty() => bail!("the primary has no target; name this site in its --replication-target"),
@@ -114,19 +138,42 @@ impl State {
         }
     }
 
-    /// Returns the buckets that a command is about.
-    pub fn select(&self, Common { target: name, buckets, other, .. }: &Common) -> Result<BTreeSet<String>> {
-        let target = self.target(name)?;
+    /// Returns the items that `source` lacks, and that copying from it does not remove.
+    pub fn items_missing_from(&self, source: &Self, except: &[String]) -> Vec<String> {
+        let items = |Self { site, buckets }: &Self| -> BTreeSet<String> {
+            let buckets = buckets.keys().map(|name| format!("buckets.{name}"));
+            let groups = site.groups.keys().map(|name| format!("groups.{name}"));
+            let policies = site.policies.keys().map(|name| format!("policies.{name}"));
+            buckets.chain(groups).chain(policies).chain(site.left_out.iter().cloned()).collect()
+        };
+        items(self).difference(&items(source)).filter(|item| !except.contains(item)).cloned().collect()
+    }
+
+    /// Returns the buckets that a command is about. Fails if it names one that cannot use the target.
+    pub fn select(&self, common: &Common) -> Result<BTreeSet<String>> {
+        let (selected, problems) = self.select_usable(common)?;
+        ensure!(problems.is_empty(), problems.join("; "));
+        Ok(selected)
+    }
+
+    /// Like [`Self::select`], but returns the problems of the named buckets unless no bucket is usable.
+    pub fn select_usable(&self, common: &Common) -> Result<(BTreeSet<String>, Vec<String>)> {
+        let Common { target: name, buckets, other, .. } = common;
+        let (target, mut problems) = (self.target(name)?, Vec::new());
         for bucket in buckets {
-            ensure!(self.buckets.contains_key(bucket), "there is no bucket {bucket}");
-            ensure!(target.allows(bucket), "{bucket} may not use {name}; add {name}={bucket} to --replication-allow");
+            if !self.buckets.contains_key(bucket) {
+                problems.push(format!("there is no bucket {bucket}"));
+            } else if !target.allows(bucket) {
+                problems.push(format!("{bucket} may not use {name}; add {name}={bucket} to --replication-allow"));
+            }
         }
         let mut selected = self.eligible(name, &other.except);
         selected.retain(|bucket| buckets.is_empty() || buckets.contains(bucket));
+        ensure!(!selected.is_empty() || problems.is_empty(), problems.join("; "));
         ensure!(
             !selected.is_empty(),
             "no bucket here may use the target {name}; check the endpoint and --replication-allow"
         );
-        Ok(selected)
+        Ok((selected, problems))
     }
 }

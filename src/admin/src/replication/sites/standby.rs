@@ -1,15 +1,19 @@
 //! `cairn replication standby`: gives a target this cluster's identities and buckets, and starts replicating to it.
+//!
+//! The first run changes nothing unless its whole plan is possible. Later runs are often unattended and carry
+//! revocations, so they do as much as they can, and then fail.
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use cairn_cli_common::error::format_error_chain;
 use clap::Args;
 
 use super::apply::{Outcome, describe};
-use super::plan::{Plan, Side};
+use super::plan::{Plan, Side, check_exceptions, lines};
 use super::rules::{GRANT, Link, Role};
 use super::site::{Site, State};
-use super::{Common, buckets, identities, objects};
+use super::{Common, buckets, identities, objects, partial};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -27,7 +31,12 @@ pub struct Arguments {
 
 pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> Result<()> {
     let (mut primary, target) = (Site::open(&common.endpoint).await?, &common.target);
-    let names = primary.state.select(&common)?;
+    let (mut names, problems) = primary.state.select_usable(&common)?;
+    // A rule with this cluster's own id shows that an earlier run settled the direction.
+    let is_established = primary.state.buckets.keys().any(|name| {
+        primary.state.role(name, target) == Some(Role::Primary) && !primary.state.is_restored(name, target)
+    });
+    ensure!(is_established || problems.is_empty(), problems.join("; "));
     let is_standby = |name: &&String| primary.state.role(name, target).is_some_and(|role| role != Role::Primary);
     if let Some(name) = names.iter().find(is_standby) {
         bail!("this site is the standby for {name}; run the command at {target}, or `cairn replication failback` here");
@@ -42,13 +51,33 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
     if let Some(name) = names.iter().find(sends_here) {
         bail!("{target} is the primary for {name}; run the command there");
     }
-    if let Some(reason) = why_target_may_be_newer(&primary.state, &standby.state, target, &names).filter(|_| !adopt) {
+    let doubt = why_target_may_be_newer(&primary.state, &standby.state, target, &names, is_established);
+    if let Some(reason) = doubt.filter(|_| !adopt) {
         bail!(
             "{target} may have newer data than this site: {reason}. If this site was restored or rebuilt, run `cairn \
              replication failover` and then `failback` at {target}. Otherwise pass --adopt, once"
         );
     }
     let mut outcome = Outcome::default();
+    outcome.problems = problems;
+    names.retain(|name| {
+        let doubt = why_bucket_may_be_newer(&primary.state, &standby.state, target, name).filter(|_| !adopt);
+        let Some(reason) = doubt else { return true };
+        outcome.problems.push(format!(
+            "buckets.{name}: {target} may have newer data: {reason}; pass --adopt once, or --except buckets.{name}"
+        ));
+        false
+    });
+    for item in &common.other.except {
+        match check_exceptions(std::slice::from_ref(item), [&primary.state, &standby.state]) {
+            // The bucket was deleted, or this is a typo that was meant to protect any of the others.
+            Err(error) if is_established && item.starts_with("buckets.") => {
+                outcome.problems.push(error.to_string());
+                names.clear();
+            }
+            checked => checked?,
+        }
+    }
     if !standby.state.site.targets.values().any(|back| names.iter().all(|name| back.allows(name))) {
         outcome
             .warnings
@@ -61,49 +90,101 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
         ));
     }
     outcome.left_out.insert("cluster settings, user quotas, and the ACLs and annotations of objects".to_owned());
-    let make_plan = |plan: &mut Plan, from: &State, to: &State| {
-        buckets::versioning(plan, from, &names, enable_versioning);
-        self::plan(plan, from, to, target, &names);
+    let make_plan = |plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<String>| {
+        buckets::versioning(plan, from, names, enable_versioning);
+        self::plan(plan, from, to, target, names);
     };
-    outcome.converge(&common, &mut primary, Some(&mut standby), make_plan).await?;
-    if let Some(bucket) = names.first().filter(|_| !common.dry_run) {
-        objects::probe(&primary, target, bucket).await?;
+    let copied = if is_established {
+        partial::converge(&mut outcome, &common, (&mut primary, &mut standby), names, make_plan).await
+    } else {
+        let plan_all = |plan: &mut Plan, from: &State, to: &State| make_plan(plan, from, to, &names);
+        outcome.converge(&common, &mut primary, Some(&mut standby), plan_all).await?;
+        Ok(Some(names))
+    };
+    conclude(outcome, &common, &primary, copied).await
+}
+
+/// Prints the outcome, and fails if it has problems. `copied` is as [`partial::converge`] returns it.
+async fn conclude(
+    mut outcome: Outcome,
+    common: &Common,
+    primary: &Site,
+    mut copied: Result<Option<BTreeSet<String>>>,
+) -> Result<()> {
+    let target = &common.target;
+    let first = copied.as_ref().ok().and_then(|names| names.as_ref()?.first().cloned());
+    if let Some(bucket) = first.filter(|_| !common.dry_run) {
+        copied = objects::probe(primary, target, &bucket).await.and(copied);
     }
-    let summary = format!(
-        "The target {target} has the identities, and the settings of {}. Objects follow in the background.",
-        describe(&names)
-    );
-    outcome.finish(&common, &summary);
+    let summary = match copied {
+        Ok(Some(names)) if names.is_empty() => {
+            format!("The target {target} has the identities. All buckets were skipped.")
+        }
+        Ok(Some(names)) => format!(
+            "The target {target} has the identities, and the settings of {}. Objects follow in the background.",
+            describe(&names)
+        ),
+        Ok(None) => "The remaining changes were skipped, except for revoking users and keys.".to_owned(),
+        Err(error) if outcome.problems.is_empty() => return Err(error),
+        Err(error) => {
+            outcome.problems.insert(0, format_error_chain(&error));
+            "The command did not finish.".to_owned()
+        }
+    };
+    let problems = lines(&outcome.problems);
+    outcome.finish(common, &summary);
+    ensure!(problems.is_empty(), "the target {target} is not up to date:{problems}");
     Ok(())
 }
 
 /// Looks for signs that `from` is not the cluster whose state `to` last received.
-fn why_target_may_be_newer(from: &State, to: &State, target: &str, names: &BTreeSet<String>) -> Option<String> {
+fn why_target_may_be_newer(
+    from: &State,
+    to: &State,
+    target: &str,
+    names: &BTreeSet<String>,
+    is_established: bool,
+) -> Option<String> {
     if from.buckets.keys().any(|name| from.is_restored(name, target)) {
         return Some("this site was restored from a backup".to_owned());
     }
-    let has_objects = |name: &String| to.buckets.get(name).is_some_and(|bucket| !bucket.empty);
-    for name in names.iter().filter(|name| !from.sends(name, target)) {
-        if !from.rules(name, target).is_empty() {
-            return Some(format!("the rule of {name} is disabled"));
-        } else if has_objects(name) {
-            return Some(format!("{name} already has objects there"));
-        } else if to.site.targets.keys().any(|own| to.role(name, own).is_some()) {
-            return Some(format!("it is already a standby for {name}"));
-        }
+    if is_established {
+        return None;
+    }
+    if let Some(reason) = names.iter().find_map(|name| why_bucket_may_be_newer(from, to, target, name)) {
+        return Some(reason);
     }
     let is_paired = from.buckets.keys().any(|name| from.sends(name, target));
     let was_standby = to.site.users.values().any(|user| user.rights.inline.contains_key(GRANT));
-    (was_standby && !is_paired && to.buckets.keys().any(has_objects)).then(|| "it is already a standby".to_owned())
+    let has_objects = to.buckets.values().any(|bucket| !bucket.empty);
+    (was_standby && !is_paired && has_objects).then(|| "it is already a standby".to_owned())
+}
+
+/// Looks for signs that the bucket `name` at `to` is more than a copy of the one at `from`.
+fn why_bucket_may_be_newer(from: &State, to: &State, target: &str, name: &str) -> Option<String> {
+    if from.sends(name, target) {
+        None
+    } else if !from.rules(name, target).is_empty() {
+        Some(format!("the rule of {name} is disabled"))
+    } else if to.buckets.get(name).is_some_and(|bucket| !bucket.empty) {
+        Some(format!("{name} already has objects there"))
+    } else {
+        let has_role = to.site.targets.keys().any(|own| to.role(name, own).is_some());
+        has_role.then(|| format!("it is already a standby for {name}"))
+    }
 }
 
 /// Plans everything that makes `to` the standby of `from`. The rules come last, so that no object arrives in a bucket
 /// that lacks a setting.
 pub(super) fn plan(plan: &mut Plan, from: &State, to: &State, target: &str, names: &BTreeSet<String>) {
+    let only_there = to.items_missing_from(from, &plan.except);
+    plan.left_out.extend(only_there.iter().map(|item| format!("{item} (only at {target})")));
     let to = identities::plan(plan, from, to, 0);
     buckets::plan(plan, from, &to, names);
     let link = Link { sender: from, side: Side::Source, target };
-    link.grant(plan, &to, names);
+    if !names.is_empty() {
+        link.grant(plan, &to, names);
+    }
     for name in names {
         if from.rules(name, target).iter().any(|rule| rule.paused) && !from.is_restored(name, target) {
             plan.warnings.push(format!("the replication of {name} to {target} stays paused"));
