@@ -211,22 +211,35 @@ def test_both_sites_match_the_journal_after_loss_failover_and_failback_under_loa
 @pytest.mark.full
 def test_the_guide_sets_up_a_standby_and_fails_over_and_back(tmp_path):
     page, primary, standby = "guide/second-site.md", Site(tmp_path / "primary"), Site(tmp_path / "standby")
-    variables = {"AWS_DEFAULT_REGION": REGION}
+    # An operator who followed the migration guide still has its variables, which name the primary.
+    variables = {
+        "CAIRN_ENDPOINT": primary.url,
+        "CAIRN_ROOT_ACCESS_KEY": primary.keys.access_key,
+        "CAIRN_ROOT_SECRET_KEY": primary.keys.secret_key,
+        "AWS_CONFIG_FILE": str(tmp_path / "profiles"),
+    }
     for name, site in [("PRIMARY", primary), ("STANDBY", standby)]:
         variables |= {
             f"{name}_URL": site.url,
             f"{name}_KEY": site.keys.access_key,
             f"{name}_SECRET": site.keys.secret_key,
         }
-    functions = (DOCS / page).read_text().split("\n## ")[0]
+        with (tmp_path / "profiles").open("a") as file:
+            file.write(
+                f"[profile {name.lower()}]\nregion = {REGION}\nendpoint_url = {site.url}\n"
+                f"aws_access_key_id = {site.keys.access_key}\naws_secret_access_key = {site.keys.secret_key}\n"
+            )
 
     def do(heading, page=page):
-        follow(functions + section(page, heading), tmp_path, variables)
+        follow(section(page, heading), tmp_path, variables)
 
     try:
         primary.start()
+        standby.start()
+        follow((DOCS / page).read_text().split("\n## ")[0], tmp_path, variables)
         do("Connect the sites")
         primary.stop()
+        standby.stop()
         user = json.loads((tmp_path / "replicator.json").read_text())
         for site, name, other in [(primary, "standby", standby), (standby, "primary", primary)]:
             site.add_target(name, other.url, Keys(user["access_key"], user["secret_key"]))
@@ -254,6 +267,7 @@ def test_the_guide_sets_up_a_standby_and_fails_over_and_back(tmp_path):
         expected = {"bird.txt": [b"tweet"], "cat.txt": [b"meow\n"], "dog.txt": [b"outdated", b"woof\n"]}
         assert [contents(site.s3, "photos")[0] for site in (primary, standby)] == [expected] * 2
         do("Rules", "reference/replication.md")
+        assert ["replicate-archive" in site.cairn("export") for site in (primary, standby)] == [False, True]
     finally:
         primary.kill()
         standby.kill()
