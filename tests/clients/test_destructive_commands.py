@@ -161,7 +161,8 @@ def test_undo_from_versions_names_an_object_that_only_history_holds(cairn, s3):
     cairn("rm", "--versions", "--force", f"s3://{b}/d/b")
     assert "such as d/b at one" in cairn.run("undo", "-r", f"s3://{b}/d").stderr and b.keys() == ["d/a"]
     cairn("snapshot", "restore", b, "one", "--missing-only")
-    assert cairn.run("undo", "-r", f"s3://{b}/d").stderr == "" and b.keys() == ["d/a", "d/b"]
+    nothing = f"cairn: no removal to undo at s3://{b}/d; nothing was restored\n"
+    assert cairn.run("undo", "-r", f"s3://{b}/d").stderr == nothing and b.keys() == ["d/a", "d/b"]
 
 
 def test_the_undo_of_rb_brings_back_objects_that_were_just_written(cairn, b):

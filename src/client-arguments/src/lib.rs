@@ -83,9 +83,9 @@ pub enum Command {
     Rb(WithCommon<Rb>),
     /// Restore removed or overwritten objects from versions, snapshots or the history window.
     ///
-    /// With versioning, this removes the delete marker or copies the previous version on top, so it destroys no data.
+    /// With versioning, this removes the delete markers or copies the previous version on top, so it destroys no data.
     ///
-    /// Otherwise it restores the newest earlier state in history, and takes a snapshot before it overwrites an object.
+    /// Without such a version, it restores the newest earlier state in history, and takes a snapshot before overwriting.
     /// That needs cluster level 5, s3:ListSnapshots and the permissions of a rewind.
     ///
     /// With -r or a glob, it restores objects however long ago they were removed. --since and --newer-than limit that,
@@ -93,7 +93,7 @@ pub enum Command {
     Undo(WithCommon<Undo>),
     /// Show folders and objects as a tree.
     Tree(WithCommon<Tree>),
-    /// Manage aliases: named endpoints with credentials, used as ALIAS/BUCKET/KEY.
+    /// Manage aliases: named endpoints with credentials, used as --alias ALIAS or ALIAS/BUCKET/KEY.
     ///
     /// An alias takes precedence over variables, profiles and a directory of the same name; write ./NAME for the
     /// directory. Aliases are stored in cairn/aliases.toml under XDG_CONFIG_HOME or ~/.config.
@@ -112,6 +112,9 @@ pub struct WithCommon<T: Args> {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Common options")]
 pub struct Common {
+    /// The store and its keys for s3:// paths, by their name in `cairn alias`. Overrides the environment.
+    #[arg(long, value_name = "NAME", conflicts_with = "endpoint")]
+    pub alias: Option<String>,
     /// Endpoint for s3:// paths [default: AWS_ENDPOINT_URL, the profile's, CAIRN_ENDPOINT, otherwise AWS]
     #[arg(long, visible_alias = "endpoint-url", value_name = "URL")]
     pub endpoint: Option<String>,

@@ -33,6 +33,11 @@ impl Entry {
         Self { kind, name, size: 0, modified: SystemTime::UNIX_EPOCH, etag: None, id: None, latest: true }
     }
 
+    /// Whether this version or delete marker was written while versioning was off or suspended.
+    pub fn is_null_version(&self) -> bool {
+        self.id.as_deref() == Some("null")
+    }
+
     /// Whether this is an empty object that represents a folder, as web consoles create.
     pub fn is_folder_marker(&self) -> bool {
         self.size == 0 && split_name(&self.name).1.is_empty()

@@ -42,6 +42,7 @@ pub struct Output {
     dry_run: bool,
     bar: OnceCell<ProgressBar>,
     status: Cell<u8>,
+    has_results: Cell<bool>,
     notes: RefCell<Vec<String>>,
     closed: CancellationToken,
     is_writing: Arc<AtomicBool>,
@@ -92,6 +93,7 @@ impl Output {
 
     /// Prints one result, as a line of text or JSON.
     pub fn line(&self, text: &str, json: &Value) {
+        self.has_results.set(true);
         let line = self.render(text, json);
         match self.bar.get() {
             Some(bar) if io::stdout().is_terminal() => bar.suspend(|| self.bytes(line.as_bytes())),
@@ -126,6 +128,21 @@ impl Output {
 
     pub fn warn(&self, text: &str) {
         self.above_bar(|| self.print_error(text, &json!({ "warning": text })));
+    }
+
+    /// Warns that an argument selected nothing, unless `--quiet` is given. This is not a failure, because a script may
+    /// repeat a command whose work is done.
+    pub fn report_no_match(&self, text: &str) {
+        if !self.quiet {
+            self.warn(text);
+        }
+    }
+
+    /// Calls [`Self::report_no_match`] if the command has printed neither a result nor an error.
+    pub fn report_if_no_results(&self, text: &str) {
+        if !self.has_results.get() && !self.has_failed() {
+            self.report_no_match(text);
+        }
     }
 
     /// Reports a non-fatal error. The command may continue, but will not exit with 0.

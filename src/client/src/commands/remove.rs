@@ -10,7 +10,7 @@ use crate::s3::{Object, Removal};
 use crate::session::Session;
 
 /// Maximum number of keys in a DeleteObjects request.
-const BATCH: usize = 1_000;
+pub const BATCH: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Guard {

@@ -97,6 +97,13 @@ impl Object {
         Ok((entries.into_iter().filter_map(plain).collect(), next))
     }
 
+    /// Returns the latest version or delete marker of this key. Unlike HeadObject, it needs no right to read the object.
+    pub async fn latest_version(&self) -> Result<Option<Entry>> {
+        let page = Box::pin(self.page(Listed::Versions, false, Cursor::default())).await;
+        let (entries, _) = page.with_context(|| format!("cannot list the versions of {self}"))?;
+        Ok(entries.into_iter().find(|entry| entry.name == self.key))
+    }
+
     async fn objects(&self, delimiter: Option<String>, at: Cursor) -> Result<Page> {
         let request = self.store.client.list_objects_v2().bucket(&self.bucket).prefix(self.stored_key()?);
         let request = request.set_delimiter(delimiter).encoding_type(EncodingType::Url).set_continuation_token(at.0);

@@ -1,9 +1,9 @@
 //! Undo from snapshots and the history window. It never deletes an object.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::time::SystemTime;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Error, Result, bail, ensure};
 use cairn_cli_common::confirm::{confirm_async, count};
 use cairn_cli_common::scope::{folder_prefix, is_folder};
 use cairn_gateway_admin_types::history::{DeletedKey, KeyStates, PastState, Restore};
@@ -18,7 +18,8 @@ use crate::commands::recovery::undo_command;
 use crate::entry::split_name;
 use crate::error::{ErrorResponse, Missing};
 use crate::filter::Glob;
-use crate::output::size;
+use crate::listing::Shape;
+use crate::output::{seconds, size};
 use crate::s3::Object;
 use crate::session::Session;
 
@@ -39,32 +40,82 @@ pub async fn undo(session: &Session, path: &Object, recursive: bool, period: Per
             return undo_one(session, path, states, period).await;
         }
     }
-    if let Some(star) = path.key.find('*').filter(|_| !session.options.no_glob) {
-        let (prefix, pattern) = path.key.split_at(split_name(&path.key[..star]).0.len());
-        let (parent, glob) = (path.with_key(prefix), Glob::new(pattern)?);
-        let matches = |name: &str| if recursive { glob.covers(name) } else { !is_folder(name) && glob.matches(name) };
-        let keys =
-            deleted(&parent).try_filter(|found| future::ready(found.key.strip_prefix(prefix).is_some_and(matches)));
-        if undelete_all(session, path, keys.boxed_local(), period).await? {
-            return Ok(());
-        }
+    if !session.options.no_glob && undelete_all(session, path, matching(path, recursive)?, period).await? {
+        return Ok(());
     }
     ensure!(recursive || deleted(&folder).try_next().await?.is_none(), "{path} is a folder; use --recursive");
     Err(Missing(format!("history holds no removed object at {path}; nothing to undo")).into())
 }
 
-/// Warns if history holds a deleted object that the removal of delete markers did not bring back. It is not restored,
-/// because its versions may have been removed on purpose.
-pub async fn warn_of_rest(session: &Session, path: &Object, period: Period) {
-    let folder = path.with_key(&folder_prefix(&path.key));
-    let mut rest = deleted(&folder).try_filter(|found| future::ready(period.contains(time(found.deleted.as_deref()))));
-    // Other stores have no history, and the caller may lack the right to read it.
-    if let Ok(Some(DeletedKey { key, point, .. })) = rest.try_next().await {
+/// Restores the objects of a folder or glob that were removed before versioning was enabled. An object that had a
+/// version ID is only named, because its versions may have been removed on purpose.
+pub async fn undelete_unversioned(
+    session: &Session,
+    path: &Object,
+    shape: Shape,
+    recursive: bool,
+    period: Period,
+) -> Result<()> {
+    let mut keys = match shape {
+        Shape::One => return Ok(()),
+        Shape::Folder => deleted(&path.with_key(&folder_prefix(&path.key))),
+        Shape::Glob { .. } => matching(path, recursive)?,
+    };
+    let first = match keys.next().await {
+        None => return Ok(()),
+        Some(Err(error)) if is_refusal(&error) => {
+            session.out.warn(&format!("only versions were searched: {error:#}"));
+            return Ok(());
+        }
+        Some(first) => first,
+    };
+    let skipped = &OnceCell::new();
+    let check = |found: DeletedKey| async move {
+        let (object, removed) = (path.with_key(&found.key), time(found.deleted.as_deref()));
+        // A key that has a delete marker was already handled with its versions.
+        if (removed.is_some() && !period.contains(removed)) || object.latest_version().await?.is_some() {
+            return anyhow::Ok(None);
+        }
+        let past = Object { bucket: format!("{}_at_{}", object.bucket, found.point), ..object };
+        match past.latest_version().await {
+            Ok(Some(version)) if version.is_null_version() => return Ok(Some(found)),
+            Err(error) if !is_refusal(&error) => return Err(error),
+            _ if period.contains(removed) => drop(skipped.set(found)),
+            _ => {}
+        }
+        Ok(None)
+    };
+    let checked = stream::iter([first]).chain(keys).map_ok(check).try_buffered(session.parallel());
+    undelete_all(session, path, checked.try_filter_map(future::ok).boxed_local(), period).await?;
+    if let Some(DeletedKey { key, point, .. }) = skipped.get() {
         session.out.warn(&format!(
-            "history holds more removed objects, such as {key} at {point}; to restore them, use `cairn rewind` or \
-             `cairn snapshot restore` with --missing-only"
+            "history holds more removed objects, such as {key} at {point}, whose versions may have been removed on \
+             purpose; to restore them, undo each key, or use `cairn rewind` or `cairn snapshot restore` with \
+             --missing-only"
         ));
     }
+    Ok(())
+}
+
+/// Returns the states of a key, if its previous state is an object that was written in a later second than `version`.
+pub async fn newer_than(object: &Object, version: Option<SystemTime>) -> Result<Option<KeyStates>> {
+    let states = match states(object).await {
+        Err(error) if is_refusal(&error) => return Ok(None),
+        states => states.with_context(|| format!("cannot read the history of {object}"))?,
+    };
+    let past = states.previous.as_ref().and_then(|previous| previous.object.as_ref());
+    let written = time(past.map(|past| past.modified.as_str()));
+    Ok((written.map(seconds) > version.map(seconds)).then_some(states))
+}
+
+/// Returns the time at which the previous state ended, if that is within the history window.
+pub fn ended(states: &KeyStates) -> Option<SystemTime> {
+    time(states.previous.as_ref()?.ended.as_deref())
+}
+
+/// Returns whether the server's release, the cluster's level or the caller's rights do not allow a request.
+fn is_refusal(error: &Error) -> bool {
+    error.downcast_ref::<ErrorResponse>().is_some_and(|response| (400..=405).contains(&response.status))
 }
 
 async fn states(object: &Object) -> Result<KeyStates> {
@@ -72,17 +123,28 @@ async fn states(object: &Object) -> Result<KeyStates> {
 }
 
 /// Lists the deleted keys in a folder that history holds, with their names decrypted.
-fn deleted(folder: &Object) -> Deleted<'_> {
-    let pages = stream::try_unfold(Some(None::<String>), move |start| async move {
+fn deleted(folder: &Object) -> Deleted<'static> {
+    let pages = stream::try_unfold((folder.clone(), Some(None::<String>)), |(folder, start)| async move {
         let Some(start) = start else { return anyhow::Ok(None) };
         let call = routes::deleted_keys(&folder.bucket).with("prefix", folder.stored_key()?);
         let page = folder.store.call(call.with_some("start", start.as_ref())).await;
         let page = page.with_context(|| format!("cannot list the history of {folder}"))?;
         ensure!(page.next.is_none() || page.next != start, "the listing of deleted keys does not advance");
-        let plain = move |found: DeletedKey| Some(DeletedKey { key: folder.plain_key(&found.key)?, ..found });
-        Ok(Some((stream::iter(page.keys.into_iter().filter_map(plain)).map(anyhow::Ok), page.next.map(Some))))
+        let plain = |found: DeletedKey| Some(DeletedKey { key: folder.plain_key(&found.key)?, ..found });
+        let keys: Vec<_> = page.keys.into_iter().filter_map(plain).collect();
+        Ok(Some((stream::iter(keys).map(anyhow::Ok), (folder, page.next.map(Some)))))
     });
     pages.try_flatten().boxed_local()
+}
+
+/// Lists the deleted keys that match `path`; none if it is not a glob.
+fn matching(path: &Object, recursive: bool) -> Result<Deleted<'_>> {
+    let Some(star) = path.key.find('*') else { return Ok(stream::empty().boxed_local()) };
+    let (prefix, pattern) = path.key.split_at(split_name(&path.key[..star]).0.len());
+    let glob = Glob::new(pattern)?;
+    let matches = move |name: &str| if recursive { glob.covers(name) } else { !is_folder(name) && glob.matches(name) };
+    let keys = deleted(&path.with_key(prefix));
+    Ok(keys.try_filter(move |found| future::ready(found.key.strip_prefix(prefix).is_some_and(&matches))).boxed_local())
 }
 
 /// Restores the keys that were deleted in `period`. Returns false if `keys` is empty.
@@ -112,7 +174,8 @@ async fn undelete_all(session: &Session, bucket: &Object, mut keys: Deleted<'_>,
     Ok(true)
 }
 
-async fn undo_one(session: &Session, object: &Object, states: KeyStates, period: Period) -> Result<()> {
+/// Returns one key to its previous state.
+pub async fn undo_one(session: &Session, object: &Object, states: KeyStates, period: Period) -> Result<()> {
     let Some(PastState { point, object: past, ended }) = states.previous else {
         bail!("{object} has no earlier version in history; `cairn rm` removes it");
     };

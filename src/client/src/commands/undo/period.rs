@@ -12,6 +12,8 @@ use crate::s3::Object;
 pub struct Period(Option<SystemTime>);
 
 impl Period {
+    pub const ALL: Self = Self(None);
+
     pub fn of(args: &Undo) -> Self {
         let recent = args.newer_than.and_then(|age| SystemTime::now().checked_sub(*age));
         Self(args.since.as_deref().copied().or(recent))
