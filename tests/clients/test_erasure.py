@@ -340,7 +340,7 @@ def test_stored_data_is_converted_drained_and_converted_back(copies):
     assert "parity" in copies.command("config", "set", "failures", "2", ok=False)
 
     disk = copies.status()["disks"][0]["id"]
-    copies.command("disk", "drain", disk)
+    assert copies.command("disk", "drain", disk).startswith("Draining in the background.")
     eventually(lambda: "Done" in copies.command("disk", "remove", disk, ok=None))
     check("3+1", 4)
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::{Endpoint, is_response_timeout};
 use cairn_cli_common::{errln, json::show, terminal::print};
@@ -73,8 +73,9 @@ pub fn explain<'a>(object: &'a str, endpoint: &'a Endpoint) -> BoxFuture<'a, Res
 }
 
 async fn explain_unboxed(object: &str, endpoint: &Endpoint) -> Result<()> {
-    let named = object.strip_prefix("s3://").and_then(|rest| rest.split_once('/')).filter(|(_, key)| !key.is_empty());
-    let (bucket, key) = named.with_context(|| format!("{object} is not of the form s3://BUCKET/KEY"))?;
+    let mut endpoint = endpoint.clone();
+    let (bucket, key) = endpoint.locate_object(object, true)?;
+    let endpoint = &endpoint;
     let page =
         |offset| endpoint.call_long(routes::explain().with("bucket", bucket).with("key", key).with("offset", offset));
     let mut whole = page(0).await?;
@@ -101,13 +102,20 @@ pub fn explain_access(args: &Explain) -> BoxFuture<'_, Result<()>> {
 
 async fn explain_access_unboxed(args: &Explain) -> Result<()> {
     let Explain::Access { user, action, resource, from, endpoint } = args;
+    let mut endpoint = endpoint.clone();
+    let resource = endpoint.locate_path(resource).await?;
     let resource = resource.strip_prefix("s3://").unwrap_or(resource);
     let call = routes::access().with("user", user).with("action", action).with("resource", resource);
     let shown = endpoint.show(call.with_some("from", *from), |decision| {
         let statement = decision.statement.as_ref().map(|statement| format!("{statement}\n")).unwrap_or_default();
         format!("{}: {}\n{statement}", if decision.allowed { "allowed" } else { "denied" }, decision.because)
     });
-    shown.await.map(drop)
+    shown.await?;
+    // Not an error, because a newer server may know more actions.
+    if !cairn_gateway_policy::is_s3_action(action) {
+        errln!("Warning: {action} is not a known policy action, so no request needs it. Check its name.");
+    }
+    Ok(())
 }
 
 /// Appends the chunks of an `explain` page to `whole`, and adds up the per-node counts of chunks at risk.
@@ -166,7 +174,7 @@ fn render(Placement { bucket, key, group, etag, size, modified, inline, chunks, 
 /// Runs `cairn scrub ...`.
 ///
 /// # Errors
-/// The admin API request fails.
+/// The admin API request fails, or a disk does not confirm the start.
 #[inline(never)]
 pub fn scrub(command: Scrub) -> BoxFuture<'static, Result<()>> {
     Box::pin(scrub_unboxed(command))
@@ -185,7 +193,14 @@ async fn scrub_unboxed(command: Scrub) -> Result<()> {
         format!("{:<34}{state:<12}{read:<24}{corrupt:<10}{ended}\n", disk.disk)
     };
     let heading = format!("{:<34}{:<12}{:<24}{:<10}LAST FINISHED\n", "DISK", "STATE", "READ", "CORRUPT");
-    endpoint.show(call, |scrubs| heading + &scrubs.disks.iter().map(row).collect::<String>()).await.map(drop)
+    let disks = endpoint.show(call, |scrubs| heading + &scrubs.disks.iter().map(row).collect::<String>()).await?.disks;
+    let missed = disks.iter().filter(|disk| !disk.reached).count();
+    ensure!(
+        missed == 0 || matches!(command, Scrub::Status { .. }),
+        "{missed} of {} disks did not confirm the start of the scrub; see `cairn status`, and start it again",
+        disks.len()
+    );
+    Ok(())
 }
 
 /// Accumulated results of an `fsck` run.

@@ -153,8 +153,10 @@ async fn member_unboxed(kind: &str, command: Member) -> Result<()> {
     {
         confirm(&removal_warning(&endpoint.call(routes::status()).await?, kind, id, accept_data_loss)?)?;
     }
-    let done =
-        |status: &Status| format!("Done. The cluster is {}; run `cairn status` to follow progress.\n", status.health);
+    let outcome = if matches!(command, Member::Drain { .. }) { "Draining in the background" } else { "Done" };
+    let done = |status: &Status| {
+        format!("{outcome}. The cluster is {}; run `cairn status` to follow progress.\n", status.health)
+    };
     endpoint.show(call, done).await?.warnings.iter().for_each(|warning| errln!("Warning: {warning}."));
     Ok(())
 }
@@ -272,9 +274,12 @@ pub fn quota(command: Quota) -> BoxFuture<'static, Result<()>> {
     Box::pin(quota_unboxed(command))
 }
 
-async fn quota_unboxed(command: Quota) -> Result<()> {
+async fn quota_unboxed(mut command: Quota) -> Result<()> {
+    if !command.user {
+        command.endpoint.locate_bucket(&mut command.name)?;
+    }
     let Quota { name, user, bytes, objects, remove, endpoint } = &command;
-    ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid bucket or user name");
+    ensure!(!name.is_empty() && !name.contains(['/', '?', '#', '%']), "{name:?} is not a valid user name");
     let (bytes, is_set) = (bytes.map(|size| size.as_u64()), bytes.is_some() || objects.is_some());
     if *user {
         let set = routes::set_user_quota(name).with_some("bytes", bytes).with_some("objects", *objects);
@@ -316,7 +321,7 @@ fn render_quota(name: &str, quota: &settings::Quota) -> String {
 /// Runs `cairn clock ...`.
 ///
 /// # Errors
-/// The admin API request fails.
+/// The admin API request fails, or a group does not confirm the reset.
 #[inline(never)]
 pub fn clock(command: Clock) -> BoxFuture<'static, Result<()>> {
     Box::pin(clock_unboxed(command))
@@ -332,5 +337,12 @@ async fn clock_unboxed(command: Clock) -> Result<()> {
         format!("{:<7}{:<27}{ahead}\n", clock.group, clock.time.as_deref().unwrap_or("no response"))
     };
     let heading = format!("{:<7}{:<27}AHEAD OF THE GATEWAY\n", "GROUP", "TIME");
-    endpoint.show(call, |clocks| heading + &clocks.groups.iter().map(row).collect::<String>()).await.map(drop)
+    let clocks = endpoint.show(call, |clocks| heading + &clocks.groups.iter().map(row).collect::<String>()).await?;
+    let missed = clocks.groups.iter().filter(|clock| clock.time.is_none()).count();
+    ensure!(
+        missed == 0 || matches!(command, Clock::Show { .. }),
+        "{missed} of {} groups did not confirm the reset; see `cairn status`, and reset again",
+        clocks.groups.len()
+    );
+    Ok(())
 }

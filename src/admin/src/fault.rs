@@ -5,8 +5,10 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place::bucket_name;
 use cairn_gateway_admin_types::faults::{RuleSpec, RuleStatus, Rules};
 use cairn_gateway_admin_types::routes;
+use cairn_gateway_remote::code_of;
 use clap::{ArgGroup, Args, Subcommand};
 use futures::future::BoxFuture;
 
@@ -60,7 +62,7 @@ pub struct Add {
     /// Only requests to this bucket.
     ///
     /// For a copy, this is the destination.
-    #[arg(long, value_name = "NAME", help_heading = SELECTION)]
+    #[arg(long, value_name = "NAME", value_parser = bucket_name, help_heading = SELECTION)]
     bucket: Option<String>,
 
     /// Only keys, and listings of prefixes, that start with this.
@@ -131,7 +133,7 @@ async fn run_unboxed(command: Fault) -> Result<()> {
     };
     result.map_err(|error| {
         // The admin API's response to a route that does not exist.
-        if error.to_string().ends_with("(MethodNotAllowed)") {
+        if code_of(&error) == Some("MethodNotAllowed") {
             anyhow!("fault injection is not enabled: start the server or gateway with --allow-faults")
         } else {
             error

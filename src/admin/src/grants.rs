@@ -1,8 +1,8 @@
 //! `cairn grant`, `revoke` and `grants`: per-object access grants. Bucket owners can run them with their own keys.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use cairn_cli_common::endpoint::Endpoint;
-use cairn_cli_common::{json::show, outln};
+use cairn_cli_common::{errln, json::show, outln, terminal::printable};
 use cairn_gateway_admin_types::identities::{self, NewGrant, Right};
 use cairn_gateway_admin_types::routes;
 use clap::Args;
@@ -72,14 +72,20 @@ pub fn grant(args: Grant) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn grant_unboxed(args: Grant) -> Result<()> {
-    let Grant { user, right, object, until, endpoint } = args;
-    let (bucket, key) = parse_object_url(&object)?;
+    let Grant { user, right, object, until, mut endpoint } = args;
+    let (bucket, key) = endpoint.locate_object(&object, true)?;
     let until = until.map(|at| humantime::format_rfc3339_seconds(at.into()).to_string());
     let right = if right == "write" { Right::Write } else { Right::Read };
     let call = routes::grant(bucket, &NewGrant { user: user.clone(), key: key.to_owned(), right, until });
     let until =
         |grant: &identities::Grant| grant.until.as_ref().map(|until| format!(" until {until}")).unwrap_or_default();
-    endpoint.show(call, |grant| format!("{user} may {right} {object}{}.\n", until(grant))).await.map(drop)
+    endpoint.show(call, |grant| format!("{user} may {right} {object}{}.\n", until(grant))).await?;
+    if key.ends_with('/') || key.trim_end_matches('*').contains('*') {
+        errln!(
+            "Warning: only a final * is a wildcard, and all else is literal. For a folder's objects, grant FOLDER/*."
+        );
+    }
+    Ok(())
 }
 
 /// Runs `cairn revoke`.
@@ -92,10 +98,16 @@ pub fn revoke(args: Revoke) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn revoke_unboxed(args: Revoke) -> Result<()> {
-    let Revoke { user, object, endpoint } = args;
-    let (bucket, key) = parse_object_url(&object)?;
-    endpoint.call(routes::revoke(bucket).with("key", key).with("user", user)).await?;
+    let Revoke { user, object, mut endpoint } = args;
+    let (bucket, key) = endpoint.locate_object(&object, true)?;
+    endpoint.call(routes::revoke(bucket).with("key", key).with("user", &user)).await?;
     show(&endpoint, &json!({ "revoked": object }), || outln!("Revoked."));
+    // The caller may have the right to change grants without the right to list them.
+    if let Ok(left) = endpoint.call(routes::grants(bucket).with("key", key).with("user", &user)).await
+        && let Some(identities::Grant { right, key, .. }) = left.grants.first()
+    {
+        errln!("Warning: {user} still has a grant to {right} s3://{bucket}/{}; see `cairn grants`.", printable(key));
+    }
     Ok(())
 }
 
@@ -109,11 +121,8 @@ pub fn list(args: Grants) -> BoxFuture<'static, Result<()>> {
 }
 
 async fn list_unboxed(args: Grants) -> Result<()> {
-    let Grants { object, user, endpoint } = args;
-    let named = object.as_deref().map(|object| {
-        let named = object.strip_prefix("s3://").filter(|named| !named.is_empty() && !named.starts_with('/'));
-        named.map(|named| named.split_once('/').unwrap_or((named, ""))).with_context(|| invalid_object_url(object))
-    });
+    let Grants { object, user, mut endpoint } = args;
+    let named = object.as_deref().map(|object| endpoint.locate_object(object, false));
     let (bucket, key) = named.transpose()?.unwrap_or_default();
     let (mut grants, mut after) = (Vec::new(), None::<String>);
     loop {
@@ -134,14 +143,4 @@ async fn list_unboxed(args: Grants) -> Result<()> {
         }
     });
     Ok(())
-}
-
-/// Splits `s3://BUCKET/KEY` into bucket and key.
-fn parse_object_url(object: &str) -> Result<(&str, &str)> {
-    let named = object.strip_prefix("s3://").and_then(|rest| rest.split_once('/'));
-    named.filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty()).with_context(|| invalid_object_url(object))
-}
-
-fn invalid_object_url(object: &str) -> String {
-    format!("{object} is not of the form s3://BUCKET/KEY")
 }

@@ -245,7 +245,8 @@ async fn of_name(place: &Place, query: &Query) -> Result<Option<Entries<'static>
     Ok(Some(stream::iter([Ok(entry)]).boxed_local()))
 }
 
-async fn unless_empty(mut entries: Entries<'_>) -> Result<Option<Entries<'_>>> {
+/// Reads one entry ahead, and returns `None` if there is none.
+pub async fn unless_empty(mut entries: Entries<'_>) -> Result<Option<Entries<'_>>> {
     Ok(entries.try_next().await?.map(|first| stream::iter([Ok(first)]).chain(entries).boxed_local()))
 }
 

@@ -16,11 +16,11 @@ pub async fn clock(client: &Client, reset: bool) -> Clocks {
     let clocks = map.groups.iter().map(|group| async move {
         let request = async {
             if reset {
-                match client.submit(group.id, Command::ResetClock).await {
-                    Ok(Ok(_)) => tracing::warn!(group = %group.id, "reset the clock of a group"),
-                    Ok(Err(error)) => tracing::warn!(group = %group.id, %error, "failed to reset the clock of a group"),
-                    Err(error) => tracing::warn!(group = %group.id, %error, "failed to reset the clock of a group"),
-                }
+                // A group whose reset failed reports no time, so that the caller sees the failure.
+                let log = |error: String| tracing::warn!(group = %group.id, error, "failed to reset a group's clock");
+                let sent = client.submit(group.id, Command::ResetClock).await;
+                sent.map_err(|error| log(error.to_string())).ok()?.map_err(|error| log(error.to_string())).ok()?;
+                tracing::warn!(group = %group.id, "reset the clock of a group");
             }
             client.read(group.id, queries::Clock {}).await.ok().map(|(time_ms, _)| time_ms)
         };

@@ -8,6 +8,7 @@ use cairn_gateway_admin_types::call::Call;
 use cairn_gateway_admin_types::history::Overview;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_remote::code_of;
+use cairn_gateway_remote::list::Lister;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
@@ -46,6 +47,21 @@ impl Bucket<'_> {
             Err(error) if code_of(&error) == Some("AccessDenied") => Ok(None),
             overview => overview.map(Some),
         }
+    }
+
+    /// Returns the lowest key that starts with `prefix` at `point`.
+    pub async fn first_key_at(self, point: &Point, prefix: &str) -> Result<Option<String>> {
+        let view =
+            if *point == Point::Now { self.name.to_owned() } else { format!("{}_at_{}", self.name, point.encoded()) };
+        let store = self.endpoint.connect()?;
+        let mut lister = Lister::of_current(&store, &view).resume(prefix.to_owned(), (String::new(), None));
+        Ok(lister.take(None).await?.map(|(key, _)| key))
+    }
+
+    /// Returns whether a prefix or, if `exact`, a key is known to select nothing at `point`, as a mistyped one does.
+    pub async fn matches_nothing(self, point: &Point, prefix: &str, exact: bool) -> bool {
+        !prefix.is_empty()
+            && self.first_key_at(point, prefix).await.is_ok_and(|first| first.is_none_or(|key| exact && key != prefix))
     }
 
     /// Resolves a relative time by the server's clock, because history is recorded by that clock.

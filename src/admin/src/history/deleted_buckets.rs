@@ -16,14 +16,14 @@ use super::arguments::{Consent, Matching, RestoreOptions};
 use super::moment::Moment;
 use super::output::{Output, whole_seconds};
 use super::restore;
-use super::target::{Target, bucket_name};
+use super::target::{Target, bucket_argument, bucket_name};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List the deleted buckets that can be brought back.
     Deleted {
         /// List only the buckets that had this name.
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: Option<String>,
         #[command(flatten)]
         endpoint: Endpoint,
@@ -62,7 +62,7 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct Choice {
     /// Name of the deleted bucket.
-    #[arg(value_parser = bucket_name)]
+    #[arg(value_parser = bucket_argument)]
     bucket: String,
     /// The id from `cairn bucket deleted`, if several deleted buckets had this name.
     #[arg(long)]
@@ -71,7 +71,14 @@ pub struct Choice {
     endpoint: Endpoint,
 }
 
-pub(crate) async fn run(command: Command) -> Result<()> {
+pub(crate) async fn run(mut command: Command) -> Result<()> {
+    match &mut command {
+        Command::Deleted { bucket: None, .. } => {}
+        Command::Deleted { bucket: Some(bucket), endpoint } => endpoint.locate_bucket(bucket)?,
+        Command::Undelete { choice, .. } | Command::Purge { choice, .. } => {
+            choice.endpoint.locate_bucket(&mut choice.bucket)?
+        }
+    }
     match command {
         Command::Deleted { bucket, endpoint } => {
             let buckets = list(&endpoint, bucket.as_deref()).await?;
@@ -120,7 +127,8 @@ async fn find(Choice { bucket, id, endpoint }: &Choice) -> Result<DeletedBucket>
         ([], Some(id)) => bail!("no deleted bucket named {bucket} has the id {id}; see `cairn bucket deleted`"),
         ([], None) => bail!(
             "you have no deleted bucket named {bucket}; a bucket is kept only for the length of its history window. If \
-             an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete --missing-only`"
+             an undelete was interrupted, finish it with `cairn snapshot restore {bucket} before-delete --missing-only{}`",
+            endpoint.flags()
         ),
         (several, _) => bail!(
             "{} deleted buckets were named {bucket}; choose one with --id from `cairn bucket deleted {bucket}`",

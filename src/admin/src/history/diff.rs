@@ -15,7 +15,8 @@ use super::target::Target;
 
 pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Moment) -> Result<()> {
     let bucket = Bucket { endpoint, name: &target.bucket };
-    let (from, to) = (bucket.resolve(from).await?.encoded(), bucket.resolve(to).await?.encoded());
+    let start = bucket.resolve(from).await?;
+    let (from, to) = (start.encoded(), bucket.resolve(to).await?.encoded());
     let call = || routes::diff(bucket.name).with("from", &from).with("to", &to).with("prefix", &target.prefix);
     let (mut output, mut after, mut total) = (Output::new(endpoint), None, 0);
     loop {
@@ -28,7 +29,9 @@ pub async fn run(endpoint: &Endpoint, target: &Target, from: &Moment, to: &Momen
         }
         output.progress(format!("Comparing: {} so far", count(total, "difference")));
     }
-    if total == 0 && !endpoint.json {
+    if total == 0 && bucket.matches_nothing(&start, &target.prefix, false).await {
+        output.note(&format!("Nothing matches {target} at either moment, so nothing was compared."));
+    } else if total == 0 && !endpoint.json {
         output.note("No differences.");
     }
     Ok(())

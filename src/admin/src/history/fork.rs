@@ -29,9 +29,10 @@ async fn create(endpoint: &Endpoint, source: &Source, name: &str) -> Result<()> 
     let bucket = Bucket { endpoint, name: &source.bucket };
     let at = bucket.resolve(&source.at).await?;
     let origin = if at == Point::Now { source.bucket.clone() } else { format!("{}@{at}", source.bucket) };
+    let flags = endpoint.flags();
     let unfinished = format!(
-        "the fork {name} is unfinished; resume it with `cairn fork {origin} {name}`, or delete it with \
-         `cairn fork --abort {name}`"
+        "the fork {name} is unfinished; resume it with `cairn fork {origin} {name}{flags}`, or delete it with \
+         `cairn fork --abort {name}{flags}`"
     );
     let request = NamedPoint { name: name.to_owned(), at: Some(at.encoded()) };
     let (mut output, mut copied, mut bytes, mut has_begun) = (Output::new(endpoint), 0_u64, 0_u64, false);

@@ -86,13 +86,13 @@ pub async fn run(endpoint: &Endpoint, target: &Target, to: &Moment, options: Res
     }
     if asks && !options.dry_run {
         if preview.is_empty() {
-            return restore.finish(&preview, false);
+            return restore.finish(&preview, false).await;
         }
         let undo = if options.no_undo { " No undo snapshot is taken." } else { "" };
         confirm(&format!("This returns {target} to {}: {}.{undo}", restore.to, preview.describe(true)))?;
     }
     let totals = restore.pass(options).await?;
-    restore.finish(&totals, options.dry_run)
+    restore.finish(&totals, options.dry_run).await
 }
 
 impl Restore<'_> {
@@ -148,8 +148,13 @@ impl Restore<'_> {
     }
 
     /// Prints the summary, and fails if any key failed.
-    fn finish(&mut self, totals: &Totals, dry_run: bool) -> Result<()> {
+    async fn finish(&mut self, totals: &Totals, dry_run: bool) -> Result<()> {
         let (target, to) = (self.target, &self.to);
+        // Not a failure: a restore that has removed a new folder may be repeated.
+        if totals.is_empty() && self.bucket.matches_nothing(to, &target.target.prefix, target.exact).await {
+            self.output.note(&format!("Nothing matches {target} at {to}; nothing was changed."));
+            return self.output.result(&[], &self.summary(totals, dry_run));
+        }
         let mut lines = vec![match (totals.is_empty(), dry_run) {
             (true, _) if self.missing_only => format!("{target} lacks no object of {to}; nothing was changed."),
             (true, _) => format!("{target} already matches {to}; nothing was changed."),

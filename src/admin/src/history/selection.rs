@@ -8,7 +8,6 @@ use cairn_cli_common::endpoint::status_of;
 use cairn_cli_common::scope::{Found, Scope, folder_prefix, is_folder};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::operation::MAX_KEY_LEN;
-use cairn_gateway_remote::list::Lister;
 use http::StatusCode;
 
 use super::api::Bucket;
@@ -84,8 +83,6 @@ async fn first_key(bucket: Bucket<'_>, prefix: &str, point: &Point) -> Result<Op
             (change, _) => break change.map(|change| change.key),
         }
     };
-    let store = bucket.endpoint.connect()?;
-    let mut lister = Lister::of_current(&store, bucket.name).resume(prefix.to_owned(), (String::new(), None));
-    let current = lister.take(None).await?.map(|(key, _)| key);
+    let current = bucket.first_key_at(&Point::Now, prefix).await?;
     Ok(changed.into_iter().chain(current).min())
 }

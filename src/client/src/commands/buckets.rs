@@ -3,7 +3,6 @@
 use anyhow::{Context, Result, ensure};
 use cairn_cli_client_arguments::{Mb, Rb};
 use cairn_cli_common::confirm::{confirm_async, count};
-use cairn_cli_common::endpoint;
 use cairn_gateway_admin_types::routes;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
@@ -27,16 +26,29 @@ async fn bucket(session: &Session, text: &str) -> Result<Object> {
 
 pub async fn mb(session: &Session, args: Mb) -> Result<()> {
     let bucket = bucket(session, &args.bucket).await?;
+    // In us-east-1, CreateBucket also succeeds for a bucket that the caller already owns.
+    let versioning = match bucket.versioning().await {
+        Err(error) if error.is::<Unreachable>() && !session.options.dry_run => return Err(error.context(args.bucket)),
+        versioning => versioning.ok(),
+    };
+    let mut existed = versioning.is_some();
     if !session.options.dry_run {
         match bucket.create_bucket(args.with_lock).await {
-            Err(error) if args.ignore_existing && has_code(&error, "BucketAlreadyOwnedByYou") => {}
+            Err(error) if args.ignore_existing && has_code(&error, "BucketAlreadyOwnedByYou") => existed = true,
             made => made.context(args.bucket.clone())?,
         }
         if args.with_versioning {
-            bucket.enable_versioning().await.context("the bucket was created, but enabling versioning failed")?;
+            bucket.enable_versioning().await.context("the bucket exists, but enabling versioning failed")?;
         }
     }
-    session.out.change("make_bucket", &args.bucket, json!({ "target": args.bucket }));
+    let fields = json!({ "target": args.bucket });
+    if !existed {
+        session.out.change("make_bucket", &args.bucket, fields);
+    } else if args.with_versioning && versioning.as_deref() != Some("Enabled") {
+        session.out.change("enable_versioning", &args.bucket, fields);
+    } else {
+        session.out.change("skip", &format!("{} exists", args.bucket), fields);
+    }
     Ok(())
 }
 
@@ -60,6 +72,15 @@ pub async fn rb(session: &Session, args: Rb) -> Result<()> {
     );
     if args.force {
         Box::pin(check_contents(session, &bucket, listed)).await?;
+    } else if session.options.dry_run {
+        let query = Query { deep: true, listed, ..Query::default() };
+        match list(session, &Place::Remote(bucket.clone()), &query).try_next().await {
+            Ok(first) => ensure!(
+                first.is_none() && !session.names.saw_foreign_name(),
+                "{name} is not empty; `cairn rb --force` removes it with all its objects and versions"
+            ),
+            Err(error) => session.out.warn(&format!("{name} may not be empty: {error:#}")),
+        }
     }
     let window = history.as_ref().map(window).filter(|window| !window.is_zero()).map(humantime::format_duration);
     let is_kept =
@@ -82,8 +103,7 @@ pub async fn rb(session: &Session, args: Rb) -> Result<()> {
     }
     let dry_run = session.options.dry_run;
     let is_removed = !dry_run && try_delete(&bucket, args.force).await.context(name.clone())?;
-    // The history commands know no aliases or profiles.
-    let flags = endpoint::flags(&bucket.store.endpoint, session.options.ca.as_deref());
+    let flags = &bucket.store.flags;
     let rewind = |time| format!("cairn rewind s3://{} --to {}{flags}", bucket.bucket, date(time));
     let mut earlier = None;
     if !is_removed && args.force {

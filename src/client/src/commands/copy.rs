@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use super::preview::Totals;
 use super::{check_no_overlap, each, overlap};
 use crate::filter::Filter;
-use crate::listing::{Query, Selection, Shape, select};
+use crate::listing::{Query, Selection, Shape, select, unless_empty};
 use crate::place::Place;
 use crate::session::Session;
 use crate::transfer::{Job, Opened, Transfer};
@@ -93,7 +93,10 @@ pub async fn run(session: &Session, args: Cp, verb: Verb) -> Result<()> {
         session.out.progress().inc_length(job.entry.size);
         Ok(job)
     });
-    each(session, jobs.boxed_local(), &|job| async move { transfer.run(&job, moves).await }.boxed_local()).await
+    each(session, jobs.boxed_local(), &|job| async move { transfer.run(&job, moves).await }.boxed_local()).await?;
+    let outcome = if moves { "moved" } else { "copied" };
+    session.out.report_if_no_results(&format!("nothing matches at {}, so nothing was {outcome}", sources.join(", ")));
+    Ok(())
 }
 
 async fn confirm_move(session: &Session, sources: &[String], query: &Query, target: &Place) -> Result<()> {
@@ -149,8 +152,12 @@ pub async fn cat(session: &Session, args: Cat) -> Result<()> {
 async fn print(session: &Session, paths: &[String], query: &Query, writing: &WriteOptions) -> Result<()> {
     let transfer = Transfer::new(session, writing, false)?;
     for path in paths {
-        let mut selection = select(session, &Place::Remote(session.remote(path).await?), query).await?;
-        while let Some(entry) = selection.entries.try_next().await? {
+        let selection = select(session, &Place::Remote(session.remote(path).await?), query).await?;
+        let Some(mut entries) = unless_empty(selection.entries).await? else {
+            session.out.report_no_match(&format!("nothing matches at {path}"));
+            continue;
+        };
+        while let Some(entry) = entries.try_next().await? {
             let printed = async {
                 let source = Opened::new(&selection.folder, &entry.name, entry.id.clone()).await?;
                 transfer.check_readable(&source)?;

@@ -14,7 +14,7 @@ use super::remove::{Guard, remove_all};
 use crate::entry::Entry;
 use crate::error::Missing;
 use crate::filter::{Filter, Glob, is_within};
-use crate::listing::{Entries, Query, Selection, Shape, select};
+use crate::listing::{Entries, Query, Selection, Shape, select, unless_empty};
 use crate::output::date;
 use crate::place::Place;
 use crate::s3::{Listed, Object};
@@ -87,7 +87,9 @@ impl<'a> Removal<'a> {
                 Ok(Some((Target { path, folder, shape }, entries.boxed_local())))
             }
             Err(error) if error.is::<Missing>() => {
-                if !args.force {
+                if args.force {
+                    self.report_no_match(path);
+                } else {
                     self.session.out.fail(&error);
                 }
                 Ok(None)
@@ -95,6 +97,10 @@ impl<'a> Removal<'a> {
             Err(error) if args.paths.len() > 1 => Err(error.context("stopped without removing the remaining paths")),
             Err(error) => Err(error),
         }
+    }
+
+    fn report_no_match(&self, path: &Object) {
+        self.session.out.report_no_match(&format!("nothing matches at {path}, so nothing was removed there"));
     }
 
     /// Removes entries as they are listed, which needs no temporary file.
@@ -119,7 +125,11 @@ impl<'a> Removal<'a> {
         let (mut preview, mut targets, mut seen) = (Preview::new()?, Vec::new(), HashSet::new());
         for path in paths {
             let Some((target, entries)) = self.select(path).await? else { continue };
-            // Paths may overlap, and a second delete marker would hide the object from `cairn undo`.
+            let Some(entries) = unless_empty(entries).await? else {
+                self.report_no_match(path);
+                continue;
+            };
+            // Paths may overlap, and each entry must be counted and removed once.
             let id = |entry: &Entry| blake3::hash(format!("{:?}{}", entry.id, entry.object(&target.folder)).as_bytes());
             let entries = entries.try_filter(|entry| future::ready(paths.len() == 1 || seen.insert(id(entry))));
             let len = preview.add(entries.boxed_local()).await?;
@@ -164,7 +174,10 @@ impl<'a> Removal<'a> {
     }
 
     async fn remove(&mut self, target: &Target, mut entries: Entries<'_>) -> Result<()> {
-        let Some(first) = entries.try_next().await? else { return Ok(()) };
+        let Some(first) = entries.try_next().await? else {
+            self.report_no_match(&target.path);
+            return Ok(());
+        };
         let (session, bounds) = (self.session, &self.args.bounds);
         let is_filtered = bounds.older_than.is_some() || bounds.larger.or(bounds.smaller).is_some();
         let guard = if is_filtered { Guard::Unchanged } else { Guard::None };

@@ -40,7 +40,9 @@ pub async fn run(session: &Session, args: Share) -> Result<()> {
             false => link(session, &object, args).await,
         }
     };
-    each(session, entries.boxed_local(), &|entry| share(entry.object(&folder)).boxed_local()).await
+    each(session, entries.boxed_local(), &|entry| share(entry.object(&folder)).boxed_local()).await?;
+    session.out.report_if_no_results(&format!("nothing matches at {place}, so nothing was shared"));
+    Ok(())
 }
 
 async fn link(session: &Session, object: &Object, args: &Share) -> Result<()> {

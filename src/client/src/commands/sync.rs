@@ -242,7 +242,13 @@ impl<'a> Comparison<'a> {
         };
         let updates = self.pairs(folders).await?.try_filter_map(|pair| future::ready(sort(pair)));
         each(session, updates.boxed_local(), &|(entry, old)| self.update(entry, old, mirrored).boxed_local()).await?;
-        let Some(spool) = spool.filter(|_| has_extra) else { return Ok(None) };
+        let Some(spool) = spool.filter(|_| has_extra) else {
+            // A watched folder may be empty until its first file arrives.
+            if !has_source && mirrored.is_none() {
+                session.out.report_if_no_results(&format!("nothing matches at {}, so nothing was copied", self.source));
+            }
+            return Ok(None);
+        };
         ensure!(!session.out.has_failed(), "nothing was removed from {}, because of the errors above", self.target);
         // An object that seems to be missing from the source may exist under a name that could not be decrypted.
         let passed_over = self.source.remote().is_some() && session.names.saw_foreign_name();
@@ -322,7 +328,9 @@ pub async fn diff(session: &Session, args: Diff) -> Result<()> {
         })
     });
     let (mut evaluated, mut different) = (evaluated.try_buffered(session.parallel()), false);
+    let mut is_empty = true;
     while let Some(verdict) = evaluated.next().await {
+        is_empty = false;
         match verdict {
             Ok(None) => {}
             Ok(Some((sign, difference, name))) => {
@@ -331,6 +339,9 @@ pub async fn diff(session: &Session, args: Diff) -> Result<()> {
             }
             Err(error) => session.out.fail(&error),
         }
+    }
+    if is_empty {
+        session.out.report_if_no_results("nothing matches in either folder, so nothing was compared");
     }
     if different && !session.out.has_failed() {
         session.out.set_status(status::DIFFERENT);
