@@ -170,7 +170,9 @@ fn admit_to_service(
     let make = || request_context.context_for(gateway.settings());
     // Settings given at bucket creation need the same permissions as setting them afterwards.
     let headers = &request.headers;
-    let sets_acl = headers.keys().any(|name| name == "x-amz-acl" || name.as_str().starts_with("x-amz-grant-"));
+    // S3 API Reference, CreateBucket, "Permissions": the `private` ACL is exempt. An empty header sets no ACL.
+    let sets_acl = headers.get_all("x-amz-acl").iter().any(|acl| !acl.is_empty() && acl != "private")
+        || headers.keys().any(|name| name.as_str().starts_with("x-amz-grant-"));
     let sets_ownership = headers.contains_key("x-amz-object-ownership");
     let lock = headers.get("x-amz-bucket-object-lock-enabled");
     let sets_lock = lock.is_some_and(|enabled| enabled.as_bytes().eq_ignore_ascii_case(b"true"));
