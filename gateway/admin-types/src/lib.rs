@@ -39,6 +39,7 @@ macro_rules! keywords {
 pub mod backup;
 pub mod call;
 pub mod chunks;
+pub mod client_settings;
 pub mod deleted_buckets;
 pub mod faults;
 pub mod history;

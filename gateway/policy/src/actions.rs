@@ -132,3 +132,9 @@ pub(crate) const OBJECT_ACTIONS: &[&str] = &[
     "s3:RestoreObject",
     "s3:UpdateObjectEncryption",
 ];
+
+/// Returns whether `action` names an S3 action, or one of Cairn's own, in any letter case.
+pub fn is_s3_action(action: &str) -> bool {
+    let lists = [BUCKET_ACTIONS, HISTORY_ACTIONS, OBJECT_ACTIONS, &["s3:CreateBucket", "s3:ListAllMyBuckets"]];
+    lists.into_iter().flatten().any(|known| known.eq_ignore_ascii_case(action))
+}

@@ -12,6 +12,7 @@
 mod actions;
 mod arn;
 mod bucket;
+pub mod bucket_scope;
 pub mod builtin;
 mod condition;
 mod context;
@@ -34,12 +35,14 @@ mod pattern;
 mod policy;
 mod principal;
 mod public;
+pub mod public_read;
 mod results;
 mod shared;
 mod statement;
 mod trust;
 mod value;
 
+pub use actions::is_s3_action;
 pub use context::{Asked, Context, Lookup};
 pub use date::parse_ms as parse_date_ms;
 pub use decide::{Because, Decision, Owner, PolicySet, Source, decide};
