@@ -61,7 +61,7 @@ impl Provisioning {
         });
         let Converged { changes, warnings } = Box::pin(changes).await.context("failed to apply the declared state")?;
         for problem in &warnings {
-            tracing::warn!(problem, "the cluster rejects a declared access key");
+            tracing::warn!(problem, "a declaration does not have its full effect");
         }
         if warnings.is_empty() {
             tracing::info!(changes, "the cluster matches the declared state");

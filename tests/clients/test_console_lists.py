@@ -235,7 +235,7 @@ def test_the_public_read_switch_warns_and_keeps_other_statements(page, store, s3
     press(page, "Make public")
     expect(page.get_by_role("switch")).to_be_checked()
     look(page, "settings-public-on")
-    assert statements(s3, bucket) == [other, public_read(bucket)]
+    assert statements(s3, bucket) == [other, public_read(bucket, Sid="PublicRead")]
     assert (requests.get(url).content, requests.get(f"{store.url}/{bucket}").status_code) == (b"a", 403)
     flip(page)
     assert statements(s3, bucket) == [other] and requests.get(url).status_code == 403

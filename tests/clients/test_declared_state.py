@@ -318,6 +318,40 @@ def test_public_read_keeps_the_other_statements(site):
         assert requests.get(f"{site.url}/shared/page").status_code == status
 
 
+def test_public_read_edits_a_statement_with_several_actions_as_the_console_does(site):
+    site.s3.create_bucket(Bucket="several")
+    site.s3.put_object(Bucket="several", Key="page", Body=b"page")
+    resources = ["arn:aws:s3:::several", "arn:aws:s3:::several/*"]
+    both = {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:ListBucket"], "Resource": resources}
+    site.s3.put_bucket_policy(Bucket="several", Policy=json.dumps({"Statement": [both]}))
+    assert site.apply("[buckets.several]\npublic_read = true") == []
+    done = site.cairn("apply", site.file("[buckets.several]\npublic_read = false"))
+    assert "still allows other actions to everyone" in done.stderr
+    statements = json.loads(site.s3.get_bucket_policy(Bucket="several")["Policy"])["Statement"]
+    assert statements == [both | {"Action": ["s3:ListBucket"]}]
+    assert requests.get(f"{site.url}/several/page").status_code == 403
+
+
+def test_blocked_public_reads_and_an_empty_file_are_not_reported_as_a_match(site):
+    public = "[buckets.restricted]\npublic_read = true"
+    site.apply(public)
+    site.s3.put_public_access_block(Bucket="restricted", PublicAccessBlockConfiguration={"RestrictPublicBuckets": True})
+    for text, warning in (public, "denies anonymous reads"), ("", "declares no buckets"):
+        done = site.cairn("apply", site.file(text))
+        assert warning in done.stderr and "matches" not in done.stdout
+
+
+def test_an_export_warns_of_omitted_permissions_and_hidden_buckets(site):
+    keys = site.cluster.add_user("exporter")
+    allow = {"Effect": "Allow", "Action": "admin:*", "Resource": "*"}
+    file = site.file(json.dumps({"Statement": [allow]}))
+    site.cairn("policy", "set", "exporter", file)
+    site.cairn("policy", "attach", "exporter", "--user", "exporter")
+    done = site.cairn("export", "--json", CAIRN_ROOT_ACCESS_KEY=keys.access_key, CAIRN_ROOT_SECRET_KEY=keys.secret_key)
+    assert "buckets" not in json.loads(done.stdout) and "may not list" in done.stderr
+    assert "users.exporter: not exported: the right to create" in done.stderr
+
+
 def test_a_policy_that_locks_root_out_can_be_replaced(site):
     def declare(action):
         resources = ["arn:aws:s3:::closed", "arn:aws:s3:::closed/*"]

@@ -47,8 +47,9 @@ pub(super) async fn read(client: &Client, declared: &Declared) -> Result<Current
 
 /// Reads all buckets, users, groups and policies. Keys are listed with their users.
 pub(super) async fn read_all(client: &Client) -> Result<Current> {
-    let mut current = Current::default();
     let list = call_api(client, routes::users()).await.context("failed to list the users")?;
+    // The list includes root only if root is the caller.
+    let mut current = Current { may_lack_buckets: !list.users.iter().any(|user| user.root), ..Current::default() };
     for user in list.users.iter().filter(|user| !user.root) {
         read_user(client, &user.name, &mut current).await?;
     }

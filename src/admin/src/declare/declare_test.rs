@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use cairn_gateway_admin_types::identities;
+use cairn_gateway_policy::public_read;
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_storage_api::meta::record::{ObjectLock, Quota, Versioning};
 
@@ -84,11 +85,11 @@ fn unreachable_states_are_all_reported() {
 
 #[test]
 fn public_read_keeps_other_statements_and_their_ids() {
-    let public = bucket_policy::with_public_read(Some(DENY), "photos", true).unwrap().unwrap();
+    let public = public_read::set(Some(DENY), "photos", true).unwrap().unwrap();
     bucket_policy::validate(&public, "photos").unwrap();
     assert!(bucket_policy::allows_public_reads(&public));
-    assert_eq!(bucket_policy::with_public_read(Some(&public), "photos", true).unwrap().unwrap(), public);
-    let private = bucket_policy::with_public_read(Some(&public), "photos", false).unwrap().unwrap();
+    assert_eq!(public_read::set(Some(&public), "photos", true).unwrap().unwrap(), public);
+    let private = public_read::set(Some(&public), "photos", false).unwrap().unwrap();
     assert!(private.contains("s3:PutObject") && !bucket_policy::allows_public_reads(&private));
 }
 
@@ -100,21 +101,21 @@ fn an_export_plans_no_change() {
     let current = with_bucket(BucketState {
         versioning: Versioning::Suspended,
         quota: Quota { bytes: Some(u64::MAX), objects: Some(0) },
-        policy: bucket_policy::with_public_read(Some(DENY), "photos", true).unwrap(),
+        policy: public_read::set(Some(DENY), "photos", true).unwrap(),
         lifecycle: rules.lifecycle.unwrap(),
         cors: rules.cors.unwrap(),
         ..BucketState::default()
     });
-    let exported = export::render(&current);
+    let exported = export::render(&current).text;
     assert_eq!(changes(&exported, &current), Ok(Vec::new()), "{exported}");
     assert_eq!(changes(&exported, &Current::default()).unwrap().len(), 6, "{exported}");
 }
 
 #[test]
 fn a_block_is_tightened_before_the_policy_changes_and_loosened_after() {
-    let policy = bucket_policy::with_public_read(None, "photos", true).unwrap();
+    let policy = public_read::set(None, "photos", true).unwrap();
     let blocked = with_bucket(BucketState { policy, block: PublicAccessBlock::ALL, ..BucketState::default() });
-    let exported = export::render(&blocked);
+    let exported = export::render(&blocked).text;
     assert_eq!(changes(&exported, &blocked), Ok(Vec::new()));
     let steps = changes(&exported, &Current::default()).unwrap();
     assert!(steps[1].contains("restrict_public_buckets") && !steps[1].contains("block_public_policy"), "{steps:?}");
@@ -128,12 +129,13 @@ fn a_block_is_tightened_before_the_policy_changes_and_loosened_after() {
 
 #[test]
 fn a_public_policy_is_not_exported_if_the_block_cannot_be_read() {
-    let policy = bucket_policy::with_public_read(None, "photos", true).unwrap();
+    let policy = public_read::set(None, "photos", true).unwrap();
     let exported = export::render(&with_bucket(BucketState {
         policy,
         denied: vec!["publicAccessBlock"],
         ..BucketState::default()
-    }));
+    }))
+    .text;
     assert!(exported.contains("# Not exported: the public policy"), "{exported}");
     assert_eq!(changes(&exported, &Current::default()).unwrap(), ["buckets.photos: create"]);
 }

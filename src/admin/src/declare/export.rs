@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use cairn_gateway_core::identity::{NO_KEY, NO_KEY_NOR_BUCKETS};
+use cairn_gateway_policy::public_read;
 use cairn_gateway_protocol::bucket_settings::describe;
 use cairn_storage_api::meta::record::{Setting, Versioning};
 
@@ -18,8 +19,11 @@ const HEADER: &str = "\
 # For cluster settings, such as minio-defaults, see `cairn config show`.
 ";
 
-pub(super) fn render(current: &Current) -> String {
-    let mut file = File(HEADER.to_owned());
+pub(super) fn render(current: &Current) -> File {
+    let mut file = File { text: HEADER.to_owned(), warnings: Vec::new() };
+    if current.may_lack_buckets {
+        file.omitted("buckets", "any buckets that the caller, who is not root, may not list");
+    }
     for (name, bucket) in &current.buckets {
         file.bucket(name, bucket);
     }
@@ -34,11 +38,11 @@ pub(super) fn render(current: &Current) -> String {
             file.keys(name, user);
         }
     }
-    file.0
+    file
 }
 
 /// Describes the settings of a bucket that the file leaves out.
-pub(super) fn omissions(bucket: &BucketState) -> Vec<String> {
+fn omissions(bucket: &BucketState) -> Vec<String> {
     let mut omissions = Vec::new();
     if !bucket.denied.is_empty() {
         omissions.push(format!("the settings that the caller may not read ({})", bucket.denied.join(", ")));
@@ -64,18 +68,23 @@ fn is_policy_withheld(bucket: &BucketState) -> bool {
         && bucket.policy.as_deref().is_some_and(bucket_policy::is_public_policy)
 }
 
-struct File(String);
+pub(super) struct File {
+    pub text: String,
+    /// Repeats the comments that name an omission, which JSON and redirected output would hide.
+    pub warnings: Vec<String>,
+}
 
 impl File {
     fn table(&mut self, header: &str, settings: Settings) {
-        self.0.push_str(&format!("\n{header}\n"));
+        self.text.push_str(&format!("\n{header}\n"));
         for (key, value) in settings {
-            self.0.extend(value.map(|value| format!("{key} = {value}\n")));
+            self.text.extend(value.map(|value| format!("{key} = {value}\n")));
         }
     }
 
-    fn omitted(&mut self, what: &str) {
-        self.0.push_str(&format!("# Not exported: {what}.\n"));
+    fn omitted(&mut self, path: &str, what: &str) {
+        self.warnings.push(format!("{path}: not exported: {what}"));
+        self.text.push_str(&format!("# Not exported: {what}.\n"));
     }
 
     /// Writes the table `[KIND.NAME]`. Returns false, and writes a comment, if a file cannot declare this name.
@@ -84,8 +93,8 @@ impl File {
         if is_valid {
             self.table(&format!("[{}]", join(kind, name)), settings);
         } else {
-            self.0.push('\n');
-            self.omitted(&format!("{kind}.{}, because of its name", quote(name)));
+            self.text.push('\n');
+            self.omitted(kind, &format!("{kind}.{}, because of its name", quote(name)));
         }
         is_valid
     }
@@ -93,7 +102,7 @@ impl File {
     fn bucket(&mut self, name: &str, bucket: &BucketState) {
         let policy = bucket.policy.as_deref().filter(|_| !is_policy_withheld(bucket));
         let is_blocked = bucket.block.block_public_policy || bucket.block.restrict_public_buckets;
-        let rest = bucket_policy::with_public_read(policy, name, false).ok().filter(|_| !is_blocked);
+        let rest = public_read::set(policy, name, false).ok().filter(|_| !is_blocked);
         let rest = rest.as_ref().map_or(policy, Option::as_deref);
         let is_versioned = bucket.versioning == Versioning::Enabled;
         let settings = vec![
@@ -110,10 +119,10 @@ impl File {
         if !self.named("buckets", name, names::bucket, settings) {
             return;
         }
-        for omission in omissions(bucket) {
-            self.omitted(&omission);
-        }
         let path = join("buckets", name);
+        for omission in omissions(bucket) {
+            self.omitted(&path, &omission);
+        }
         for rule in bucket.storage.rules() {
             self.table(&format!("[[{path}.storage]]"), storage_rules::settings(rule));
         }
@@ -136,7 +145,7 @@ impl File {
         ];
         let is_written = self.named(kind, name, check, settings);
         if let Some(inline) = quote_list(holder.inline.keys()).filter(|_| is_written) {
-            self.omitted(&format!("the inline policies {inline}"));
+            self.omitted(&join(kind, name), &format!("the inline policies {inline}"));
         }
         is_written
     }
@@ -144,7 +153,7 @@ impl File {
     fn keys(&mut self, name: &str, user: &HolderState) {
         // MinIO's API also creates users who need a policy. It names their first key after them.
         if !user.access_key.starts_with(NO_KEY_NOR_BUCKETS) && user.access_key != name {
-            self.omitted("the right to create and own buckets without a policy");
+            self.omitted(&join("users", name), "the right to create and own buckets without a policy");
         }
         let settings = || vec![("user", Some(quote(name)))];
         if !user.access_key.starts_with(NO_KEY) {
@@ -153,11 +162,11 @@ impl File {
         for key in &user.keys {
             // A copy of such a key would have more rights than the original.
             if key.disabled || key.expires.is_some() || key.policy.is_some() {
-                self.0.push('\n');
-                self.omitted(&format!(
-                    "the key {}, which is disabled, expires or has a policy",
-                    quote(&key.access_key)
-                ));
+                self.text.push('\n');
+                self.omitted(
+                    &join("users", name),
+                    &format!("the key {}, which is disabled, expires or has a policy", quote(&key.access_key)),
+                );
             } else {
                 self.named("keys", &key.access_key, names::access_key, settings());
             }

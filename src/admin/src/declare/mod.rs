@@ -76,7 +76,7 @@ pub struct Export {
 pub struct Converged {
     /// The number of changes made.
     pub changes: usize,
-    /// Declared keys that do not work, each with the reason and the remedy.
+    /// Declared keys and settings that do not work, each with the reason and the remedy.
     pub warnings: Vec<String>,
 }
 
@@ -101,7 +101,9 @@ async fn apply_unboxed(arguments: Apply) -> Result<()> {
             let _ = writeln!(std::io::stdout(), "{}: {}", change.setting, change.description);
         }
     };
-    let warnings = if dry_run {
+    let warnings = if declared.is_empty() {
+        vec![format!("{} declares no buckets, users, groups, policies or keys", file.display())]
+    } else if dry_run {
         let current = current::read(&client, &declared).await?;
         plan::plan(&declared, &current)?.iter().for_each(&mut report);
         plan::warnings(&declared, &current, now_ms())
@@ -120,8 +122,9 @@ async fn apply_unboxed(arguments: Apply) -> Result<()> {
     let count = if changes.len() == 1 { "1 change".to_owned() } else { format!("{} changes", changes.len()) };
     let summary = match dry_run {
         _ if endpoint.json => json!({ "dry_run": dry_run, "changes": changes, "warnings": warnings }).to_string(),
+        _ if declared.is_empty() => "No changes: there is nothing to compare with the cluster.".to_owned(),
         _ if changes.is_empty() && !warnings.is_empty() => {
-            "No changes, but the cluster rejects some declared access keys: see the warnings.".to_owned()
+            "No changes, but some declarations do not have their full effect: see the warnings.".to_owned()
         }
         _ if changes.is_empty() => format!("No changes: the cluster matches {}.", file.display()),
         true => format!("Dry run: {count} to apply."),
@@ -142,16 +145,14 @@ pub fn export(arguments: Export) -> BoxFuture<'static, Result<()>> {
 async fn export_unboxed(arguments: Export) -> Result<()> {
     let client = Client::connect(&arguments.endpoint)?;
     let current = current::read_all(&client).await?;
-    for (name, bucket) in &current.buckets {
-        for omission in export::omissions(bucket) {
-            warn(&format!("{}: not exported: {omission}", section::join("buckets", name)));
-        }
-    }
-    let mut text = export::render(&current);
+    let export::File { mut text, warnings } = export::render(&current);
     if arguments.endpoint.json {
         text = serde_json::to_string(&text.parse::<toml::Table>()?)? + "\n";
     }
     cairn_cli_common::terminal::print(&text);
+    for warning in &warnings {
+        warn(warning);
+    }
     Ok(())
 }
 

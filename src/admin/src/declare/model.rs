@@ -21,6 +21,13 @@ pub struct Declared {
     pub(super) keys: BTreeMap<String, Key>,
 }
 
+impl Declared {
+    pub(super) fn is_empty(&self) -> bool {
+        let Self { buckets, users, groups, policies, keys } = self;
+        buckets.is_empty() && users.is_empty() && groups.is_empty() && policies.is_empty() && keys.is_empty()
+    }
+}
+
 /// A declared bucket. `Some(None)` and an empty list remove a setting.
 #[derive(Default)]
 pub(super) struct Bucket {
@@ -107,6 +114,8 @@ pub(super) struct Current {
     pub groups: BTreeMap<String, HolderState>,
     pub policies: BTreeMap<String, identities::Policy>,
     pub keys: BTreeMap<String, KeyState>,
+    /// Whether the caller's list of buckets may be incomplete. Read only for an export.
+    pub may_lack_buckets: bool,
 }
 
 /// A bucket's settings. The default is the state of a new bucket.

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Error, Result, anyhow, bail, ensure};
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use cairn_gateway_admin_types::call::Raw;
 use cairn_gateway_admin_types::identities::{DeclaredKey, Secret};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::NewRules;
-use cairn_gateway_policy::is_public;
+use cairn_gateway_policy::{is_public, public_read};
 use cairn_gateway_protocol::public_access::PublicAccessBlock;
 use cairn_gateway_protocol::xml::{Document, write_lifecycle};
 use cairn_storage_api::meta::lifecycle::{Expiration, Rule};
@@ -60,7 +60,8 @@ pub(super) fn plan(declared: &Declared, current: &Current) -> Result<Vec<Change>
     Ok(plan.changes)
 }
 
-/// Lists the declared access keys that the cluster rejects. They stay as they are: someone may have revoked them.
+/// Lists the declared access keys that the cluster rejects, and the `public_read` settings that another setting
+/// undermines. The causes stay as they are: someone may have set them on purpose.
 pub(super) fn warnings(declared: &Declared, current: &Current, now_ms: u64) -> Vec<String> {
     let now = UNIX_EPOCH + Duration::from_millis(now_ms);
     let is_past = |time: &str| humantime::parse_rfc3339(time).is_ok_and(|time| time <= now);
@@ -80,7 +81,25 @@ pub(super) fn warnings(declared: &Declared, current: &Current, now_ms: u64) -> V
         };
         Some(format!("{}: {problem}, so its requests are denied; to restore it, {remedy}", join("keys", name)))
     };
-    declared.keys.iter().filter_map(warning).collect()
+    let buckets = declared.buckets.iter();
+    let of_buckets = buckets.filter_map(|(name, wanted)| public_read_warning(name, wanted, current.buckets.get(name)?));
+    declared.keys.iter().filter_map(warning).chain(of_buckets).collect()
+}
+
+fn public_read_warning(name: &str, wanted: &Bucket, old: &BucketState) -> Option<String> {
+    let is_restricted = wanted.block.unwrap_or(old.block).restrict_public_buckets;
+    let stays_public = || {
+        let rest = public_read::set(old.policy.as_deref(), name, false);
+        rest.ok().flatten().as_deref().is_some_and(bucket_policy::is_public_policy)
+    };
+    let problem = match (wanted.public_read?, is_restricted) {
+        (true, true) => "the bucket's public access block denies anonymous reads; set `public_access_block` to false",
+        (false, false) if wanted.policy.is_none() && stays_public() => {
+            "the bucket's policy still allows other actions to everyone; set `policy` to replace it"
+        }
+        _ => return None,
+    };
+    Some(format!("{}.public_read: {problem}", join("buckets", name)))
 }
 
 struct Plan<'a> {
@@ -330,7 +349,8 @@ impl Plan<'_> {
         let setting = format!("{path}.{}", if wanted.policy.is_some() { "policy" } else { "public_read" });
         let mut new = wanted.policy.clone().or_else(|| old.policy.clone());
         if let Some(is_wanted) = wanted.public_read {
-            new = bucket_policy::with_public_read(new.as_deref(), name, is_wanted)?;
+            new = public_read::set(new.as_deref(), name, is_wanted)
+                .context("the bucket's policy is not a JSON object")?;
             ensure!(
                 is_wanted || !new.as_deref().is_some_and(bucket_policy::allows_public_reads),
                 "{path}.public_read: it is false, but another statement of the bucket's policy allows public reads; \
