@@ -380,6 +380,17 @@ impl Store {
         anyhow!(error)
     }
 
+    /// Finds the region that the store requires in signatures.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn signing_region(&self, within: Duration) -> Result<String> {
+        let (path, query) = ("/".to_owned(), "max-buckets=1".to_owned());
+        let request = RawRequest { method: Method::GET, path, query, headers: HeaderMap::new(), body: Bytes::new() };
+        self.send_raw(&request, within, true).await?;
+        Ok(self.region.read().clone())
+    }
+
     /// Lists the buckets, and thereby learns the region that the store requires in signatures.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place::bucket_name;
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -238,6 +239,8 @@ pub enum Policy {
 
 #[derive(Debug, Subcommand)]
 pub enum Key {
+    /// Create an application's own user and a key for chosen buckets, and print settings for aws, rclone and curl.
+    Create(Application),
     /// Create an additional access key for a user. The secret key is shown only once.
     Add {
         #[arg(value_name = "USER")]
@@ -312,6 +315,24 @@ pub enum Key {
         #[command(flatten)]
         endpoint: Endpoint,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct Application {
+    /// Name of the application's new user.
+    #[arg(long, value_name = "NAME")]
+    pub app: String,
+    /// Existing bucket whose objects the key can list, read, write and delete. Can be repeated.
+    #[arg(long = "bucket", value_name = "BUCKET", required = true, value_delimiter = ',', value_parser = bucket_name)]
+    pub buckets: Vec<String>,
+    /// Allow only listing and reading.
+    #[arg(long)]
+    pub read_only: bool,
+    /// Time at which the key expires.
+    #[arg(long, value_name = "YYYY-MM-DDThh:mm:ssZ")]
+    pub expires: Option<humantime::Timestamp>,
+    #[command(flatten)]
+    pub endpoint: Endpoint,
 }
 
 /// New name or path of a user or group.

@@ -37,7 +37,7 @@ pub(super) async fn revoke_secret(endpoint: &Endpoint, verb: &str, access_key: &
 }
 
 /// A caller may have the right to remove something, but not to read it.
-fn unless_denied<T>(response: Result<T>) -> Result<Option<T>> {
+pub(super) fn unless_denied<T>(response: Result<T>) -> Result<Option<T>> {
     match response {
         Err(error) if status_of(&error) == Some(StatusCode::FORBIDDEN) => Ok(None),
         response => response.map(Some),

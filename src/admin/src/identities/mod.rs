@@ -1,7 +1,9 @@
 //! The commands that manage IAM users, groups, policies and access keys: `cairn user`, `group`, `policy` and `key`.
 
+mod application;
 mod arguments;
 mod consent;
+mod outcome;
 mod output;
 
 use std::path::Path;
@@ -49,10 +51,10 @@ async fn user_unboxed(command: User) -> Result<()> {
         User::Disable { name, endpoint } => done(&endpoint, routes::switch_user(&name, "disable"), "Disabled").await,
         User::Enable { name, endpoint } => done(&endpoint, routes::switch_user(&name, "enable"), "Enabled").await,
         User::Attach { name, what, endpoint } => {
-            attach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy, true).await
+            attach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy).await
         }
         User::Detach { name, what, endpoint } => {
-            attach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy, false).await
+            outcome::detach(&endpoint, Holder { user: Some(name), group: what.group }, what.policy).await
         }
         User::Remove { name, yes, endpoint } => {
             consent::remove_user(&endpoint, &name, yes).await?;
@@ -74,7 +76,7 @@ pub fn group(command: Group) -> BoxFuture<'static, Result<()>> {
 
 async fn group_unboxed(command: Group) -> Result<()> {
     match command {
-        Group::Add { name, endpoint } => done(&endpoint, routes::add_group(&name), "Created").await,
+        Group::Add { name, endpoint } => outcome::add_group(&endpoint, &name).await,
         Group::Remove { name, endpoint } => done(&endpoint, routes::remove_group(&name), "Removed").await,
         Group::List { endpoint } => endpoint.show(routes::groups(), output::groups).await.map(drop),
         Group::Info { name, endpoint } => endpoint.show(routes::group(&name), output::group).await.map(drop),
@@ -84,10 +86,10 @@ async fn group_unboxed(command: Group) -> Result<()> {
         Group::Disable { name, endpoint } => done(&endpoint, routes::switch_group(&name, "disable"), "Disabled").await,
         Group::Enable { name, endpoint } => done(&endpoint, routes::switch_group(&name, "enable"), "Enabled").await,
         Group::Attach { name, user, policy, endpoint } => {
-            attach(&endpoint, Holder { user, group: Some(name) }, policy, true).await
+            attach(&endpoint, Holder { user, group: Some(name) }, policy).await
         }
         Group::Detach { name, user, policy, endpoint } => {
-            attach(&endpoint, Holder { user, group: Some(name) }, policy, false).await
+            outcome::detach(&endpoint, Holder { user, group: Some(name) }, policy).await
         }
     }
 }
@@ -114,8 +116,8 @@ async fn policy_unboxed(command: Policy) -> Result<()> {
         Policy::Info { name, endpoint } => {
             endpoint.show(routes::policy(&name), |found| format!("{}\n", found.policy.trim_end())).await.map(drop)
         }
-        Policy::Attach { name, holder, endpoint } => attach(&endpoint, holder, Some(name), true).await,
-        Policy::Detach { name, holder, endpoint } => attach(&endpoint, holder, Some(name), false).await,
+        Policy::Attach { name, holder, endpoint } => attach(&endpoint, holder, Some(name)).await,
+        Policy::Detach { name, holder, endpoint } => outcome::detach(&endpoint, holder, Some(name)).await,
     }
 }
 
@@ -130,10 +132,13 @@ pub fn key(command: Key) -> BoxFuture<'static, Result<()>> {
 
 async fn key_unboxed(command: Key) -> Result<()> {
     match command {
+        Key::Create(arguments) => application::create(arguments).await,
         Key::Add { user, description, expires, policy, endpoint } => {
             let (policy, expires) = (policy.as_deref().map(policy_text).transpose()?, expires.map(rfc_3339));
             let call = routes::add_key(&user, &KeyFields { description, expires, policy });
-            endpoint.show(call, |new| output::secret(&new.key.access_key, &new.secret_key)).await.map(drop)
+            let new = endpoint.show(call, |new| output::secret(&new.key.access_key, &new.secret_key)).await?;
+            outcome::warn_about_key(&endpoint, &new.key).await;
+            Ok(())
         }
         Key::Set { access_key, change: KeyChange { new_secret: true, .. }, yes, endpoint } => {
             consent::revoke_secret(&endpoint, "replaces the secret of", &access_key, yes).await?;
@@ -150,17 +155,31 @@ async fn key_unboxed(command: Key) -> Result<()> {
             };
             done(&endpoint, routes::change_key(&access_key, &fields), "Updated").await
         }
-        Key::Info { access_key, endpoint } => endpoint.show(routes::key(&access_key), output::key).await.map(drop),
+        Key::Info { access_key, endpoint } => {
+            let key = endpoint.show(routes::key(&access_key), output::key).await?;
+            outcome::warn_about_key(&endpoint, &key).await;
+            Ok(())
+        }
         Key::List { user, endpoint } => {
-            let keys = endpoint.call(routes::user(&user)).await?.keys;
-            show(&endpoint, &json!({ "keys": keys }), || print(&output::keys(&keys)));
+            let found = endpoint.call(routes::user(&user)).await?;
+            let first_key = output::first_key(&found.user);
+            show(&endpoint, &json!({ "keys": found.keys, "first_key": first_key }), || {
+                print(&output::keys(&found.keys));
+                if let Some(key) = first_key {
+                    errln!("The user also has the first key {key}.");
+                }
+            });
             Ok(())
         }
         Key::Disable { access_key, endpoint } => {
             done(&endpoint, routes::switch_key(&access_key, "disable"), "Disabled").await
         }
         Key::Enable { access_key, endpoint } => {
-            done(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await
+            done(&endpoint, routes::switch_key(&access_key, "enable"), "Enabled").await?;
+            if let Ok(key) = endpoint.call(routes::key(&access_key)).await {
+                outcome::warn_about_key(&endpoint, &key).await;
+            }
+            Ok(())
         }
         Key::Remove { access_key, yes, endpoint } => {
             consent::revoke_secret(&endpoint, "removes", &access_key, yes).await?;
@@ -229,17 +248,18 @@ async fn done(endpoint: &Endpoint, call: Call<()>, what: &str) -> Result<()> {
     Ok(())
 }
 
-/// Attaches `policy` to the user or IAM group, or detaches it. Without a policy, changes the user's membership in the
-/// IAM group.
-async fn attach(endpoint: &Endpoint, holder: Holder, policy: Option<String>, is_attached: bool) -> Result<()> {
+/// Attaches `policy` to the user or IAM group. Without a policy, adds the user to the IAM group.
+async fn attach(endpoint: &Endpoint, holder: Holder, policy: Option<String>) -> Result<()> {
     let is_of_user = holder.user.is_some();
     let [user, group] = [holder.user, holder.group].map(Option::unwrap_or_default);
     let (holders, name) = if is_of_user { ("users", &user) } else { ("groups", &group) };
-    let call = match (policy, is_attached) {
-        (Some(policy), true) => routes::attach(holders, name, &policy),
-        (Some(policy), false) => routes::detach(holders, name, &policy),
-        (None, true) => routes::add_member(&group, &user),
-        (None, false) => routes::remove_member(&group, &user),
+    let call = match policy {
+        Some(policy) => routes::attach(holders, name, &policy),
+        None => routes::add_member(&group, &user),
     };
-    done(endpoint, call, if is_attached { "Attached" } else { "Detached" }).await
+    done(endpoint, call, "Attached").await?;
+    if is_of_user && endpoint.call(routes::user(&user)).await.is_ok_and(|found| found.user.root) {
+        errln!("Warning: the policies of users and groups have no effect on root.");
+    }
+    Ok(())
 }

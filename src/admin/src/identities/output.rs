@@ -1,12 +1,24 @@
 //! Renders users, groups, policies and access keys as text.
 
+use std::time::SystemTime;
+
+use cairn_gateway_admin_types::client_settings::ClientSettings;
 use cairn_gateway_admin_types::identities::{
-    CreatedUser, Group, Groups, Key, Permissions, Policies, Secret, User, UserDetails, Users,
+    CreatedKey, CreatedUser, Group, Groups, Key, Permissions, Policies, Secret, User, UserDetails, Users,
 };
+use cairn_gateway_policy::bucket_scope::BucketScope;
 
 pub fn created_user(user: &CreatedUser) -> String {
     format!("User id     {}\nName        {}\n", user.user_id, user.display_name)
         + &secret(&user.keys.access_key, &user.keys.secret_key)
+}
+
+pub fn application(name: &str, scope: &BucketScope, created: &CreatedKey, settings: &ClientSettings<'_>) -> String {
+    let access = if scope.may_write { "read, write and delete" } else { "read only" };
+    format!("User        {name}\nBuckets     {} ({access})\n", scope.names())
+        + &format!("Endpoint    {}\nRegion      {}\n", settings.endpoint, settings.region)
+        + &secret(&created.key.access_key, &created.secret_key)
+        + &settings.commands().map(|(client, commands)| format!("\n# {client}\n{commands}\n")).concat()
 }
 
 pub fn secret(access_key: &str, Secret(secret_key): &Secret) -> String {
@@ -27,7 +39,7 @@ pub fn user(UserDetails { user, permissions, groups, keys: additional }: &UserDe
 }
 
 /// Returns the access key that a user was created with. The placeholder for none contains spaces, as no real key does.
-fn first_key(user: &User) -> Option<&str> {
+pub fn first_key(user: &User) -> Option<&str> {
     Some(user.access_key.as_str()).filter(|key| !key.contains(' '))
 }
 
@@ -38,7 +50,7 @@ pub fn keys(keys: &[Key]) -> String {
     let rows = keys.iter().map(|key| {
         let (expires, policy) =
             (key.expires.as_deref().unwrap_or("never"), if key.policy.is_some() { "yes" } else { "no" });
-        row([&key.access_key, state(key.disabled), expires, policy, &key.description])
+        row([&key.access_key, key_state(key), expires, policy, &key.description])
     });
     row(["ACCESS KEY", "STATE", "EXPIRES", "POLICY", "DESCRIPTION"]) + &rows.collect::<String>()
 }
@@ -48,7 +60,7 @@ pub fn key(key: &Key) -> String {
         ("Access key", key.access_key.as_str()),
         ("User", key.user.as_deref().unwrap_or_default()),
         ("Description", &key.description),
-        ("State", state(key.disabled)),
+        ("State", key_state(key)),
         ("Created", &key.created),
         ("Expires", key.expires.as_deref().unwrap_or("never")),
         ("Policy", key.policy.as_deref().unwrap_or("none").trim_end()),
@@ -76,6 +88,16 @@ pub fn policies(Policies { policies }: &Policies) -> String {
 fn attached(Permissions { policies, inline, .. }: &Permissions) -> String {
     let inline = inline.iter().map(|(name, policy)| format!("Inline policy {name}:\n{}\n", policy.trim_end()));
     format!("Policies  {}\n", names(policies)) + &inline.collect::<String>()
+}
+
+pub fn is_expired(key: &Key) -> bool {
+    key.expires
+        .as_deref()
+        .is_some_and(|time| humantime::parse_rfc3339(time).is_ok_and(|time| time <= SystemTime::now()))
+}
+
+fn key_state(key: &Key) -> &'static str {
+    if !key.disabled && is_expired(key) { "expired" } else { state(key.disabled) }
 }
 
 fn state(is_disabled: bool) -> &'static str {
