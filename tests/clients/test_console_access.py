@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 from browser import chromium, log_in, look, window  # noqa: F401
 from conftest import Keys, Process, Service, free_port
 from expect import error
+from test_application_keys import copy_with_default_rclone, paste
 from test_iam import client_of, document
 
 HOME = "/_cairn/console"
@@ -78,7 +79,7 @@ def delete(page, summary):
 
 def new_key(page):
     unfold(page, "New access key")
-    page.get_by_label("Everything that the user may do").check()
+    page.get_by_label("Everything that").check()
     press(page, "Create access key")
     return Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))
 
@@ -210,6 +211,33 @@ def test_a_user_sees_and_does_what_policies_allow_and_no_more(chromium, store):
         expect(page.get_by_text("New user")).to_have_count(0)
         follow(page, "anna")
         expect(page.locator("main :is(button, section)")).to_have_count(0)
+
+
+@pytest.mark.full
+def test_root_gives_an_application_its_own_user_and_settings_that_work(page, store, tmp_path):
+    def create():
+        unfold(page, "New access key")
+        page.get_by_label("Read, write and delete").check()
+        press(page, "Create access key", description="gallery", others="photos")
+
+    follow(page, "My keys")
+    of_root = new_key(page)
+    expect(page.locator(".entries li", has_text=of_root.access_key)).to_contain_text("not copied to a standby")
+    assert "<Name>photos</Name>" in paste(page.get_by_label("curl", exact=True).input_value(), tmp_path)
+    create()
+    keys = Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))
+    assert client_of(store, "sts", keys).get_caller_identity()["Arn"].endswith(":user/gallery")
+    for client in ["aws", "rclone", "curl"]:
+        assert "2026/" in paste(page.get_by_label(client, exact=True).input_value(), tmp_path)
+    copy_with_default_rclone(store.url, keys, "photos", tmp_path)
+    unfold(page, "New access key")
+    look(page, "keys-application")
+    follow(page, "gallery")
+    expect(page.get_by_text(keys.access_key)).to_be_visible()
+    follow(page, "My keys")
+    create()
+    expect(page.get_by_role("alert")).to_contain_text("The user gallery already exists")
+    assert read(store, keys)
 
 
 def search(page, query, count):

@@ -9,6 +9,7 @@ import pytest
 import requests
 from conftest import Cluster, Keys, Service
 from expect import error
+from test_application_keys import copy_with_default_rclone
 from test_iam import client_of
 
 
@@ -50,9 +51,15 @@ def site(tmp_path_factory):
 
 
 def test_a_key_has_only_the_chosen_access(site):
-    keys = site.console.new_key(access="read", bucket="photos", description="Gallery 100%", until="2099-01-31")
+    iam = client_of(site, "iam", site.keys)
+    iam.create_user(UserName="anna")
+    everything = {"Effect": "Allow", "Action": ["s3:*", "iam:*"], "Resource": "*"}
+    iam.put_user_policy(UserName="anna", PolicyName="all", PolicyDocument=json.dumps({"Statement": [everything]}))
+    keys = site.console.new_key(
+        "user?name=anna", access="read", bucket="photos", description="Gallery 100%", until="2099-01-31"
+    )
     reader = site.client(keys)
-    writer = site.client(site.console.new_key(access="write", others="photos, later"))
+    writer = site.client(site.console.new_key("user?name=anna", access="write", others="photos, later"))
     with error("AccessDenied", 403):
         reader.put_object(Bucket="photos", Key="b")
     writer.put_object(Bucket="photos", Key="b")
@@ -65,7 +72,7 @@ def test_a_key_has_only_the_chosen_access(site):
         with error("AccessDenied", 403):
             s3.delete_bucket_policy(Bucket="photos")
     assert Console(site.url, keys).post("keys", do="key", access="all").status_code == 403
-    page = site.console.get("keys")
+    page = site.console.get("user", name="anna")
     for text in ["Gallery 100%", "Reads photos", "2099-01-31T23:59:59", "Reads and writes later, photos"]:
         assert text in page
 
@@ -84,7 +91,9 @@ def test_an_expiring_key_cannot_create_a_longer_lived_one(site):
 
 @pytest.mark.full
 def test_a_session_has_the_restrictions_of_its_key(site):
-    keys = site.console.new_key(access="read", bucket="photos")
+    client_of(site, "iam", site.keys).create_user(UserName="carl")
+    client_of(site, "iam", site.keys).attach_user_policy(UserName="carl", PolicyArn="arn:aws:iam::aws:policy/readwrite")
+    keys = site.console.new_key("user?name=carl", access="read", bucket="photos")
     session = client_of(site, "sts", keys).get_session_token()["Credentials"]
     s3 = boto3.Session(session["AccessKeyId"], session["SecretAccessKey"], session["SessionToken"], "us-east-1").client(
         "s3", endpoint_url=site.url
@@ -92,6 +101,19 @@ def test_a_session_has_the_restrictions_of_its_key(site):
     s3.head_object(Bucket="photos", Key="a")
     with error("AccessDenied", 403):
         s3.get_object(Bucket="photos-private", Key="a")
+
+
+def test_a_users_key_for_one_bucket_works_with_a_default_rclone(site, tmp_path):
+    site.client(site.cluster.add_user("dora")).create_bucket(Bucket="doras")
+    keys = site.console.new_key("user?name=dora", access="write", others="doras")
+    copy_with_default_rclone(site.url, keys, "doras", tmp_path)
+
+
+def test_roots_key_for_one_bucket_gets_its_own_user(site):
+    keys = site.console.new_key(access="read", bucket="photos", description="gallery")
+    assert client_of(site, "sts", keys).get_caller_identity()["Arn"].endswith(":user/gallery")
+    assert site.client(keys).get_object(Bucket="photos", Key="a")["Body"].read() == b"data"
+    assert "never copied to a standby" in site.console.get("keys")
 
 
 def test_a_mistake_in_the_form_creates_no_key(site):
@@ -102,11 +124,16 @@ def test_a_mistake_in_the_form_creates_no_key(site):
         ({"access": "write", "others": "photos*"}, "is not a bucket name"),
         ({"access": "all", "until": "2001-01-01"}, "in the past"),
         ({"access": "all", "description": "x" * 257}, "at most 256 bytes"),
+        ({"access": "write", "bucket": "photos"}, "Enter a name"),
+        ({"access": "write", "bucket": "photos", "description": "my app"}, "A user name must"),
+        ({"access": "write", "others": "fotos", "description": "app"}, "fotos does not exist"),
+        ({"access": "write", "bucket": "photos", "description": "app", "until": "2001-01-01"}, "in the past"),
     ]:
         response = site.console.post("keys", do="key", **form)
         assert response.status_code == 400 and problem in response.text, form
         assert f'value="{form["access"]}" checked' in response.text
     assert site.console.get("keys").count("<li>") == before
+    assert "app" not in [user["UserName"] for user in client_of(site, "iam", site.keys).list_users()["Users"]]
 
 
 @pytest.mark.full

@@ -1,5 +1,6 @@
 //! Shell commands that create a first bucket, shown to a user who has none. They prompt for the secret key.
 
+use cairn_gateway_admin_types::client_settings::quoted;
 use cairn_gateway_core::gate::admit_to_new_bucket;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::tags::Tags;
@@ -51,17 +52,10 @@ pub(crate) fn show(visit: &ConsoleRequest) -> Markup {
     }
 }
 
-fn block(id: &str, label: &str, commands: &str) -> Markup {
+/// Renders commands with a button that copies them, for a card of the class `quick-start`.
+pub(crate) fn block(id: &str, label: &str, commands: &str) -> Markup {
     html! {
         div.row { label for=(id) { (label) } button.quiet type="button" data-copy=(id) { (t("Copy")) } }
         textarea.code id=(id) readonly rows=(commands.lines().count().max(2)) spellcheck="false" { (commands) }
     }
-}
-
-/// Quotes a word for a POSIX shell, unless it has no special characters.
-fn quoted(word: &str) -> String {
-    if word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte)) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

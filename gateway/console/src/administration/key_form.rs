@@ -1,13 +1,16 @@
-//! The form for a new access key, and the policy that restricts such a key to chosen buckets.
+//! The form for a new access key, and its action.
+//!
+//! Root's keys are never copied to a standby, so root's form gives a key for chosen buckets its own user.
 
 use std::collections::BTreeSet;
 
 use cairn_gateway_console_calls::call::Call;
+use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
+use cairn_gateway_protocol::xml::Element;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, form};
@@ -15,28 +18,10 @@ use crate::{ConsoleRequest, form};
 /// The number of buckets that get a checkbox. The names of others can be typed.
 const LISTED_BUCKETS: &str = "50";
 
-const ARN_PREFIX: &str = "arn:aws:s3:::";
-
-const READ_ACTIONS: &[&str] = &[
-    "s3:GetBucketLocation",
-    "s3:ListBucket",
-    "s3:ListBucketVersions",
-    "s3:GetObject",
-    "s3:GetObjectAttributes",
-    "s3:GetObjectTagging",
-    "s3:GetObjectVersion",
-];
-
-/// None of these changes a bucket's settings, publishes an object or removes an earlier version.
-const WRITE_ACTIONS: &[&str] = &[
-    "s3:PutObject",
-    "s3:PutObjectTagging",
-    "s3:DeleteObject",
-    "s3:DeleteObjectTagging",
-    "s3:AbortMultipartUpload",
-    "s3:ListBucketMultipartUploads",
-    "s3:ListMultipartUploadParts",
-];
+/// Returns whether the page shows root's keys.
+pub(super) fn is_for_root(visit: &ConsoleRequest) -> bool {
+    visit.caller.is_root() && (visit.path == "keys" || visit.param("name") == visit.caller.name)
+}
 
 /// Renders the form, which posts to `here`. With `is_rejected`, it is open and keeps the posted values.
 pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) -> Markup {
@@ -45,19 +30,21 @@ pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) 
     let buckets = listing.all("Buckets").flat_map(|list| list.all("Bucket")).map(|bucket| bucket.get("Name"));
     let empty = Params::default();
     let draft = if is_rejected { &visit.form } else { &empty };
+    let is_root = is_for_root(visit);
     let choices = [
         ("read", t("Read the chosen buckets")),
         ("write", t("Read, write and delete in the chosen buckets")),
-        ("all", t("Everything that the user may do")),
+        ("all", if is_root { t("Everything that root may do") } else { t("Everything that the user may do") }),
     ];
     html! {
         details.add open[is_rejected] {
             summary { (t("New access key")) }
             (form::post(here, "", html! {
                 div.fields {
-                    label { (t("Name (optional)")) input name="description" maxlength="64" autocomplete="off" value=[draft.get("description")]; }
+                    label { (if is_root { t("Name") } else { t("Name (optional)") }) input name="description" maxlength="64" autocomplete="off" value=[draft.get("description")]; }
                     label { (t("Last day (UTC, optional)")) input type="date" name="until" value=[draft.get("until")]; }
                 }
+                @if is_root { p.hint { (t("A key for chosen buckets gets its own user, with this name. A key for everything belongs to root.")) } }
                 fieldset.group {
                     legend { (t("Permissions")) }
                     @for (value, label) in choices {
@@ -71,7 +58,7 @@ pub(super) async fn show(visit: &ConsoleRequest, here: &str, is_rejected: bool) 
                     } }
                     label { (t("Other buckets, separated by commas")) input name="others" autocapitalize="none" spellcheck="false" value=[draft.get("others")]; }
                 }
-                p.hint { (t("A key never has more permissions than its user.")) }
+                @if !is_root { p.hint { (t("A key never has more permissions than its user.")) } }
                 button.main name="do" value="key" { (t("Create access key")) }
             }))
         }
@@ -82,39 +69,87 @@ fn checked(form: &Params) -> impl Iterator<Item = &str> {
     form.0.iter().filter(|(name, _)| name == "bucket").map(|(_, value)| value.as_str())
 }
 
-/// Converts the posted form to parameters of `CreateAccessKey`.
+/// Returns the access that the posted form chooses, or `None` for an unrestricted key.
 ///
 /// # Errors
 /// `InvalidArgument` if the permissions and the buckets contradict each other; `InvalidBucketName`.
-pub(super) fn parameters(form: &Params) -> Result<Vec<(&'static str, String)>, S3Error> {
+pub(super) fn scope(form: &Params) -> Result<Option<BucketScope>, S3Error> {
     let field = |name| form.get(name).unwrap_or_default().trim();
     let typed = field("others").split([',', ' ']).filter(|name| !name.is_empty());
-    let buckets: BTreeSet<&str> = checked(form).chain(typed).collect();
+    let buckets: BTreeSet<String> = checked(form).chain(typed).map(str::to_owned).collect();
     // A wildcard or a variable in a name would widen the policy.
     if let Some(name) = buckets.iter().find(|name| !bucket_name::is_valid(name)) {
         return Err(S3Error::with(Code::InvalidBucketName, tf("“{name}” is not a bucket name.", &[("name", name)])));
     }
     let invalid = |problem: &'static str| S3Error::with(Code::InvalidArgument, problem);
-    let mut parameters = vec![("Description", field("description").to_owned())];
     match (field("access"), buckets.is_empty()) {
-        ("" | "all", true) => {}
-        (access @ ("read" | "write"), false) => {
-            parameters.push(("PolicyDocument", policy(&buckets, access == "write").to_string()));
-        }
-        (_, true) => return Err(invalid(t("Choose at least one bucket."))),
-        (_, false) => return Err(invalid(t("To restrict the key to these buckets, choose read or write access."))),
+        ("" | "all", true) => Ok(None),
+        (access @ ("read" | "write"), false) => Ok(Some(BucketScope { buckets, may_write: access == "write" })),
+        (_, true) => Err(invalid(t("Choose at least one bucket."))),
+        (_, false) => Err(invalid(t("To restrict the key to these buckets, choose read or write access."))),
     }
-    if !field("until").is_empty() {
-        parameters.push(("Expiration", format!("{}T23:59:59Z", field("until"))));
-    }
-    Ok(parameters)
 }
 
-fn policy(buckets: &BTreeSet<&str>, may_write: bool) -> Value {
-    let actions = if may_write { [READ_ACTIONS, WRITE_ACTIONS].concat() } else { READ_ACTIONS.to_vec() };
-    let resources: Vec<_> =
-        buckets.iter().flat_map(|name| [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")]).collect();
-    json!({ "Version": "2012-10-17", "Statement": [{ "Effect": "Allow", "Action": actions, "Resource": resources }] })
+/// Creates the posted key for the user that the parameters `user` name, or for the caller. Returns the result of
+/// `CreateAccessKey`.
+pub(super) async fn create(visit: &ConsoleRequest, user: &[(&str, &str)]) -> Result<Element, S3Error> {
+    let (name, until) = (visit.field("description").trim(), visit.field("until").trim());
+    let expiry = format!("{until}T23:59:59Z");
+    let mut key = vec![("Description", name)];
+    key.extend((!until.is_empty()).then_some(("Expiration", expiry.as_str())));
+    let policy = match scope(&visit.form)? {
+        Some(scope) if is_for_root(visit) => return Box::pin(create_application(visit, name, &scope, &key)).await,
+        scope => scope.as_ref().map(BucketScope::key_policy),
+    };
+    key.extend(policy.as_deref().map(|policy| ("PolicyDocument", policy)));
+    visit.iam("CreateAccessKey", &[user, &key].concat()).await
+}
+
+/// Creates an application's user, which must be new, with its policy and key. Deletes it again if a later step fails.
+async fn create_application(
+    visit: &ConsoleRequest,
+    name: &str,
+    scope: &BucketScope,
+    key: &[(&str, &str)],
+) -> Result<Element, S3Error> {
+    if name.is_empty() {
+        return Err(S3Error::with(Code::InvalidArgument, t("Enter a name for the application's user.")));
+    }
+    for bucket in &scope.buckets {
+        // No policy can deny this request to root.
+        match visit.access(Call::get(bucket, "").with("policy", "")).await {
+            Err(error) if error.code == Code::NoSuchBucket => {
+                let problem = tf("The bucket {name} does not exist. Create it first.", &[("name", bucket)]);
+                return Err(S3Error::with(Code::InvalidArgument, problem));
+            }
+            found => found?,
+        };
+    }
+    let (user, policy) = (("UserName", name), ("PolicyName", APPLICATION_POLICY));
+    visit.iam("CreateUser", &[user]).await.map_err(|error| match error.code {
+        Code::EntityAlreadyExists => S3Error::with(
+            error.code,
+            tf(
+                "The user {name} already exists. Choose another name, or add a key on that user's page.",
+                &[("name", &name)],
+            ),
+        ),
+        _ => error,
+    })?;
+    let steps = async {
+        visit.iam("PutUserPolicy", &[user, policy, ("PolicyDocument", &scope.user_policy())]).await?;
+        visit.iam("CreateAccessKey", &[key, &[user]].concat()).await
+    };
+    let created = steps.await;
+    if let Err(error) = &created {
+        // The policy may not exist. If it stays, deleting the user fails.
+        drop(visit.iam("DeleteUserPolicy", &[user, policy]).await);
+        if visit.iam("DeleteUser", &[user]).await.is_err() {
+            let remedy = tf("The user {name} was left behind. Delete it before you try again.", &[("name", &name)]);
+            return Err(S3Error::with(error.code, format!("{} {remedy}", error.message())));
+        }
+    }
+    created
 }
 
 /// Describes the policy of a key. `text` is empty if the key has none.
@@ -122,16 +157,9 @@ pub(super) fn describe(text: &str) -> String {
     if text.is_empty() {
         return t("Everything that the user may do").to_owned();
     }
-    let stored: Value = serde_json::from_str(text).unwrap_or_default();
-    let resources = stored.pointer("/Statement/0/Resource").and_then(Value::as_array).into_iter().flatten();
-    let buckets: BTreeSet<&str> =
-        resources.filter_map(|arn| arn.as_str()?.strip_prefix(ARN_PREFIX)?.strip_suffix("/*")).collect();
-    let names = buckets.iter().copied().collect::<Vec<_>>().join(", ");
-    if stored == policy(&buckets, false) {
-        tf("Reads {buckets}", &[("buckets", &names)])
-    } else if stored == policy(&buckets, true) {
-        tf("Reads and writes {buckets}", &[("buckets", &names)])
-    } else {
-        t("Restricted by its own policy").to_owned()
+    match BucketScope::from_key_policy(text) {
+        Some(scope) if scope.may_write => tf("Reads and writes {buckets}", &[("buckets", &scope.names())]),
+        Some(scope) => tf("Reads {buckets}", &[("buckets", &scope.names())]),
+        None => t("Restricted by its own policy").to_owned(),
     }
 }
