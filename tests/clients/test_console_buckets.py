@@ -106,6 +106,8 @@ def test_each_form_sets_what_it_says_and_saving_it_again_changes_nothing(page, s
     save(page)
     assert s3.get_bucket_tagging(Bucket=name)["TagSet"] == TAGS[:1]
     go(page, "settings", bucket=name)
+    for title in ["Versioning", "Object Lock", "Encryption", "Access by tags", "CORS", "Website", "Notifications", "Access log", "Inventory"]:
+        expect(page.locator(f".tiles h2:has(a:text-is('{title}')) + p strong")).to_have_text("On")
     page.look("settings")
     page.get_by_text("Delete this bucket…").click()
     press(page, f"Delete {name}")

@@ -196,16 +196,18 @@ def test_settings_cards_show_values(site):
     assert site.console.post("settings?bucket=cards&of=quota", do="save", objects="5").ok
     page = site.console.get("settings", bucket="cards")
     assert ">configured<" not in page
-    assert dict(re.findall(r'>([^<]*)</a></h2><p class="value">(.*?)</p>', page)) == {
-        "Quota": "5 objects",
-        "Lifecycle": "(inactive) logs: deletes after 30 days",
+    cards = re.findall(r'>([^<]*)</a></h2><p class="value"><strong>(.*?)</strong>(.*?)</p>', page)
+    assert {title: state + values for title, state, values in cards if state + values not in ["Off", "Not set"]} == {
+        "Quota": "On · 5 objects",
+        "Deduplication and compression": "Off · new objects are encrypted",
+        "Lifecycle": "Off · (inactive) logs: deletes after 30 days",
         "Versioning": "On",
         "Object Lock": "On · GOVERNANCE, 2 years",
-        "Encryption": "AES256",
-        "Tags": "a=1 · b=1 · c=1 · d=1 · …",
-        "Ownership": "ObjectWriter",
-        "Access control list": "AllUsers: READ",
-        "CORS": "*",
-        "Website": "é" * 60 + "…",
-        "Metrics": "all",
+        "Encryption": "On · AES256",
+        "Tags": "Set · a=1 · b=1 · c=1 · d=1 · …",
+        "Ownership": "Set · ObjectWriter",
+        "Access control list": "Set · AllUsers: READ",
+        "CORS": "On · *",
+        "Website": "On · " + "é" * 60 + "…",
+        "Metrics": "Set · all",
     }

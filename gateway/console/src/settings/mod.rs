@@ -23,6 +23,7 @@ use futures::future::join_all;
 use http::Method;
 use maud::{Markup, html};
 
+use self::summary::Summary;
 use self::table::{SETTINGS, Setting, SettingKind};
 use super::editor::{self, xml};
 use super::exposure::{exposure, exposure_badge};
@@ -130,12 +131,13 @@ fn buttons(has_preview: bool) -> Markup {
 
 async fn overview(visit: &ConsoleRequest, bucket: &str) -> Result<Page, S3Error> {
     let limits = quota::get(visit, bucket).await.map(|usage| summary::of_quota(usage.unwrap_or_default().quota));
+    let exposure = Box::pin(exposure(visit, bucket)).await;
     let mut all = vec![
         (
             "public",
             public_read::TITLE,
             public_read::HELP,
-            public_read::is_on(visit, bucket).await.map(summary::of_switch),
+            public_read::is_on(visit, bucket).await.map(|is_on| summary::of_public_read(is_on, exposure)),
         ),
         (
             "policy",
@@ -144,31 +146,28 @@ async fn overview(visit: &ConsoleRequest, bucket: &str) -> Result<Page, S3Error>
             policy::stored(visit, bucket).await.map(|text| summary::of_policy(&text)),
         ),
         ("quota", quota::TITLE, quota::HELP, limits),
-        ("storage", storage::TITLE, storage::HELP, storage::values(visit, bucket).await),
+        ("storage", storage::TITLE, storage::HELP, storage::summary(visit, bucket).await),
     ];
-    let reads: Vec<_> = SETTINGS.iter().map(|setting| setting.values(visit, bucket)).collect();
-    for (setting, values) in SETTINGS.iter().zip(join_all(reads).await) {
-        all.push((setting.name, setting.title, setting.help, values));
+    let reads: Vec<_> = SETTINGS.iter().map(|setting| setting.summary(visit, bucket)).collect();
+    for (setting, summary) in SETTINGS.iter().zip(join_all(reads).await) {
+        all.push((setting.name, setting.title, setting.help, summary));
     }
-    all.retain(|(.., values)| !values.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
+    all.retain(|(.., summary)| !summary.as_ref().is_err_and(|error| error.code == Code::AccessDenied));
     if all.is_empty() {
         return Err(Code::AccessDenied.into());
     }
     let outlook = recovery::of_bucket(visit, bucket).await;
-    // The switch recognizes only one form of public access.
-    let exposure = Box::pin(exposure(visit, bucket)).await;
     let content = html! {
         (tabs(bucket, "", "settings"))
         h1 { (t("Settings")) }
         div.tiles {
-            @for (name, title, help, values) in all {
-                @let values = values?;
+            @for (name, title, help, summary) in all {
                 section.card {
                     h2 {
                         a href=(link("settings", &[("bucket", bucket), ("of", name)])) { (t(title)) }
                         @if name == "public" { " " (exposure_badge(exposure)) }
                     }
-                    @if !values.is_empty() { p.value { (summary::line(&values)) } }
+                    (summary?.render())
                     p.hint { (t(help)) }
                 }
             }
@@ -207,8 +206,8 @@ impl Setting {
         Ok(if self.name == "abac" { found.get("Status") == "Enabled" } else { !found.children.is_empty() })
     }
 
-    /// Returns the values for the setting's card in the overview.
-    async fn values(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Vec<String>, S3Error> {
+    /// Summarizes the setting for its card in the overview.
+    async fn summary(&self, visit: &ConsoleRequest, bucket: &str) -> Result<Summary, S3Error> {
         let found = visit.find(Call::get(bucket, "").with(self.name, "")).await?.unwrap_or_default();
         Ok(summary::of_document(self.name, self.root, &found))
     }

@@ -14,6 +14,7 @@ use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compressi
 use http::Method;
 use maud::{Markup, html};
 
+use super::summary::Summary;
 use super::{admit, buttons, here};
 use crate::language::{msg, t, tf};
 use crate::{ConsoleRequest, editor, form};
@@ -28,8 +29,8 @@ pub(super) async fn get(visit: &ConsoleRequest, bucket: &str) -> Result<StorageR
     Box::pin(storage_rules::get(&visit.gateway, pass, bucket)).await
 }
 
-/// Describes each rule for the overview.
-pub(super) async fn values(visit: &ConsoleRequest, bucket: &str) -> Result<Vec<String>, S3Error> {
+/// Describes the rules that are in effect, for the overview.
+pub(super) async fn summary(visit: &ConsoleRequest, bucket: &str) -> Result<Summary, S3Error> {
     let describe = |rule: &BucketRule| {
         let settings = [
             rule.dedup.map(|dedup| format!("{} {dedup}", t("Deduplication"))),
@@ -38,7 +39,16 @@ pub(super) async fn values(visit: &ConsoleRequest, bucket: &str) -> Result<Vec<S
         ];
         format!("{}*{}: {}", rule.prefix, rule.suffix, settings.into_iter().flatten().collect::<Vec<_>>().join(", "))
     };
-    Ok(get(visit, bucket).await?.rules.rules().iter().map(describe).collect())
+    let StorageRules { rules, default, encrypted, .. } = get(visit, bucket).await?;
+    Ok(if encrypted {
+        Summary { state: t("Off"), values: vec![t("new objects are encrypted").to_owned()] }
+    } else if rules.rules().is_empty() {
+        let dedup = format!("{} {}", t("Deduplication"), default.dedup);
+        let compression = format!("{} {}", t("Compression"), default.compression);
+        Summary { state: t("Cluster default"), values: vec![dedup, compression] }
+    } else {
+        Summary::stored(rules.rules().iter().map(describe).collect())
+    })
 }
 
 pub(super) async fn save(visit: &ConsoleRequest, bucket: &str) -> Result<(), S3Error> {

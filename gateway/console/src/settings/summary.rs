@@ -1,9 +1,11 @@
-//! The values that the settings overview shows. A setting that is not configured has none.
+//! The first line of each card in the settings overview: the state of the setting, then its values.
 
 use cairn_gateway_protocol::xml::Element;
 use cairn_storage_api::meta::record::Quota;
+use maud::{Markup, html};
 use serde_json::Value;
 
+use crate::exposure::Exposure;
 use crate::formatting::size;
 use crate::language::{t, tf, tn};
 
@@ -12,8 +14,34 @@ const MAX_VALUES: usize = 4;
 /// The length of one value, in characters.
 const MAX_VALUE_LEN: usize = 60;
 
+pub(super) struct Summary {
+    /// Translated, such as "On" or "Off".
+    pub state: &'static str,
+    pub values: Vec<String>,
+}
+
+impl Summary {
+    fn switch(is_on: bool, values: Vec<String>) -> Self {
+        Self { state: if is_on { t("On") } else { t("Off") }, values }
+    }
+
+    /// Summarizes a feature that is on if it has values.
+    fn feature(values: Vec<String>) -> Self {
+        Self::switch(!values.is_empty(), values)
+    }
+
+    /// Summarizes a setting that turns no feature on, such as tags.
+    pub fn stored(values: Vec<String>) -> Self {
+        Self { state: if values.is_empty() { t("Not set") } else { t("Set") }, values }
+    }
+
+    pub fn render(&self) -> Markup {
+        html! { p.value { strong { (self.state) } @if !self.values.is_empty() { " · " (line(&self.values)) } } }
+    }
+}
+
 /// Joins values into one line of bounded length.
-pub(super) fn line(values: &[String]) -> String {
+fn line(values: &[String]) -> String {
     let shorten = |value: &String| {
         let ellipsis = value.chars().nth(MAX_VALUE_LEN).map(|_| '…');
         value.chars().take(MAX_VALUE_LEN).chain(ellipsis).collect::<String>()
@@ -22,23 +50,46 @@ pub(super) fn line(values: &[String]) -> String {
     values.iter().take(MAX_VALUES).map(shorten).chain(more).collect::<Vec<_>>().join(" · ")
 }
 
-pub(super) fn of_switch(is_on: bool) -> Vec<String> {
-    is_on.then(|| t("On").to_owned()).into_iter().collect()
+/// Summarizes the switch for public reads, which is only one of the settings that decide the bucket's `exposure`.
+pub(super) fn of_public_read(is_on: bool, exposure: Option<Exposure>) -> Summary {
+    match (is_on, exposure) {
+        (true, Some(Exposure::Blocked)) => Summary { state: t("Blocked"), values: Vec::new() },
+        (false, Some(Exposure::Public)) => Summary { state: t("Public through the policy or ACL"), values: Vec::new() },
+        _ => Summary::switch(is_on, Vec::new()),
+    }
 }
 
-pub(super) fn of_policy(text: &str) -> Vec<String> {
+pub(super) fn of_policy(text: &str) -> Summary {
     let policy: Value = serde_json::from_str(text).unwrap_or_default();
     let count = policy.get("Statement").map(|statements| statements.as_array().map_or(1, Vec::len));
-    count.map(|count| tn("{count} statement", "{count} statements", count as u64)).into_iter().collect()
+    let statements = count.map(|count| tn("{count} statement", "{count} statements", count as u64));
+    Summary::stored(statements.into_iter().collect())
 }
 
-pub(super) fn of_quota(quota: Quota) -> Vec<String> {
+pub(super) fn of_quota(quota: Quota) -> Summary {
     let objects = quota.objects.map(|count| tn("{count} object", "{count} objects", count));
-    quota.bytes.map(size).into_iter().chain(objects).collect()
+    Summary::feature(quota.bytes.map(size).into_iter().chain(objects).collect())
 }
 
 /// Summarizes the response to a GET of the subresource `name`, whose configurations have the element name `root`.
-pub(super) fn of_document(name: &str, root: &str, document: &Element) -> Vec<String> {
+pub(super) fn of_document(name: &str, root: &str, document: &Element) -> Summary {
+    let values = values(name, root, document);
+    match name {
+        "versioning" if document.get("Status") == "Suspended" => Summary { state: t("Suspended"), values },
+        "versioning" | "abac" => Summary::switch(document.get("Status") == "Enabled", values),
+        "object-lock" => Summary::switch(document.get("ObjectLockEnabled") == "Enabled", values),
+        "lifecycle" | "replication" => Summary::switch(document.all("Rule").any(is_active), values),
+        "inventory" => Summary::switch(document.all(root).any(|report| report.get("IsEnabled") == "true"), values),
+        "publicAccessBlock" if (1..document.children.len()).contains(&values.len()) => {
+            Summary { state: t("Partly on"), values }
+        }
+        "acl" if values.is_empty() => Summary { state: t("Owner only"), values },
+        "acl" | "tagging" | "ownershipControls" | "metrics" | "analytics" => Summary::stored(values),
+        _ => Summary::feature(values),
+    }
+}
+
+fn values(name: &str, root: &str, document: &Element) -> Vec<String> {
     let texts = |paths: &[&str]| -> Vec<String> {
         paths.iter().flat_map(|path| select(document, path)).map(|found| found.text.clone()).collect()
     };
@@ -46,13 +97,9 @@ pub(super) fn of_document(name: &str, root: &str, document: &Element) -> Vec<Str
         select(document, path).into_iter().map(show).collect()
     };
     let mut values = match name {
-        "versioning" if document.get("Status") == "Suspended" => vec![t("Suspended").to_owned()],
-        "versioning" | "abac" => of_switch(document.get("Status") == "Enabled"),
+        "versioning" | "abac" => Vec::new(),
         "lifecycle" => each("Rule", lifecycle_rule),
-        "object-lock" => {
-            [of_switch(document.get("ObjectLockEnabled") == "Enabled"), each("Rule/DefaultRetention", retention)]
-                .concat()
-        }
+        "object-lock" => each("Rule/DefaultRetention", retention),
         "replication" => each("Rule", |rule| {
             let arn = rule.find("Destination").map_or("", |destination| destination.get("Bucket"));
             with_state(rule, format!("→ {}", arn.rsplit(':').next().unwrap_or(arn)))
@@ -103,9 +150,12 @@ fn lifecycle_rule(rule: &Element) -> String {
     with_state(rule, text)
 }
 
+fn is_active(rule: &Element) -> bool {
+    rule.get("Status") == "Enabled" && rule.get("CairnPaused") != "true"
+}
+
 fn with_state(rule: &Element, text: String) -> String {
-    let is_active = rule.get("Status") == "Enabled" && rule.get("CairnPaused") != "true";
-    if is_active { text } else { format!("({}) {text}", t("inactive")) }
+    if is_active(rule) { text } else { format!("({}) {text}", t("inactive")) }
 }
 
 fn retention(default: &Element) -> String {

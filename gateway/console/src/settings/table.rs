@@ -89,12 +89,12 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "versioning", root: "VersioningConfiguration", kept: SettingKind::Permanent, title: msg("Versioning"),
-        help: msg("Overwritten and deleted objects can be restored. Turning versioning off keeps existing versions."),
+        help: msg("When on, overwritten and deleted objects can be restored. Turning versioning off keeps existing versions."),
         fields: &[Field("Status", msg("Keep earlier versions"), Flag("Enabled", Some("Suspended")))],
     },
     Setting {
         name: "object-lock", root: "ObjectLockConfiguration", kept: SettingKind::Permanent, title: msg("Object Lock"),
-        help: msg("Protects versions from deletion. Requires versioning. GOVERNANCE mode can be bypassed with a permission; COMPLIANCE mode cannot be bypassed."),
+        help: msg("When on, protects versions from deletion. Requires versioning. GOVERNANCE mode can be bypassed with a permission; COMPLIANCE mode cannot be bypassed."),
         fields: &[
             Field("ObjectLockEnabled", msg("Enable Object Lock (cannot be undone)"), Flag("Enabled", None)),
             Field("Rule/DefaultRetention", msg("Default retention for new versions"), Group(&[
@@ -106,7 +106,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "replication", root: "ReplicationConfiguration", kept: SettingKind::Deletable, title: msg("Replication"),
-        help: msg("Sends new versions to a bucket in another store. Requires versioning, and a target that the operator allows for this bucket."),
+        help: msg("When on, sends new versions to a bucket in another store. Requires versioning, and a target that the operator allows for this bucket."),
         fields: &[
             Field("Role", msg("Role"), Shown),
             Field("Rule", msg("Rule"), Rows(&[
@@ -126,7 +126,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "encryption", root: "ServerSideEncryptionConfiguration", kept: SettingKind::Deletable, title: msg("Encryption"),
-        help: msg("Encrypts new objects: AES256 with the cluster's key, aws:kms with a named key. Existing objects stay as they are."),
+        help: msg("When on, encrypts new objects: AES256 with the cluster's key, aws:kms with a named key. Existing objects stay as they are."),
         fields: &[
             Field("Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm", msg("Algorithm"), Select(&["AES256", "aws:kms"])),
             Field("Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID", msg("KMS key name"), Text("")),
@@ -146,7 +146,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "publicAccessBlock", root: "PublicAccessBlockConfiguration", kept: SettingKind::Deletable, title: msg("Block public access"),
-        help: msg("Prevents policies and ACLs from making the bucket public. Shared links still work."),
+        help: msg("When on, prevents policies and ACLs from making the bucket public. Shared links still work."),
         fields: &[
             boolean("BlockPublicAcls", msg("Block new public ACLs")),
             boolean("IgnorePublicAcls", msg("Ignore existing public ACLs")),
