@@ -175,7 +175,14 @@ def test_a_replication_rule_is_added_and_its_backlog_and_a_backup_are_shown(chro
         eventually(lambda: source.backlog("photos")["last_error"])
         (key := tmp_path / "key").touch(0o600)
         key.write_text(secrets.token_hex(32))
+        go(page, "overview")
+        assert "No backup of this cluster has completed." in page.inner_text("main")
+        began = int(time.time())
         source.cairn("backup", tmp_path / "backup", "--key-file", key)
+        page.reload()
+        shown = page.locator("#advice time").inner_text().replace("UTC", "Z")
+        assert began <= datetime.datetime.strptime(shown, "%Y-%m-%d %H:%M:%S %z").timestamp() <= time.time()
+        look(page, "overview-backup")
 
         for place in ["overview", "cluster"]:
             go(page, place)

@@ -1,14 +1,17 @@
-//! Overview page: health, capacity and traffic. Without `admin:ServerInfo` it shows only the user's number of buckets.
+//! Overview page: health, the last backup, capacity and traffic. Without `admin:ServerInfo` it shows only the user's
+//! number of buckets.
 
 use cairn_gateway_admin::api;
-use cairn_gateway_admin_types::status::Status;
+use cairn_gateway_admin_types::status::{Backup, Status};
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::error::S3Error;
+use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_base::types::now_ms;
 use maud::{Markup, html};
 
 use super::cluster::{self, Unit};
 use super::{SERVER_INFO, admit, is_allowed, plots};
-use crate::formatting::size;
+use crate::formatting::{duration, size, time};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, HOME, Page, link, quick_start};
 
@@ -37,7 +40,10 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
         let status = status.await.ok().and_then(Result::ok);
         html! {
             (cluster::live_heading(t("Overview"), status.as_ref()))
-            div id="advice" data-live { @if let Some(status) = &status { (cluster::problems(status)) } }
+            div id="advice" data-live {
+                @if let Some(status) = &status { (cluster::problems(status)) }
+                (last_backup(status.as_ref().and_then(|status| status.backup)))
+            }
             (start)
             div id="capacity" data-live { @if let Some(status) = &status { (cluster::figures(status)) (capacity(status)) } }
             div id="traffic" data-live { (plots::show()) }
@@ -66,6 +72,25 @@ async fn count_buckets(visit: &ConsoleRequest) -> Option<(u64, bool)> {
     Some((count as u64, !list.get("ContinuationToken").is_empty()))
 }
 
+/// Renders the time of the last completed backup. `backup` is `None` if the cluster did not report it.
+fn last_backup(backup: Option<Backup>) -> Markup {
+    let completed_ms = backup.and_then(|backup| backup.last_completed_ms);
+    html! {
+        p.notice.caution[completed_ms.is_none()] {
+            @if let Some(at_ms) = completed_ms {
+                (t("Last completed backup:")) " " (time(&iso_8601(at_ms)))
+                " (" (tf("{length} ago", &[("length", &duration(now_ms().saturating_sub(at_ms) / 1000))])) "). "
+            } @else if backup.is_some() {
+                (t("No backup of this cluster has completed.")) " "
+            } @else {
+                (t("Last completed backup:")) " " (t("unknown")) ". "
+            }
+            @if backup.is_some_and(|backup| backup.running) { (t("A backup is running.")) " " }
+            a href=(link("protection", &[])) { (t("Backup and replication")) }
+        }
+    }
+}
+
 /// Renders the fullest disks. Disks may share a file system, so their sizes are not added up.
 fn capacity(status: &Status) -> Markup {
     let all = &status.disks;
@@ -87,5 +112,16 @@ fn capacity(status: &Status) -> Markup {
                 p.hint { (unit.title()) " · " (cluster::address(status, disk.node)) }
             }
         } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreported_backup_is_unknown_and_not_missing() {
+        assert!(last_backup(None).into_string().contains("Last completed backup: unknown."));
+        assert!(last_backup(Some(Backup::default())).into_string().contains("No backup"));
     }
 }
