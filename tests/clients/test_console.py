@@ -491,7 +491,8 @@ def test_a_move_can_skip_taken_names_and_keeps_their_sources(page, s3, name):
     page.get_by_label("New name").fill("to")
     page.get_by_label("Skip objects").check()
     page.get_by_role("button", name="Move 2 objects").click()
-    expect(page.get_by_text("Moved.")).to_be_visible()
+    assert page.locator(".notice[role=status]").inner_text() == "Moved: 1. Skipped because the destination exists: 1."
+    page.look("move-skipped")
     assert {key: read(s3, name, key) for key in keys(s3, name)} == {"from/a": b"from/a", "to/a": b"to/a", "to/b": b"from/b"}
 
 

@@ -35,7 +35,7 @@ pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
             choice.prefixes.pop();
         }
     }
-    Ok(Done::Next(choice.back("removed")))
+    Ok(choice.finish(visit, "removed", done))
 }
 
 async fn confirmation_page(visit: &ConsoleRequest, choice: &Selection) -> Result<Page, S3Error> {

@@ -1,5 +1,6 @@
 //! Forms that change state. All are built by [`post`] or [`detached`], which add the CSRF token.
 
+use cairn_gateway_console_calls::call::ConsoleRequest;
 use maud::{Markup, html};
 
 tokio::task_local! {
@@ -24,4 +25,9 @@ fn token() -> Markup {
 /// Renders a hidden field.
 pub(crate) fn hidden(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(name) value=(value); }
+}
+
+/// Adds `more` to the running total that the previous progress page posted in `field`.
+pub(crate) fn total(visit: &ConsoleRequest, field: &str, more: u64) -> u64 {
+    visit.field(field).parse().unwrap_or(0_u64).saturating_add(more)
 }

@@ -67,6 +67,15 @@ fn done(name: &str) -> Option<&'static str> {
     })
 }
 
+/// Like [`done`], for an action that changed nothing.
+fn not_done(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "no-objects" => t("The selection contains no objects. Nothing was changed."),
+        "nothing-to-restore" => t("There is nothing to restore."),
+        _ => return None,
+    })
+}
+
 /// Renders a page, or its error, for a logged-in user.
 pub(crate) fn page(visit: &ConsoleRequest, menu: Markup, shown: Result<Page, S3Error>) -> Response<Body> {
     let Page { title, content } = shown.unwrap_or_else(|error| Page {
@@ -83,6 +92,7 @@ pub(crate) fn page(visit: &ConsoleRequest, menu: Markup, shown: Result<Page, S3E
     };
     let content = html! {
         @if let Some(message) = done(visit.param("done")) { p.notice.good role="status" { (message) } }
+        @if let Some(message) = not_done(visit.param("done")) { p.notice.caution role="status" { (message) } }
         @if let Some(error) = &visit.problem { (error_notice(error)) }
         (content)
     };

@@ -10,7 +10,7 @@ use cairn_gateway_protocol::operation::Version;
 use http::Method;
 use maud::{Markup, html};
 
-use super::form::{self, hidden};
+use super::form::{self, hidden, total};
 use super::formatting::size;
 use super::language::{t, tf, tn};
 use super::{ConsoleRequest, Done, Page, link, values};
@@ -73,6 +73,12 @@ impl Selection {
     /// Returns the URL of the folder, with the confirmation message named by `done`.
     pub fn back(&self, done: &str) -> String {
         link("objects", &[("bucket", &self.bucket), ("folder", &self.folder), ("view", &self.view), ("done", done)])
+    }
+
+    /// Returns to the folder with the confirmation message `message`, unless no object was processed. `done` is the
+    /// number of objects that this request processed.
+    pub fn finish(&self, visit: &ConsoleRequest, message: &str, done: usize) -> Done {
+        Done::Next(self.back(if total(visit, "count", done as u64) == 0 { "no-objects" } else { message }))
     }
 
     /// Calls `each` with the selected objects that exist. Returns whether those were all: the scan ends after about
@@ -160,7 +166,7 @@ impl Selection {
     /// Renders the progress page, which posts the selection to `action` again. `done` is the number of objects that
     /// this request processed, which is added to the total.
     pub fn progress_page(&self, visit: &ConsoleRequest, action: &str, done: usize, more: Markup) -> Done {
-        let done = visit.field("count").parse().unwrap_or(0_u64).saturating_add(done as u64);
+        let done = total(visit, "count", done as u64);
         let title = t("Working…");
         let content = html! {
             section.card.narrow {

@@ -16,7 +16,7 @@ use maud::html;
 
 use super::copy_parts::{Upload, part_len, size};
 use super::history;
-use crate::form::{self, hidden};
+use crate::form::{self, hidden, total};
 use crate::language::{grouped, t, tf};
 use crate::selection::{BATCH_DURATION, Selection};
 use crate::{ConsoleRequest, Done, Page, link};
@@ -81,7 +81,7 @@ pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3
             Box::pin(choice.check_deletable(visit, true)).await?;
         }
     }
-    let (began, mut done) = (Instant::now(), 0);
+    let (began, mut done, mut skipped) = (Instant::now(), 0, total(visit, "skipped", 0));
     let mut upload = serde_json::from_str::<Upload>(visit.field("upload")).ok();
     let mut is_between_parts = false;
     while let Some(name) = names.get(at) {
@@ -90,7 +90,7 @@ pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3
             let more = html! {
                 (hidden("into", into)) (hidden("to", &to)) (hidden("at", &at.to_string())) (hidden("after", &after))
                 (hidden("upload", &progress)) (hidden("part-size", visit.field("part-size")))
-                @if skips { (hidden("skip", "on")) }
+                @if skips { (hidden("skip", "on")) (hidden("skipped", &skipped.to_string())) }
             };
             return Ok(choice.progress_page(visit, action, done, more));
         }
@@ -121,6 +121,7 @@ pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3
                 let may_be_taken =
                     sent.as_ref().is_err_and(|error| matches!(error.code, Code::PreconditionFailed | Code::NoSuchKey));
                 if skips && may_be_taken && visit.call(Call::new(Method::HEAD, into, &new)).await.is_ok() {
+                    skipped = skipped.saturating_add(1);
                     continue;
                 }
                 sent.map_err(|error| stopped(error, &new))?;
@@ -130,7 +131,27 @@ pub(crate) async fn act(visit: &ConsoleRequest, action: &str) -> Result<Done, S3
         is_between_parts = upload.is_some();
         at += usize::from(after.is_empty() && !is_between_parts);
     }
-    Ok(Done::Next(choice.back(if action == "move" { "moved" } else { "copied" })))
+    if skipped > 0 {
+        return Ok(Done::Show(skipped_page(&choice, action, total(visit, "count", done as u64), skipped)));
+    }
+    Ok(choice.finish(visit, if action == "move" { "moved" } else { "copied" }, done))
+}
+
+/// Reports a finished copy or move that skipped objects.
+fn skipped_page(choice: &Selection, action: &str, done: u64, skipped: u64) -> Page {
+    let title = t("Objects were skipped");
+    let content = html! {
+        section.card.narrow {
+            h1 { (title) }
+            p.notice.caution role="status" {
+                @if action == "move" { (tf("Moved: {count}.", &[("count", &grouped(done))])) }
+                @else { (tf("Copied: {count}.", &[("count", &grouped(done))])) }
+                " " (tf("Skipped because the destination exists: {count}.", &[("count", &grouped(skipped))]))
+            }
+            a.button href=(choice.back("")) { (t("Back to the folder")) }
+        }
+    };
+    Page { title: title.to_owned(), content }
 }
 
 /// Checks, before the first change, that the destination is outside the selection and that no new name is taken. Names
