@@ -7,7 +7,7 @@ import re
 import time
 
 import pytest
-from browser import chromium, window  # noqa: F401
+from browser import chromium  # noqa: F401
 from conftest import BINARY
 from console_site import fill, go, name, page, press, put_many, s3, site  # noqa: F401
 from playwright.sync_api import expect
@@ -24,6 +24,18 @@ def keys(s3, bucket):
     return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
 
 
+def read(s3, bucket, key):
+    return s3.get_object(Bucket=bucket, Key=key)["Body"].read().decode()
+
+
+def set_versioning(s3, bucket, status):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
+
+
+def notices(page):
+    return page.locator(".notice[role]").all_inner_texts()
+
+
 def next_second():
     """Waits until a history window holds the writes so far: it keeps the state at the start of each second."""
     moment = int(time.time()) + 1
@@ -37,7 +49,7 @@ def follow(page, text):
 
 def plan_restore(page):
     page.get_by_text("Undo these changes…").click()
-    page.get_by_role("button", name=re.compile("^Restore")).wait_for()
+    page.get_by_role("heading", name="Return to").wait_for()
 
 
 def restore(page):
@@ -149,16 +161,99 @@ def test_a_restore_of_a_folder_spares_its_siblings_and_an_ambiguous_name_is_refu
     assert keys(s3, name) == ["user10/new"]
 
 
+@pytest.mark.parametrize(
+    "versioned, count",
+    [(False, 3), pytest.param(True, 3, marks=pytest.mark.full), pytest.param(False, 2100, marks=pytest.mark.full)],
+)
+def test_restoring_only_what_is_missing_keeps_newer_uploads(site, page, s3, name, cairn, versioned, count):
+    if versioned:
+        set_versioning(s3, name, "Enabled")
+    # With many long keys, the restore takes several requests, and the newer uploads come in the last.
+    lost = [f"a/{number:04}" + ("/" + "x" * 250) * 4 * (count > 3) for number in range(count)]
+    put_keys(site, name, [*lost, "a/replaced", "a/uploaded-during-preview"])
+    cairn("snapshot", "create", name, "monday")
+    cairn("rm", "-r", f"s3://{name}/a/")
+    newer = ["a/added", "a/replaced", "a/uploaded-during-preview"]
+    for key in newer[:2]:
+        s3.put_object(Bucket=name, Key=key, Body=b"newer")
+    go(page, "history", bucket=name, **{"from": "monday"})
+    assert "Restore only what is missing…" in page.inner_text("main")
+    if versioned:
+        page.look("missing-offer")
+        plan_restore(page)
+        page.look("missing-alternative")
+    page.get_by_text("Restore only what is missing…").click()
+    expect(page.locator("td").first).to_have_text(f"{count + 1:,} objects")
+    if versioned:
+        page.look("missing-plan")
+    s3.put_object(Bucket=name, Key=newer[2], Body=b"newer")
+    restore(page)
+    assert keys(s3, name) == lost + newer
+    assert [read(s3, name, key) for key in [lost[-1], *newer]] == [lost[-1], "newer", "newer", "newer"]
+
+
 @pytest.mark.full
-def test_times_name_their_zone_and_history_uses_the_zone_of_its_field(chromium, site, s3, name, cairn):
-    cairn("history", "window", name, "7d")
+def test_a_restore_that_finds_nothing_says_so(page, s3, name, cairn):
+    cairn("snapshot", "create", name, "monday")
     put_many(s3, name, ["a"])
-    with window(chromium, site.url, timezone_id="Asia/Tokyo", storage_state=site.login) as page:
-        go(page, "history", bucket=name)
-        shown = page.locator("time").last
-        assert shown.inner_text() == shown.get_attribute("datetime")[:19].replace("T", " ") + " UTC"
-        go(page, "objects", bucket=name)
-        expect(page.locator("time")).to_contain_text("GMT+9")
+    go(page, "history", bucket=name, **{"from": "monday"})
+    plan_restore(page)
+    s3.delete_object(Bucket=name, Key="a")
+    press(page, "Restore")
+    assert notices(page) == ["There is nothing to restore."]
+    put_many(s3, name, ["a"])
+    go(page, "history", bucket=name, **{"from": "monday"})
+    press(page, "Restore only what is missing…")
+    assert notices(page) == ["There is nothing to restore."]
+    expect(page.locator("main button")).to_have_count(0)
+    page.look("missing-nothing")
+
+
+@pytest.mark.parametrize("markers", [2, pytest.param(101, marks=pytest.mark.full)])
+def test_undelete_removes_all_markers_and_takes_no_credit_for_a_new_upload(page, s3, name, markers):
+    set_versioning(s3, name, "Enabled")
+    put_many(s3, name, ["a", "ab"])
+    for key in ["a"] * markers + ["ab"]:
+        s3.delete_object(Bucket=name, Key=key)
+    go(page, "object", bucket=name, key="a")
+    press(page, "Undelete")
+    assert notices(page) == ["Restored. This is now the current version."]
+    assert read(s3, name, "a") == "a"
+
+    go(page, "objects", bucket=name, deleted=1)
+    s3.put_object(Bucket=name, Key="ab", Body=b"newer")
+    press(page, "Undelete")
+    [notice] = notices(page)
+    assert "exists again" in notice and read(s3, name, "ab") == "newer"
+
+
+@pytest.mark.full
+def test_undelete_uses_history_if_only_a_marker_is_left(page, s3, name, cairn):
+    put_many(s3, name, ["a"])
+    cairn("snapshot", "create", name, "monday")
+    set_versioning(s3, name, "Suspended")
+    for key in ["a", "never-written"]:
+        s3.delete_object(Bucket=name, Key=key)
+        go(page, "object", bucket=name, key=key)
+        press(page, "Undelete")
+    assert keys(s3, name) == ["a"] and read(s3, name, "a") == "a"
+    expect(page.get_by_role("alert")).to_contain_text("Neither an earlier version nor")
+    page.look("undelete-nothing")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("button, verb", [("Delete…", "Delete"), ("Copy…", "Copy"), ("Rename or move…", "Move")])
+def test_an_action_on_a_folder_that_is_gone_reports_no_success(page, s3, name, button, verb):
+    put_many(s3, name, ["from/a"])
+    go(page, "objects", bucket=name)
+    page.get_by_label("Select folder from/").check()
+    press(page, button)
+    if verb != "Delete":
+        page.get_by_label("New name").fill("to")
+    s3.delete_object(Bucket=name, Key="from/a")
+    press(page, f"{verb} 1 object")
+    assert notices(page) == ["The selection contains no objects. Nothing was changed."]
+    page.look("selection-gone")
 
 
 @pytest.mark.parametrize("count", [3, pytest.param(2500, marks=pytest.mark.full)])

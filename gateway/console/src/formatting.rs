@@ -1,6 +1,11 @@
 //! Formats sizes, times and numbers for display.
 
+use cairn_gateway_protocol::bucket_name::parse_point;
+use cairn_gateway_protocol::xml::iso_8601;
+use cairn_storage_api::meta::history::Point;
 use maud::{Markup, html};
+use time::OffsetDateTime;
+use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use super::language::{Language, tn};
 
@@ -30,20 +35,26 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
-/// Renders an ISO 8601 time (`2006-02-03T16:45:09.000Z`). With JavaScript, it is converted to the user's time zone.
+/// Renders an ISO 8601 time in the format of [`time_text`].
 pub(crate) fn time(iso: &str) -> Markup {
-    let short: String = iso.chars().take(16).map(|character| if character == 'T' { ' ' } else { character }).collect();
-    html! { time datetime=(iso) { (short) " UTC" } }
+    html! { time datetime=(iso) { (time_text(iso)) } }
 }
 
-/// Renders an ISO 8601 time to the second and always in UTC, the zone in which points in history are named and typed.
-pub(crate) fn utc(iso: &str) -> Markup {
-    html! { time.utc datetime=(iso) { (utc_text(iso)) } }
+/// Formats an ISO 8601 time in UTC as `2006-02-03 16:45:09 UTC`, the console's only format. Forms take times in UTC
+/// and history resolves seconds, so a time from any page can be entered as it is shown.
+pub(crate) fn time_text(iso: &str) -> String {
+    iso.get(..19).map_or_else(|| iso.to_owned(), |seconds| format!("{} UTC", seconds.replace('T', " ")))
 }
 
-/// Formats an ISO 8601 time as `2006-02-03 16:45:09 UTC`.
-pub(crate) fn utc_text(iso: &str) -> String {
-    format!("{} UTC", iso.get(..19).unwrap_or(iso).replace('T', " "))
+/// Formats an HTTP date like [`time_text`]. Other text is returned unchanged.
+pub(crate) fn http_time_text(date: &str) -> String {
+    let iso = OffsetDateTime::parse(date, &Rfc2822).ok().and_then(|at| at.format(&Rfc3339).ok());
+    iso.map_or_else(|| date.to_owned(), |iso| time_text(&iso))
+}
+
+/// Formats a point in history: a time like [`time_text`], and a snapshot as its name.
+pub(crate) fn point_label(point: &str) -> String {
+    if let Some(Point::Time(at_ms)) = parse_point(point) { time_text(&iso_8601(at_ms)) } else { point.to_owned() }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use serde_json::Value;
 
 use super::{AUDIT_LOG, admit};
+use crate::formatting::time;
 use crate::language::{msg, t, tf, tn};
 use crate::{ConsoleRequest, Page, link};
 
@@ -99,7 +100,7 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
         p.hint role="status" {
             (tn("{count} match", "{count} matches", found.lines.len() as u64)) " · "
             (tn("{count} entry searched", "{count} entries searched", found.searched)) " · "
-            (t("newest first, times in UTC"))
+            (t("newest first"))
         }
         @if !found.lines.is_empty() { ol.card.log { @for line in &found.lines { (row(line)) } } }
         @if let Some((file, offset)) = found.next {
@@ -115,7 +116,7 @@ fn row(line: &Value) -> Markup {
     html! {
         li { details {
             summary {
-                span.hint { (text(line, "time").get(..19).unwrap_or_default().replace('T', " ")) }
+                span.hint { (time(text(line, "time"))) }
                 span { (who.unwrap_or_default()) }
                 strong { (text(line, "operation")) }
                 @if subjects.is_empty() { code { (text(line, "bucket")) @if let Some(key) = line["key"].as_str() { "/" (key) } } }

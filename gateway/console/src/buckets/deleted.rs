@@ -6,7 +6,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
 use crate::form::{self, hidden};
-use crate::formatting::{size, utc};
+use crate::formatting::{size, time};
 use crate::language::{t, tf, tn};
 use crate::{ConsoleRequest, Done, HOME, Page, link};
 
@@ -34,7 +34,7 @@ fn row(bucket: &DeletedBucket) -> Markup {
         li {
             div {
                 strong { (bucket.name) } " " @if let Some(owner) = &bucket.owner { span.badge { (owner) } " " } (held)
-                div.hint { (t("Deleted")) " " (utc(&bucket.deleted)) ", " (t("kept until")) " " (utc(&bucket.expires)) }
+                div.hint { (t("Deleted")) " " (time(&bucket.deleted)) ", " (t("kept until")) " " (time(&bucket.expires)) }
             }
             details.confirm {
                 summary.button { (t("Undelete")) "…" }

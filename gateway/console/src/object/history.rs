@@ -1,4 +1,4 @@
-//! The versions of one object: listing, comparing, restoring and undeleting.
+//! The versions of one object: listing, comparing and restoring.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use super::{Shown, TEXT_LEN, copy, diff, folder_of};
 use crate::form::{self, hidden};
-use crate::formatting::{size, time};
+use crate::formatting::{size, time, time_text};
 use crate::language::{t, tf};
 use crate::objects::crumbs;
 use crate::{ConsoleRequest, Page, link};
@@ -51,7 +51,7 @@ pub(super) fn table(bucket: &str, key: &str, found: &Versions, warning: Option<&
                         tr {
                             @for (side, at) in [("a", 1), ("b", 0)] {
                                 td.tick { @if one.size.is_some() {
-                                    input type="radio" form="compare" name=(side) value=(one.version) checked[objects.get(at) == Some(&&one.version)] aria-label={ (side) ": " (one.modified) };
+                                    input type="radio" form="compare" name=(side) value=(one.version) checked[objects.get(at) == Some(&&one.version)] aria-label={ (side) ": " (time_text(&one.modified)) };
                                 } }
                             }
                             td {
@@ -89,28 +89,13 @@ pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str, key: &str, ver
     copy_version(visit, Call::new(Method::PUT, bucket, key), (bucket, key, version)).await
 }
 
-async fn copy_version(
+pub(super) async fn copy_version(
     visit: &ConsoleRequest,
     put: Call,
     (bucket, key, version): (&str, &str, &str),
 ) -> Result<(), S3Error> {
     let head = visit.call(Call::new(Method::HEAD, bucket, key).of_version(version)).await?.into_parts().0.headers;
     visit.read(copy::from(put, (bucket, key, version), &head)?).await.map(drop)
-}
-
-/// Undeletes an object by removing the delete markers that are newer than its newest version.
-pub(super) async fn undelete(visit: &ConsoleRequest, bucket: &str, key: &str) -> Result<(), S3Error> {
-    let past = of(visit, bucket, key, "").await?.past;
-    let newest = past.iter().position(|one| one.size.is_some()).ok_or(Code::NoSuchVersion)?;
-    for marker in &past[..newest] {
-        // By now, the `null` ID could belong to an object that someone has just written.
-        if marker.version == "null" {
-            let put = Call::new(Method::PUT, bucket, key).text("if-none-match", "*")?;
-            return copy_version(visit, put, (bucket, key, past[newest].version.as_str())).await;
-        }
-        visit.read(Call::new(Method::DELETE, bucket, key).of_version(&marker.version)).await?;
-    }
-    Ok(())
 }
 
 pub(crate) async fn compare(visit: &ConsoleRequest) -> Result<Page, S3Error> {

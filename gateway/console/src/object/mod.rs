@@ -5,6 +5,7 @@ mod copy_parts;
 mod diff;
 pub(crate) mod history;
 mod metadata;
+mod undelete;
 
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_protocol::auth::sign::{Unsigned, uri_encode};
@@ -18,7 +19,7 @@ use qrcodegen::{QrCode, QrCodeEcc};
 
 use super::editor::{self, xml};
 use super::exposure::public_notice;
-use super::formatting::{size, time};
+use super::formatting::{http_time_text, size, time, time_text};
 use super::language::{msg, t, tf};
 use super::objects::{choice_buttons, crumbs, undelete_button};
 use super::page::is_past;
@@ -75,17 +76,18 @@ impl<'a> Shown<'a> {
     }
 
     pub fn facts(&self) -> Vec<(String, String)> {
-        let headers = [
-            (t("Last modified"), "last-modified"),
-            ("ETag", "etag"),
-            (t("Version"), "x-amz-version-id"),
-            (t("Storage class"), "x-amz-storage-class"),
-            (t("Encryption"), "x-amz-server-side-encryption"),
-            (t("Locked until"), "x-amz-object-lock-retain-until-date"),
-            (t("Legal hold"), "x-amz-object-lock-legal-hold"),
+        let header = |name: &str| copy::header(&self.head, name).replace('"', "");
+        let standard = [
+            (t("Size"), size(self.len)),
+            (t("Last modified"), http_time_text(&header("last-modified"))),
+            ("ETag", header("etag")),
+            (t("Version"), header("x-amz-version-id")),
+            (t("Storage class"), header("x-amz-storage-class")),
+            (t("Encryption"), header("x-amz-server-side-encryption")),
+            (t("Locked until"), time_text(&header("x-amz-object-lock-retain-until-date"))),
+            (t("Legal hold"), header("x-amz-object-lock-legal-hold")),
         ];
-        let mut facts = vec![(t("Size").to_owned(), size(self.len))];
-        facts.extend(headers.map(|(label, name)| (label.to_owned(), copy::header(&self.head, name).replace('"', ""))));
+        let mut facts = Vec::from(standard.map(|(label, value)| (label.to_owned(), value)));
         facts.retain(|(_, value)| !value.is_empty());
         facts.extend(
             metadata::pairs(&metadata::document(&self.head)).into_iter().map(|(name, value)| (name, value.to_owned())),
@@ -270,7 +272,7 @@ pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
             Ok(done("saved"))
         }
         "metadata" => metadata::save(visit, bucket, key).await.map(|()| done("saved")),
-        "undelete" => history::undelete(visit, bucket, key).await.map(|()| done("restored")),
+        "undelete" => Box::pin(undelete::act(visit, bucket, key)).await,
         "restore" if !chosen.is_empty() => {
             history::restore(visit, bucket, key, chosen).await.map(|()| done("restored"))
         }

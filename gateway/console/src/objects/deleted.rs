@@ -10,7 +10,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
 use super::{ENTRIES, named, undelete_button};
-use crate::formatting::{size, utc};
+use crate::formatting::{point_label, size, time};
 use crate::icons::{self, Icon};
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, form, link};
@@ -50,13 +50,13 @@ pub(super) async fn show(visit: &ConsoleRequest, bucket: &str, folder: &str, pre
                         tr { td.name colspan="4" { a.folder href=(link("objects", &[here[0], here[1], ("folder", folder)])) { (icons::FOLDER.svg()) span { (short(folder)) } } } }
                     }
                     @for marker in &marked.past {
-                        tr { (name(bucket, &marker.key)) td.wide {} td.wide { (utc(&marker.modified)) } td.end { (undelete_button(bucket, &marker.key)) } }
+                        tr { (name(bucket, &marker.key)) td.wide {} td.wide { (time(&marker.modified)) } td.end { (undelete_button(bucket, &marker.key)) } }
                     }
                     @for one in &held.keys {
                         tr {
                             (name(&of_view(bucket, &one.point), &one.key))
                             td.number.wide { (size(one.object.size)) }
-                            td.wide { @if let Some(deleted) = &one.deleted { (utc(deleted)) } @else { (tf("after {point}", &[("point", &one.point)])) } }
+                            td.wide { @if let Some(deleted) = &one.deleted { (time(deleted)) } @else { (tf("after {point}", &[("point", &point_label(&one.point))])) } }
                             td.end {
                                 (form::post(&link("history", &[here[0], ("key", &one.key)]), "", html! {
                                     (form::hidden("point", &one.point)) button name="do" value="undelete" { (t("Undelete")) }

@@ -11,6 +11,7 @@ use maud::{Markup, html};
 
 use self::entries::Location;
 use super::exposure::public_notice;
+use super::formatting::point_label;
 use super::icons;
 use super::language::{t, tf};
 use super::page::is_past;
@@ -179,7 +180,7 @@ pub(crate) fn crumbs(bucket: &str, folder: &str, key: Option<&str>) -> Markup {
         }
         @if let Some((real, point)) = bucket.split_once("_at_").filter(|_| is_past(bucket)) {
             p.notice.caution {
-                (tf("This is a read-only view of {bucket} at {point}.", &[("bucket", &real), ("point", &point)])) " "
+                (tf("This is a read-only view of {bucket} at {point}.", &[("bucket", &real), ("point", &point_label(point))])) " "
                 a href=(link("history", &[("bucket", real)])) { (t("History")) }
             }
         }

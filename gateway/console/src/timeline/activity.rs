@@ -10,7 +10,7 @@ use cairn_storage_base::types::{Level, now_ms};
 use maud::{Markup, html};
 
 use super::scope::Scope;
-use crate::formatting::{duration, utc, utc_text};
+use crate::formatting::{duration, time, time_text};
 use crate::frame::error_notice;
 use crate::language::{grouped, t, tf, tn};
 use crate::{ConsoleRequest, link};
@@ -116,7 +116,7 @@ fn chart(activity: &Activity, chosen_ms: Option<u64>, url: &dyn Fn(Series, u64) 
                     @for bin in &activity.bins {
                         @let (count, is_after) = (series.count(bin), chosen_ms.is_some_and(|ms| bin.start_ms >= ms));
                         @if count == 0 { span.after[is_after] {} } @else {
-                            @let label = format!("{}, {}", series.label(count), utc_text(&iso_8601(bin.start_ms)));
+                            @let label = format!("{}, {}", series.label(count), time_text(&iso_8601(bin.start_ms)));
                             a.after[is_after] href=(url(series, bin.start_ms)) title=(label) aria-label=(label) {
                                 svg viewBox="0 0 10 100" preserveAspectRatio="none" aria-hidden="true" {
                                     rect x="1" width="8" height=((count.saturating_mul(100) / peak).max(3)) {}
@@ -127,9 +127,9 @@ fn chart(activity: &Activity, chosen_ms: Option<u64>, url: &dyn Fn(Series, u64) 
                 }
             }
         }
-        p.range.hint { (utc(&iso_8601(activity.from_ms))) (utc(&iso_8601(activity.to_ms))) }
+        p.range.hint { (time(&iso_8601(activity.from_ms))) (time(&iso_8601(activity.to_ms))) }
         @if let Some(from_ms) = activity.counted_from_ms {
-            p.notice.caution { (t("There are too many changes to draw. The chart omits those before:")) " " (utc(&iso_8601(from_ms))) }
+            p.notice.caution { (t("There are too many changes to draw. The chart omits those before:")) " " (time(&iso_8601(from_ms))) }
         }
     }
 }

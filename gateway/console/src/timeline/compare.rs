@@ -7,10 +7,11 @@ use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::meta::history::Point;
 use maud::{Markup, html};
 
+use super::activity;
+use super::mode::Mode;
 use super::scope::Scope;
-use super::{activity, point_label};
 use crate::form::{self, hidden};
-use crate::formatting::size;
+use crate::formatting::{point_label, size};
 use crate::language::{t, tf};
 use crate::objects::tabs;
 use crate::{ConsoleRequest, Page, link};
@@ -49,8 +50,10 @@ pub(super) async fn show(visit: &ConsoleRequest, bucket: &str, point: &str) -> R
         (tabs(bucket, "", "history"))
         div.head {
             h1 { (title) }
-            a.button href=(link("objects", &[("bucket", &view)])) { (t("Browse")) }
-            @if !is_unchanged { (form::post(&here, "", html! { button.main name="do" value="plan" { (t("Undo these changes…")) } })) }
+            (form::post(&here, "row", html! {
+                a.button href=(link("objects", &[("bucket", &view)])) { (t("Browse")) }
+                @if !is_unchanged { (Mode::MissingOnly.plan_button()) (Mode::Everything.plan_button()) }
+            }))
         }
         p.lead.long { (scope.label()) @if next.is_some() { ". " (t("The list continues on the next page.")) } }
         (chart)

@@ -5,17 +5,18 @@ use cairn_gateway_admin_types::routes;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use maud::{Markup, html};
 
+use super::mode::Mode;
 use super::scope::Scope;
-use crate::form::{self, hidden};
+use crate::form::{self, hidden, total};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, Done, Page, link};
 
 /// The most failed keys that a page lists.
 const MAX_SHOWN: usize = 50;
 
-pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str, mode: Mode) -> Result<Done, S3Error> {
     let scope = Scope::of(visit)?;
-    let step = visit.api(routes::restore(bucket, &scope.step(visit, false))).await?;
+    let step = visit.api(routes::restore(bucket, &scope.step(visit, mode, false))).await?;
     let failures = &step.failures;
     let failed = total(visit, "failed", failures.len() as u64);
     if let Some(cursor) = &step.cursor {
@@ -23,8 +24,7 @@ pub(super) async fn restore(visit: &ConsoleRequest, bucket: &str) -> Result<Done
         return Ok(progress(visit, step.changes.len() as u64, failures, &fields));
     }
     if failed == 0 {
-        // Without an undo snapshot, the bucket already matched.
-        let done = if step.undo.is_some() { "rewound" } else { "" };
+        let done = if total(visit, "count", step.changes.len() as u64) > 0 { "rewound" } else { "nothing-to-restore" };
         return Ok(Done::Next(
             scope.url_with(bucket, &[("done", done), ("undo", step.undo.as_deref().unwrap_or_default())]),
         ));
@@ -38,11 +38,10 @@ pub(super) fn undo_link(bucket: &str, scope: &Scope, snapshot: &str) -> Markup {
 }
 
 /// Restores one deleted object. The key must still be absent, so this needs no confirmation and no undo snapshot.
-pub(super) async fn undelete(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
+pub(crate) async fn undelete(visit: &ConsoleRequest, bucket: &str, point: &str) -> Result<Done, S3Error> {
     let key = visit.key()?;
-    let to = visit.field("point").to_owned();
     let request = Restore {
-        to,
+        to: point.to_owned(),
         prefix: key.to_owned(),
         exact: true,
         missing_only: true,
@@ -56,10 +55,15 @@ pub(super) async fn undelete(visit: &ConsoleRequest, bucket: &str) -> Result<Don
     }
     if step.changes.is_empty() {
         visit.api(routes::previous(bucket).with("key", key)).await?.current.ok_or(Code::NoSuchKey)?;
-        let problem = t("An object with this name exists again. Nothing was changed.");
-        return Err(S3Error::with(Code::OperationAborted, problem).detail("Key", key));
+        return Err(exists_again(key));
     }
     Ok(Done::Next(link("object", &[("bucket", bucket), ("key", key), ("done", "restored")])))
+}
+
+/// Returns the error for undeleting a key that has an object.
+pub(crate) fn exists_again(key: &str) -> S3Error {
+    let problem = t("An object with this name exists again. Nothing was changed.");
+    S3Error::with(Code::OperationAborted, problem).detail("Key", key)
 }
 
 pub(super) async fn fork(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
@@ -71,11 +75,6 @@ pub(super) async fn fork(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S
         [] => progress(visit, step.copied, &[], &hidden("name", name)),
         failures => incomplete(visit, bucket, failures.len() as u64, failures, &html! {}),
     })
-}
-
-/// Adds `more` to the running total that the previous progress page posted in `field`.
-fn total(visit: &ConsoleRequest, field: &str, more: u64) -> u64 {
-    visit.field(field).parse().unwrap_or(0_u64).saturating_add(more)
 }
 
 /// Renders the page that posts the next step. A script submits it, unless there are failures to read first.

@@ -4,21 +4,21 @@
 mod activity;
 mod compare;
 mod jobs;
+mod mode;
 mod plan;
 mod retention;
 mod scope;
 
 use cairn_gateway_admin_types::history::{NamedPoint, Overview, Snapshot, SnapshotKind};
 use cairn_gateway_admin_types::routes;
-use cairn_gateway_protocol::bucket_name::parse_point;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_gateway_protocol::xml::iso_8601;
-use cairn_storage_api::meta::history::Point;
 use maud::{Markup, html};
 
+pub(crate) use self::jobs::{exists_again, undelete};
+use self::mode::Mode;
 use self::scope::Scope;
 use crate::form::{self, hidden};
-use crate::formatting::{size, utc, utc_text};
+use crate::formatting::{size, time};
 use crate::language::{t, tf, tn};
 use crate::objects::tabs;
 use crate::{ConsoleRequest, Done, Page, link};
@@ -81,14 +81,14 @@ fn snapshot_row(bucket: &str, snapshot: &Snapshot) -> Markup {
     html! {
         li {
             span {
-                (utc(&snapshot.time)) " " strong { (name) } " "
+                (time(&snapshot.time)) " " strong { (name) } " "
                 @match snapshot.kind {
                     SnapshotKind::Scheduled => span.badge { (t("scheduled")) },
                     SnapshotKind::Undo => span.badge.fair { (t("taken before a restore")) },
                     SnapshotKind::Job => span.badge { (t("used by a restore or fork")) },
                     SnapshotKind::Manual => {}
                 }
-                @if let Some(expires) = &snapshot.expires { " " span.hint { (t("until")) " " (utc(expires)) } }
+                @if let Some(expires) = &snapshot.expires { " " span.hint { (t("until")) " " (time(expires)) } }
             }
             div.row {
                 a.button href=(link("objects", &[("bucket", &snapshot.bucket)])) { (t("Browse")) }
@@ -101,11 +101,6 @@ fn snapshot_row(bucket: &str, snapshot: &Snapshot) -> Markup {
             }
         }
     }
-}
-
-/// Returns a snapshot's name as it is, and a time in readable form.
-fn point_label(point: &str) -> String {
-    if let Some(Point::Time(at_ms)) = parse_point(point) { utc_text(&iso_8601(at_ms)) } else { point.to_owned() }
 }
 
 /// Converts the value of a `datetime-local` input, whose seconds are optional, to the API's form of a time.
@@ -121,9 +116,11 @@ fn point_of_time(time: &str) -> Result<String, S3Error> {
 pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
     let (bucket, name) = (visit.bucket()?, visit.field("name").trim());
     let done = match visit.field("do") {
-        "plan" => return Box::pin(plan::step(visit, bucket)).await,
-        "undelete" => return Box::pin(jobs::undelete(visit, bucket)).await,
-        "restore" => return Box::pin(jobs::restore(visit, bucket)).await,
+        "plan" => return Box::pin(plan::step(visit, bucket, Mode::Everything)).await,
+        "plan-missing" => return Box::pin(plan::step(visit, bucket, Mode::MissingOnly)).await,
+        "restore" => return Box::pin(jobs::restore(visit, bucket, Mode::Everything)).await,
+        "restore-missing" => return Box::pin(jobs::restore(visit, bucket, Mode::MissingOnly)).await,
+        "undelete" => return Box::pin(undelete(visit, bucket, visit.field("point"))).await,
         "fork" => return Box::pin(jobs::fork(visit, bucket)).await,
         "snapshot" => visit
             .api(routes::add_snapshot(bucket, &NamedPoint { name: name.to_owned(), at: None }))

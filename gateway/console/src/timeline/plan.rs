@@ -7,10 +7,10 @@ use maud::html;
 use serde::{Deserialize, Serialize};
 
 use super::jobs::{failure_list, progress};
-use super::point_label;
+use super::mode::Mode;
 use super::scope::Scope;
 use crate::form::{self, hidden};
-use crate::formatting::size;
+use crate::formatting::{point_label, size};
 use crate::language::{grouped, t, tf, tn};
 use crate::{ConsoleRequest, Done, Page};
 
@@ -54,23 +54,35 @@ impl Plan {
     }
 }
 
-pub(super) async fn step(visit: &ConsoleRequest, bucket: &str) -> Result<Done, S3Error> {
+pub(super) async fn step(visit: &ConsoleRequest, bucket: &str, mode: Mode) -> Result<Done, S3Error> {
     let scope = Scope::of(visit)?;
     let mut plan = Plan::default();
     if visit.form.has("cursor") {
         plan = serde_json::from_str(visit.field("plan")).map_err(|_| Code::InvalidArgument)?;
     }
-    let mut step = visit.api(routes::restore(bucket, &scope.step(visit, true))).await?;
+    let mut step = visit.api(routes::restore(bucket, &scope.step(visit, mode, true))).await?;
     let (cursor, checked) = (step.cursor.take(), step.changes.len() + step.failures.len());
     plan.add(step);
-    let Some(cursor) = cursor else { return Ok(Done::Show(confirmation(bucket, visit.param("from"), &scope, &plan))) };
+    let Some(cursor) = cursor else {
+        return Ok(Done::Show(confirmation(bucket, visit.param("from"), &scope, mode, &plan)));
+    };
     let plan = serde_json::to_string(&plan).map_err(|_| Code::InternalError)?;
     let fields = html! { p { (t("Counting the changes. Nothing is changed yet.")) } (hidden("cursor", &cursor)) (hidden("plan", &plan)) };
     Ok(progress(visit, checked as u64, &[], &fields))
 }
 
-fn confirmation(bucket: &str, point: &str, scope: &Scope, plan: &Plan) -> Page {
-    let title = tf("Return to {point}?", &[("point", &point_label(point))]);
+fn confirmation(bucket: &str, point: &str, scope: &Scope, mode: Mode, plan: &Plan) -> Page {
+    let (title, totals) = match mode {
+        Mode::Everything => (
+            tf("Return to {point}?", &[("point", &point_label(point))]),
+            vec![(t("To restore or overwrite"), &plan.restored), (t("To delete"), &plan.deleted)],
+        ),
+        Mode::MissingOnly => (
+            tf("Restore missing objects from {point}?", &[("point", &point_label(point))]),
+            vec![(t("To restore"), &plan.restored)],
+        ),
+    };
+    let has_changes = plan.restored.objects > 0 || plan.deleted.objects > 0;
     let url = scope.url(bucket, point);
     let unnamed = plan.deleted.objects.saturating_sub(plan.deleted_keys.len() as u64);
     let content = html! {
@@ -78,7 +90,7 @@ fn confirmation(bucket: &str, point: &str, scope: &Scope, plan: &Plan) -> Page {
             h1 { (title) }
             p.long { strong { (bucket) } ": " (scope.label()) }
             table {
-                @for (label, total) in [(t("To restore or overwrite"), &plan.restored), (t("To delete"), &plan.deleted)] {
+                @for (label, total) in totals {
                     tr { th scope="row" { (label) } td.number { (tn("{count} object", "{count} objects", total.objects)) } td.number { (size(total.bytes)) } }
                 }
             }
@@ -94,11 +106,15 @@ fn confirmation(bucket: &str, point: &str, scope: &Scope, plan: &Plan) -> Page {
                 (failure_list(&plan.failures))
             }
             @if let Some(warning) = &plan.warning { p.notice.caution lang="en" { (warning) } }
-            p.hint { (t("A snapshot is taken first, so that you can undo this too.")) }
+            @if has_changes {
+                @if mode == Mode::MissingOnly { p { (t("Objects that were added or changed since then stay as they are.")) } }
+                p.hint { (t("A snapshot is taken first, so that you can undo this too.")) }
+            } @else if plan.failed == 0 {
+                p.notice.caution role="status" { (t("There is nothing to restore.")) }
+            }
             (form::post(&url, "row", html! {
-                @if plan.restored.objects > 0 || plan.deleted.objects > 0 {
-                    button.bad name="do" value="restore" { @if plan.failed > 0 { (t("Restore the rest")) } @else { (t("Restore")) } }
-                }
+                @if has_changes { (mode.restore_button(if plan.failed > 0 { t("Restore the rest") } else { t("Restore") })) }
+                @if mode == Mode::Everything && plan.restored.objects > 0 { (Mode::MissingOnly.plan_button()) }
                 a.button.quiet href=(url) { (t("Cancel")) }
             }))
         }

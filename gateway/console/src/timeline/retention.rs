@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::{here, usage};
 use crate::form::{self, hidden};
-use crate::formatting::{duration, utc};
+use crate::formatting::{duration, time};
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, Done, confirm, link};
 
@@ -20,7 +20,7 @@ pub(super) fn window(bucket: &str, history: &Overview) -> Markup {
         section.card {
             h2 { (t("History window")) }
             @if let Some(oldest) = &history.oldest {
-                p { (t("You can return to any second since:")) " " (utc(oldest)) }
+                p { (t("You can return to any second since:")) " " (time(oldest)) }
                 form.controls method="get" action=(link("history", &[])) {
                     (hidden("bucket", bucket))
                     label { (t("Time (UTC)")) input type="datetime-local" step="1" name="time" required; }
@@ -108,7 +108,7 @@ pub(super) async fn set_window(visit: &ConsoleRequest, bucket: &str, window_ms: 
         if new_ms < old_ms {
             let consequences = html! {
                 p { (tf("The window shrinks from {old} to {new}.", &[("old", &duration(old_ms / 1000)), ("new", &duration(new_ms / 1000))])) }
-                @if let Some(oldest) = &history.oldest { p { (t("It now reaches back to:")) " " (utc(oldest)) } }
+                @if let Some(oldest) = &history.oldest { p { (t("It now reaches back to:")) " " (time(oldest)) } }
                 p { (usage(&history)) }
                 p.notice.caution { (t("Shortening the window discards the history outside it. Snapshots stay.")) " " (t("This cannot be undone.")) }
             };

@@ -6,6 +6,7 @@ use cairn_gateway_console_calls::listing::list;
 use cairn_gateway_protocol::bucket_name::of_view;
 use cairn_gateway_protocol::error::{Code, S3Error};
 
+use super::mode::Mode;
 use crate::language::{t, tf};
 use crate::{ConsoleRequest, link};
 
@@ -70,13 +71,13 @@ impl Scope {
     }
 
     /// Builds the request for the next step of the posted restore.
-    pub fn step(&self, visit: &ConsoleRequest, dry_run: bool) -> Restore {
+    pub fn step(&self, visit: &ConsoleRequest, mode: Mode, dry_run: bool) -> Restore {
         let (to, cursor) = (visit.param("from").to_owned(), visit.form.get("cursor").map(str::to_owned));
         Restore {
             to,
             prefix: self.path.clone(),
             exact: self.is_exact,
-            missing_only: false,
+            missing_only: mode == Mode::MissingOnly,
             dry_run,
             no_undo: false,
             cursor,
