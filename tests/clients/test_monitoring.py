@@ -38,8 +38,12 @@ def refusing():
         server.shutdown()
 
 
-def test_promtool_takes_the_rules_and_they_fire_when_they_should():
+def test_promtool_accepts_the_rules():
     assert f"{len(RULES)} rules found" in run(program("promtool"), "check", "config", TOP / "docker/prometheus.yml").stdout
+
+
+@pytest.mark.full
+def test_the_rules_fire_when_they_should():
     run(program("promtool"), "test", "rules", CASES)
 
 
