@@ -183,6 +183,9 @@ pub enum Command {
         /// Health endpoint to query [default: http://127.0.0.1:9000/_cairn/health/ready; in the image, its server's]
         #[arg(value_name = "URL")]
         url: Option<String>,
+        /// Query the readiness of this alias's endpoint.
+        #[arg(long, value_name = "NAME", conflicts_with = "url")]
+        alias: Option<String>,
         /// Retry for this long until the endpoint is healthy.
         #[arg(long, value_name = "TIME", default_value = "0s")]
         wait: humantime::Duration,

@@ -63,6 +63,7 @@ const TASKS_PER_POLL: u32 = 7;
 
 fn main() {
     image::own_server::find();
+    cairn_cli_common::alias::PROFILE_READER.get_or_init(|| cairn_cli_client::profile_keys);
     let status = run(help::parse_arguments()).unwrap_or_else(|error| {
         errln!("cairn: {}", format_error_chain(&error));
         1
@@ -133,7 +134,9 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Quota(quota) => erase(cluster::quota(quota)),
         Command::Bucket(bucket) => erase(storage_rules::run(bucket)),
         Command::Clock(clock) => erase(cluster::clock(clock)),
-        Command::Health { url, wait, connection } => erase(image::health::run(url, wait.into(), connection)),
+        Command::Health { url, alias, wait, connection } => {
+            erase(image::health::run(url, alias, wait.into(), connection))
+        }
         Command::User(user) => erase(identities::user(user)),
         Command::Group(group) => erase(identities::group(group)),
         Command::Policy(policy) => erase(identities::policy(policy)),

@@ -77,6 +77,7 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ("Let a user read and write all buckets", "cairn user attach alice --policy readwrite"),
     ("Create a policy from a file", "cairn policy set uploads uploads.json"),
     ("Attach a policy to a group", "cairn policy attach uploads --group editors"),
+    ("Give an application a key for one bucket", "cairn key create --app gallery --bucket photos"),
     ("Create an access key that a policy restricts", "cairn key add alice --description backups --policy backups.json"),
     ("Let a user read a folder", "cairn grant alice read 's3://photos/2025/*'"),
     ("Compress a bucket's new objects", "cairn bucket set logs --compression zstd"),

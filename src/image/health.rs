@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::endpoint::{self, ConnectOptions};
+use cairn_cli_common::endpoint::{self, CommandKind, ConnectOptions};
 use cairn_storage::text_file;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
@@ -18,7 +18,7 @@ use crate::options::local_address;
 
 /// Locations of the record, in order of preference. The second is writable under a read-only root file system.
 const RECORDS: [&str; 2] = ["/tmp/.cairn-health", "/dev/shm/.cairn-health"];
-const DEFAULT_URL: &str = "http://127.0.0.1:9000/_cairn/health/ready";
+const READY_PATH: &str = "/_cairn/health/ready";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -63,7 +63,16 @@ fn write(path: &str, url: &str) -> std::io::Result<Option<File>> {
 ///
 /// # Errors
 /// The endpoint is unreachable or unhealthy.
-pub async fn run(url: Option<String>, wait: Duration, connection: ConnectOptions) -> Result<()> {
+pub async fn run(
+    mut url: Option<String>,
+    alias: Option<String>,
+    wait: Duration,
+    mut connection: ConnectOptions,
+) -> Result<()> {
+    if let Some(alias) = alias.as_deref().map(cairn_cli_common::alias::find).transpose()? {
+        url = Some(format!("{}{READY_PATH}", alias.url.trim_end_matches('/')));
+        connection.ca = alias.ca.or(connection.ca);
+    }
     let started = Instant::now();
     loop {
         match check(url.as_deref(), &connection).await {
@@ -73,10 +82,16 @@ pub async fn run(url: Option<String>, wait: Duration, connection: ConnectOptions
     }
 }
 
+fn default_url() -> String {
+    let choice = endpoint::choose(CommandKind::Health);
+    endpoint::announce(choice.notice.as_deref());
+    choice.url.unwrap_or_default() + READY_PATH
+}
+
 async fn check(url: Option<&str>, connection: &ConnectOptions) -> Result<()> {
     let read = || RECORDS.iter().find_map(|path| text_file::read(Path::new(path)).ok());
     let Some(recorded) = (url.is_none() && super::is_active()).then(read).flatten() else {
-        return endpoint::health(url.unwrap_or(DEFAULT_URL), connection).await;
+        return endpoint::health(&url.map_or_else(default_url, str::to_owned), connection).await;
     };
     let url = recorded.as_str();
     // The certificate is for the server's public name, not this address. The request stays in the container and

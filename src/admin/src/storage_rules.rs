@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place;
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::settings::{NewRules, StorageRules};
 use cairn_storage_base::types::{AverageChunk, BucketRule, BucketRules, Compression, Dedup, StorageRule};
@@ -89,17 +90,18 @@ async fn run_unboxed(command: Bucket) -> Result<()> {
         Bucket::Show { ref target } | Bucket::Set { ref target, .. } | Bucket::Unset { ref target, .. } => target,
         Bucket::Deleted(command) => return deleted_buckets::run(command).await,
     };
-    let name = target.bucket.strip_prefix("s3://").unwrap_or(&target.bucket).trim_end_matches('/');
-    ensure!(
-        !name.is_empty() && !name.contains(['/', '?', '#', '%']),
-        "{name:?} is not a bucket name; to select some keys, use --prefix"
-    );
+    let (mut endpoint, mut name) = (target.endpoint.clone(), target.bucket.clone());
+    let has_path =
+        place::split(place::without_alias(&name).trim_end_matches('/')).is_ok_and(|(_, path)| !path.is_empty());
+    ensure!(!has_path, "{name:?} is not a bucket name; to select some keys, use --prefix");
+    endpoint.locate_bucket(&mut name)?;
+    let name = name.as_str();
     let mut call = routes::storage_rules(name);
     if let Bucket::Set { filter, .. } | Bucket::Unset { filter, .. } = &command {
-        let rules = changed(target.endpoint.call(call).await?.rules.into(), filter, &command)?;
+        let rules = changed(endpoint.call(call).await?.rules.into(), filter, &command)?;
         call = routes::set_storage_rules(name, &NewRules { rules });
     }
-    target.endpoint.show(call, render).await.map(drop)
+    endpoint.show(call, render).await.map(drop)
 }
 
 /// Returns the rules after `command`.

@@ -33,6 +33,7 @@ use self::commands::copy::Verb;
 use self::commands::{buckets, copy, inspect, mirror, rm, share, sync, undo};
 pub use self::output::Output;
 use self::output::status;
+pub use self::s3::profile_keys;
 use self::session::Session;
 pub use cairn_cli_client_arguments::Command;
 

@@ -3,43 +3,11 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+pub use cairn_cli_common::place::{Parsed, parse};
 use cairn_cli_common::scope;
 
-use crate::alias::Aliases;
 use crate::entry::split_name;
 use crate::s3::Object;
-
-#[derive(Debug, PartialEq, Eq)]
-pub enum Parsed<'a> {
-    Local,
-    Remote { alias: Option<&'a str>, bucket: &'a str, key: &'a str },
-}
-
-/// Parses a path argument. An alias takes precedence over a directory of the same name. Keys are used verbatim, without
-/// decoding or normalization.
-pub fn parse<'a>(text: &'a str, aliases: &Aliases) -> Result<Parsed<'a>> {
-    // An empty path, such as from an unset shell variable, must not mean the current directory.
-    ensure!(!text.is_empty(), "a path is empty");
-    let split = |text: &'a str| text.split_once('/').unwrap_or((text, ""));
-    let (alias, rest) = match (text.strip_prefix("s3://"), split(text)) {
-        (Some(rest), _) => (None, rest),
-        (None, (first, rest)) if aliases.contains_key(first) => (Some(first), rest),
-        (None, (first, _)) => {
-            let is_url = first.ends_with(':');
-            ensure!(
-                !is_url,
-                "{first}// is not supported; write s3://BUCKET/KEY, and select the store with --endpoint or an alias"
-            );
-            return Ok(Parsed::Local);
-        }
-    };
-    let (bucket, key) = split(rest);
-    let fits = bucket.starts_with(char::is_alphanumeric)
-        && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    ensure!(fits || rest.is_empty(), "{text}: {bucket:?} is not a valid bucket name");
-    Ok(Parsed::Remote { alias, bucket, key })
-}
 
 #[derive(Clone)]
 pub enum Place {

@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_client_arguments::Common;
+use cairn_cli_common::place::looks_remote;
 
 use crate::alias::{self, Aliases};
 use crate::names::Names;
@@ -26,7 +28,7 @@ pub struct Session {
     pub open_uploads: RefCell<HashMap<String, Object>>,
     aliases: Aliases,
     stores: RefCell<HashMap<String, Arc<Store>>>,
-    /// Path arguments for which [`Self::choose_names_key`] has already run.
+    /// Path arguments that were already checked, for their names key or for a likely mistake.
     probed: RefCell<HashSet<String>>,
 }
 
@@ -37,6 +39,7 @@ impl Session {
     /// The aliases or the `--names-key` file cannot be read.
     pub fn new(options: Common, out: Rc<Output>) -> Result<Self> {
         let (names, aliases) = (Arc::new(Names::load(options.names_key.as_deref())?), alias::load()?);
+        options.alias.as_deref().map(cairn_cli_common::alias::find).transpose()?;
         Ok(Self {
             options,
             out,
@@ -60,9 +63,15 @@ impl Session {
     /// Resolves a path argument. Unlike [`Self::place`], accepts a path without a bucket, which names the store itself.
     pub async fn place_or_store(&self, text: &str) -> Result<Place> {
         let (alias, bucket, key) = match parse(text, &self.aliases)? {
-            Parsed::Local => return Ok(Place::Local(text.into())),
+            Parsed::Local => {
+                if looks_remote(text) && !Path::new(text).exists() && self.probed.borrow_mut().insert(text.to_owned()) {
+                    self.out.warn(&format!("{text} is the local path ./{text}; for another store, write ALIAS/BUCKET"));
+                }
+                return Ok(Place::Local(text.into()));
+            }
             Parsed::Remote { alias, bucket, key } => (alias, bucket.to_owned(), key.to_owned()),
         };
+        let alias = alias.or(self.options.alias.as_deref());
         let label = alias.map_or("s3://".to_owned(), |alias| format!("{alias}/"));
         let known = self.stores.borrow().get(&label).cloned();
         let store = match known {

@@ -1,12 +1,15 @@
 //! Aliases: named endpoints with credentials, stored in a file that only its owner may read.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 
 use crate::secret_file;
+use crate::variables::{aws_keys, variable};
 
 /// The name of the alias file in [`directory`].
 pub const FILE: &str = "aliases.toml";
@@ -27,9 +30,54 @@ pub struct Alias {
 
 pub type Aliases = BTreeMap<String, Alias>;
 
+/// The credentials that sign a request.
+#[derive(Clone)]
+pub struct Keys {
+    /// The access key and the secret key.
+    pub pair: (String, String),
+    pub session_token: Option<String>,
+}
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.pair.0)
+    }
+}
+
+/// Reads the keys of an AWS profile, or of the default one.
+pub type ProfileReader = fn(Option<&str>) -> Result<Keys>;
+
+/// Set by the binary, so that this crate need not wait for the AWS SDK to compile.
+pub static PROFILE_READER: OnceLock<ProfileReader> = OnceLock::new();
+
+impl Alias {
+    /// Returns the alias's own keys, or else those of its profile, of AWS's variables or of the default profile.
+    ///
+    /// # Errors
+    /// None of these has keys.
+    pub fn keys(&self) -> Result<Keys> {
+        if let Some(pair) = self.access_key.clone().zip(self.secret_key.clone()) {
+            return Ok(Keys { pair, session_token: None });
+        }
+        if let Some(pair) = aws_keys().filter(|_| self.profile.is_none()) {
+            return Ok(Keys { pair, session_token: variable("AWS_SESSION_TOKEN") });
+        }
+        let no_keys = || format!("found no keys for the alias of {}; add them with `cairn alias set`", self.url);
+        PROFILE_READER.get().with_context(no_keys)?(self.profile.as_deref()).with_context(no_keys)
+    }
+}
+
+/// Returns the alias with this name.
+///
+/// # Errors
+/// There is none, or as for [`load`].
+pub fn find(name: &str) -> Result<Alias> {
+    load()?.remove(name).with_context(|| format!("there is no alias {name:?}; see `cairn alias list`"))
+}
+
 /// Returns the directory of the user's configuration; `None` if there is no home directory.
 pub fn directory() -> Option<PathBuf> {
-    let configured = std::env::var("XDG_CONFIG_HOME").ok().filter(|value| !value.is_empty()).map(PathBuf::from);
+    let configured = variable("XDG_CONFIG_HOME").map(PathBuf::from);
     Some(configured.or_else(|| Some(std::env::home_dir()?.join(".config")))?.join("cairn"))
 }
 

@@ -6,6 +6,7 @@
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use anyhow::{Context, Result, ensure};
+pub use cairn_gateway_admin_types::client_settings::quoted;
 
 use crate::terminal::printable;
 
@@ -75,16 +76,6 @@ pub fn count(number: u64, noun: &str) -> String {
         digits.insert(position, ',');
     }
     format!("{digits} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// Quotes an argument of a suggested command for a POSIX shell, if it needs that.
-pub fn quoted(argument: &str) -> String {
-    let is_plain = argument.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte));
-    if is_plain && !argument.is_empty() {
-        argument.to_owned()
-    } else {
-        format!("'{}'", argument.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ pub struct Client {
 impl Client {
     /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
     pub(super) fn connect(endpoint: &Endpoint) -> Result<Self> {
-        let store = endpoint.connect()?.with_session_token(endpoint::session_token());
+        let store = endpoint.connect()?.with_session_token(endpoint.session_token());
         Ok(Self {
             store,
             timeout: endpoint.connection.timeout.map_or(RESPONSE_TIMEOUT, Into::into),

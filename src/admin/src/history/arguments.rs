@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 
 use super::length::Length;
 use super::moment::{Moment, snapshot_name};
-use super::target::{Source, Target, bucket_name};
+use super::target::{PathArgument, Source, bucket_argument};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -26,8 +26,8 @@ pub enum Command {
     /// Takes a snapshot first, so that the rewind can be undone. On a terminal, asks for confirmation.
     Rewind {
         /// Bucket, folder or object to rewind.
-        #[arg(value_name = "s3://BUCKET[/PATH]", value_parser = Target::parse)]
-        target: Target,
+        #[arg(value_name = "s3://BUCKET[/PATH]", value_parser = PathArgument::parse)]
+        target: PathArgument,
         /// A time such as "10 minutes ago", by the server's clock, or 2030-01-31T10:15:00Z.
         #[arg(long, value_name = "TIME", value_parser = Moment::parse_time)]
         to: Moment,
@@ -54,7 +54,7 @@ pub enum Snapshot {
     /// A snapshot holds the current version of each key, with its metadata, tags, ACL and annotations. Its name can
     /// have up to 63 characters.
     Create {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         /// Lowercase letters, digits and hyphens [default: manual-YYYYMMDD-HHMMSS]
         #[arg(value_parser = snapshot_name)]
@@ -67,14 +67,14 @@ pub enum Snapshot {
     },
     /// List the snapshots of a bucket, oldest first.
     List {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         #[command(flatten)]
         endpoint: Endpoint,
     },
     /// Delete snapshots. Garbage collection then frees the data that only they kept.
     Delete {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         #[arg(value_name = "NAME", required = true, value_parser = snapshot_name)]
         names: Vec<String>,
@@ -88,8 +88,8 @@ pub enum Snapshot {
     /// A key is modified if its content or its metadata differs. With --json, prints one object for each key.
     Diff {
         /// Bucket to compare. With a prefix, only the keys that start with it.
-        #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Target::parse)]
-        target: Target,
+        #[arg(value_name = "BUCKET[/PREFIX]", value_parser = PathArgument::parse)]
+        target: PathArgument,
         /// A snapshot, or a time within the history window, such as "1 hour ago".
         #[arg(value_parser = Moment::parse)]
         from: Moment,
@@ -110,8 +110,8 @@ pub enum Snapshot {
     /// not be changed has the action "failed".
     Restore {
         /// Bucket, folder or object to restore.
-        #[arg(value_name = "BUCKET[/PATH]", value_parser = Target::parse)]
-        target: Target,
+        #[arg(value_name = "BUCKET[/PATH]", value_parser = PathArgument::parse)]
+        target: PathArgument,
         /// Snapshot to restore.
         #[arg(value_parser = snapshot_name)]
         name: String,
@@ -125,7 +125,7 @@ pub enum Snapshot {
     /// Periods count from the Unix epoch, so a day begins at midnight UTC. The snapshot is taken some time after its
     /// period begins. Periods during which the cluster is down are skipped.
     Schedule {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         /// Name of the schedule. Its snapshots are named NAME-YYYYMMDD-HHMMSS.
         #[arg(value_parser = snapshot_name)]
@@ -143,7 +143,7 @@ pub enum Snapshot {
     },
     /// Remove a schedule. Its snapshots stay.
     Unschedule {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         /// Name of the schedule.
         #[arg(value_parser = snapshot_name)]
@@ -159,7 +159,7 @@ pub enum History {
     ///
     /// The space is the sum of the past versions' full sizes, whereas quotas count shared bytes once.
     Show {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         #[command(flatten)]
         endpoint: Endpoint,
@@ -168,7 +168,7 @@ pub enum History {
     ///
     /// Shortening the window discards history, and on a terminal asks for confirmation.
     Window {
-        #[arg(value_parser = bucket_name)]
+        #[arg(value_parser = bucket_argument)]
         bucket: String,
         /// A duration such as 7d; `off`; or `default`, to follow the cluster's setting `history-window`.
         #[arg(value_name = "TIME|off|default", value_parser = Window::parse)]
@@ -184,8 +184,8 @@ pub enum History {
     ///
     /// This also drops a damaged past version, which `cairn fsck` names as `s3://BUCKET/KEY?history`.
     Purge {
-        #[arg(value_name = "s3://BUCKET/KEY", value_parser = Target::parse_object)]
-        object: Target,
+        #[arg(value_name = "s3://BUCKET/KEY", value_parser = PathArgument::parse_object)]
+        object: PathArgument,
         #[command(flatten)]
         consent: Consent,
         #[command(flatten)]
@@ -199,7 +199,7 @@ pub struct Fork {
     #[arg(value_name = "BUCKET[@SNAPSHOT]", value_parser = Source::parse)]
     pub source: Source,
     /// Name of the new bucket.
-    #[arg(value_name = "NEW", required_unless_present = "abort", value_parser = bucket_name)]
+    #[arg(value_name = "NEW", required_unless_present = "abort", value_parser = bucket_argument)]
     pub name: Option<String>,
     /// Delete the unfinished fork NEW instead of resuming it. The source may be omitted.
     #[arg(long)]

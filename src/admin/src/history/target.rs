@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::place;
+
 use super::moment::Moment;
 
 /// A bucket and a key or key prefix, which is used verbatim.
@@ -14,16 +17,9 @@ pub struct Target {
 impl Target {
     /// Parses `BUCKET[/PREFIX]`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let path = text.strip_prefix("s3://").unwrap_or(text);
-        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let (bucket, prefix) = place::split(text).map_err(|error| error.to_string())?;
         if let Some((real, _)) = bucket.split_once("_at_") {
             return Err(format!("{bucket} is a read-only view; name the bucket {real} itself"));
-        }
-        // The server checks the full rules. This check keeps the name a single segment of the request's path.
-        let is_plausible = bucket.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-        if !is_plausible {
-            return Err(format!("{bucket:?} is not a valid bucket name"));
         }
         Ok(Self { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -44,8 +40,40 @@ impl fmt::Display for Target {
 
 /// Parses a bucket without a prefix.
 pub fn bucket_name(text: &str) -> Result<String, String> {
-    let Target { bucket, prefix } = Target::parse(text)?;
-    if prefix.is_empty() { Ok(bucket) } else { Err(format!("this applies to a whole bucket; name only {bucket}")) }
+    Target::parse(text)?;
+    place::bucket_name(text).map_err(|error| error.to_string())
+}
+
+/// Checks a bucket that may follow an alias, and leaves it for [`Endpoint::locate_bucket`].
+pub fn bucket_argument(text: &str) -> Result<String, String> {
+    bucket_name(place::without_alias(text)).map(|_| text.to_owned())
+}
+
+/// A [`Target`] that may follow an alias.
+#[derive(Debug, Clone)]
+pub struct PathArgument {
+    text: String,
+    parse: fn(&str) -> Result<Target, String>,
+}
+
+impl PathArgument {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Self { text: text.to_owned(), parse: Target::parse }.checked()
+    }
+
+    pub fn parse_object(text: &str) -> Result<Self, String> {
+        Self { text: text.to_owned(), parse: Target::parse_object }.checked()
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        (self.parse)(&self.text).or_else(|_| (self.parse)(place::without_alias(&self.text)))?;
+        Ok(self)
+    }
+
+    /// Returns the target, and selects its alias if it has one.
+    pub async fn locate(&self, endpoint: &mut Endpoint) -> anyhow::Result<Target> {
+        (self.parse)(endpoint.locate_path(&self.text).await?).map_err(anyhow::Error::msg)
+    }
 }
 
 /// The source of a fork.
@@ -59,7 +87,7 @@ impl Source {
     /// Parses `BUCKET[@SNAPSHOT]` or `BUCKET@TIME`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (bucket, at) = text.split_once('@').unwrap_or((text, "now"));
-        Ok(Self { bucket: bucket_name(bucket)?, at: Moment::parse(at)? })
+        Ok(Self { bucket: bucket_argument(bucket)?, at: Moment::parse(at)? })
     }
 }
 

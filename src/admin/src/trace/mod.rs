@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cairn_cli_common::endpoint::{Endpoint, status_of};
 use cairn_cli_common::errln;
+use cairn_cli_common::place::bucket_name;
 use cairn_cli_common::terminal::{print, printable};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::trace::TraceLine;
@@ -36,7 +37,7 @@ pub struct Trace {
     min_duration: Option<humantime::Duration>,
 
     /// Only requests to this bucket.
-    #[arg(long, value_name = "NAME", value_parser = parse_bucket, help_heading = SELECTION)]
+    #[arg(long, value_name = "NAME", value_parser = bucket_name, help_heading = SELECTION)]
     bucket: Option<String>,
 
     /// Only requests of this user or access key. A request with a wrong signature has no user.
@@ -45,11 +46,6 @@ pub struct Trace {
 
     #[command(flatten)]
     endpoint: Endpoint,
-}
-
-fn parse_bucket(text: &str) -> Result<String, &'static str> {
-    let name = text.strip_prefix("s3://").unwrap_or(text).trim_end_matches('/');
-    if name.is_empty() || name.contains('/') { Err("give a bucket's name, without a key") } else { Ok(name.to_owned()) }
 }
 
 /// Runs `cairn trace` until it is interrupted.

@@ -1,8 +1,6 @@
 //! Configures the S3 client: endpoint, credentials, region and TLS trust.
 //!
-//! For `s3://` paths, flags take precedence over AWS's variables and profiles (without SSO), and those over
-//! `CAIRN_ENDPOINT` and `CAIRN_REGION`. `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY` apply only if no profile is
-//! named and no AWS variable sets keys or an endpoint. Unlike admin commands, the client ignores `MINIO_ROOT_USER`.
+//! Without an alias or `--endpoint`, [`endpoint::choose`] selects the store. AWS's profiles are supported without SSO.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +14,7 @@ use aws_config::provider_config::ProviderConfig;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::config::{
-    Credentials, RequestChecksumCalculation, ResponseChecksumValidation, SharedHttpClient,
+    Credentials, ProvideCredentials, RequestChecksumCalculation, ResponseChecksumValidation, SharedHttpClient,
     StalledStreamProtectionConfig,
 };
 use aws_smithy_http_client::proxy::ProxyConfig;
@@ -24,7 +22,8 @@ use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use aws_types::service_config::ServiceConfigKey;
 use cairn_cli_client_arguments::Common;
-use cairn_cli_common::endpoint::ConnectOptions;
+use cairn_cli_common::alias::Keys;
+use cairn_cli_common::endpoint::{self, CommandKind, ConnectOptions};
 use cairn_storage_base::text_file;
 use reqwest::Url;
 use tokio_rustls::rustls::RootCertStore;
@@ -48,7 +47,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// `text` is not an HTTP or HTTPS URL, or has more than a host, port and path.
 pub fn parse_endpoint(text: &str) -> Result<Url> {
     ensure!(!text.contains(['@', '?', '#']), "an endpoint URL must not include a user, password, query or fragment");
-    cairn_cli_common::endpoint::parse(text)
+    endpoint::parse(text)
 }
 
 impl Store {
@@ -62,12 +61,8 @@ impl Store {
     ) -> Result<Self> {
         let own = alias.cloned().unwrap_or_default();
         let profile = own.profile.or(options.profile.clone());
-        let of_aws = ["AWS_ACCESS_KEY_ID", "AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
-        let chose_aws = profile.is_some() || of_aws.into_iter().any(|name| variable(name).is_some());
-        let root = variable("CAIRN_ROOT_ACCESS_KEY").zip(variable("CAIRN_ROOT_SECRET_KEY"));
-        let root = root.filter(|_| alias.is_none() && !chose_aws);
-        // Root's keys are sent to the same endpoint as the admin commands use, and never to AWS.
-        let of_root = root.as_ref().map(|_| variable("CAIRN_ENDPOINT").unwrap_or("http://127.0.0.1:9000".to_owned()));
+        let has_profile = profile.is_some();
+        let root = endpoint::root_keys_for_objects(has_profile).filter(|_| alias.is_none());
         let is_set = |names: &[&str]| names.iter().any(|name| variable(name).is_some());
         let has_keys = options.no_sign_request
             || own.secret_key.is_some()
@@ -81,11 +76,7 @@ impl Store {
             aws_config::defaults(BehaviorVersion::latest()).region(region.clone()).profile_files(files.clone());
         if let Some(profile) = profile {
             // As in the aws CLI, an explicit profile takes precedence over keys in the environment.
-            let keys =
-                ProfileFileCredentialsProvider::builder().configure(&ProviderConfig::default().with_region(region));
-            loader = loader
-                .credentials_provider(keys.profile_files(files).profile_name(&profile).build())
-                .profile_name(profile);
+            loader = loader.credentials_provider(profile_provider(&profile, files, region)).profile_name(profile);
         }
         if options.no_sign_request {
             loader = loader.no_credentials();
@@ -95,7 +86,12 @@ impl Store {
         let shared = Box::pin(loader.load()).await;
 
         let named = alias.map(|alias| alias.url.clone()).or(options.endpoint.clone());
-        let url = named.or(of_root).or_else(|| configured_endpoint(&shared)).or(variable("CAIRN_ENDPOINT"));
+        let url = named.or_else(|| {
+            let aws_url = configured_endpoint(&shared);
+            let choice = endpoint::choose(CommandKind::Objects { has_profile, aws_url: aws_url.as_deref() });
+            choice.notice.inspect(|notice| out.warn(notice));
+            choice.url
+        });
         let url = url.as_deref().map(parse_endpoint).transpose()?;
         let ca = own.ca.or(options.ca.clone()).or(variable("AWS_CA_BUNDLE").map(PathBuf::from));
         let timeouts = TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(*options.timeout);
@@ -114,8 +110,36 @@ impl Store {
         let history =
             credentials.map(|keys| HistoryApi::new(keys, ConnectOptions { ca, timeout: Some(options.timeout) }));
         let (client, endpoint) = (aws_sdk_s3::Client::from_conf(config.build()), endpoint.unwrap_or("AWS".to_owned()));
-        Ok(Self { label, endpoint, client, names, content_md5: options.content_md5, history })
+        let flags = match alias {
+            Some(_) => endpoint::alias_flags(label.trim_end_matches('/'), options.ca.as_deref()),
+            None => endpoint::flags(&endpoint, options.ca.as_deref()),
+        };
+        Ok(Self { label, endpoint, flags, client, names, content_md5: options.content_md5, history })
     }
+}
+
+fn profile_provider(profile: &str, files: profiles::Files, region: Option<Region>) -> ProfileFileCredentialsProvider {
+    let builder = ProfileFileCredentialsProvider::builder().configure(&ProviderConfig::default().with_region(region));
+    builder.profile_files(files).profile_name(profile).build()
+}
+
+/// Reads the keys of an AWS profile, or of the default one, for the commands that do not use the SDK.
+///
+/// # Errors
+/// The profile does not exist or has no keys.
+pub fn profile_keys(profile: Option<&str>) -> Result<Keys> {
+    let profile = profile.map(str::to_owned).or_else(|| variable("AWS_PROFILE")).unwrap_or("default".to_owned());
+    // The caller may be on a thread of another runtime.
+    let reader = std::thread::Builder::new().spawn(move || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let files = profiles::load(true, &Output::new(false, true, false)).await?;
+            let region = region(None, Some(&profile), files.clone()).await;
+            anyhow::Ok(profile_provider(&profile, files, region).provide_credentials().await?)
+        })
+    });
+    let found = reader?.join().ok().context("failed to read the AWS profile")??;
+    let pair = (found.access_key_id().to_owned(), found.secret_access_key().to_owned());
+    Ok(Keys { pair, session_token: found.session_token().map(str::to_owned) })
 }
 
 /// Resolves the region. Avoids the SDK's default chain, because that queries EC2's metadata service, which takes
@@ -146,7 +170,7 @@ fn http_client(url: Option<&Url>, ca: Option<&Path>) -> Result<SharedHttpClient>
         None => TrustStore::default(),
     };
     let tls = TlsContext::builder().with_trust_store(trusted).build()?;
-    let direct = url.is_some_and(cairn_cli_common::endpoint::is_loopback);
+    let direct = url.is_some_and(endpoint::is_loopback);
     Ok(aws_smithy_http_client::Builder::new().build_with_connector_fn(move |settings, components| {
         let mut connector = aws_smithy_http_client::Connector::builder()
             .tls_provider(Provider::Rustls(CryptoMode::AwsLc))

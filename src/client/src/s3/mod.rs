@@ -20,7 +20,7 @@ use aws_sdk_s3::primitives::DateTime;
 use serde::Serialize;
 
 pub use self::buckets::{Cursor, Listed, Removal};
-pub use self::connect::parse_endpoint;
+pub use self::connect::{parse_endpoint, profile_keys};
 use crate::checksum::{Checksum, Crc64};
 use crate::names::Names;
 
@@ -30,6 +30,8 @@ pub struct Store {
     label: String,
     /// The endpoint's URL, or the text `AWS` if none is configured.
     pub endpoint: String,
+    /// The flags, each after a space, that a suggested command needs to reach this store.
+    pub flags: String,
     client: aws_sdk_s3::Client,
     names: Arc<Names>,
     content_md5: bool,

@@ -1,14 +1,20 @@
-//! The keys and the default endpoint that the admin commands take from environment variables.
+//! Chooses the cluster and the keys of a command that was given neither `--endpoint` nor an alias.
+//!
+//! The kinds of command prefer different variables, and scripts depend on that. [`choose`] has all the rules, and
+//! reports when the environment also names another cluster.
 
 use anyhow::{Context, Result};
+use reqwest::Url;
 
 use crate::image::{OWN_SERVER, OwnServer};
 use crate::minio_root;
+use crate::variables::{aws_keys, cairn_keys, variable};
 
 /// The endpoint of a local server with default settings.
 pub const LOCAL_URL: &str = "http://127.0.0.1:9000";
 
-const NO_KEYS: &str = "CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY are not set: set them to the root user's keys";
+const NO_KEYS: &str =
+    "CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY are not set: set them to the root user's keys, or pass --alias";
 
 /// Returns the administrator's access key and secret key from Cairn's environment variables, or else from AWS's, or
 /// else from MinIO's.
@@ -42,19 +48,91 @@ pub fn uses_aws_keys() -> bool {
     cairn_keys().is_none() && aws_keys().is_some()
 }
 
-/// Returns the endpoint that belongs to the keys of [`credentials`]: AWS's endpoint for AWS's keys, the listening
-/// address of the server for MinIO's, the container's server without any, and otherwise [`LOCAL_URL`].
-pub fn default_url() -> String {
-    let url = if let Some(server) = own_server() {
-        Some(server.url.clone())
-    } else if uses_aws_keys() {
-        variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"))
-    } else if cairn_keys().is_none() {
-        variable("CAIRN_LISTEN").or_else(|| variable("MINIO_ADDRESS")).and_then(|address| url_of(&address))
-    } else {
-        None
+/// Returns root's keys if the object commands use them: only if nothing selects AWS's configuration.
+pub fn root_keys_for_objects(has_profile: bool) -> Option<(String, String)> {
+    let of_aws = ["AWS_ACCESS_KEY_ID", "AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
+    cairn_keys().filter(|_| !has_profile && of_aws.into_iter().all(|name| variable(name).is_none()))
+}
+
+/// The kinds of command, which differ in the variables that they prefer.
+#[derive(Clone, Copy)]
+pub enum CommandKind<'a> {
+    Admin,
+    /// AWS's and MinIO's variables may name the source, so they never select the target.
+    Import,
+    /// A health check is about this machine's server.
+    Health,
+    /// `aws_url` is the endpoint in AWS's variables and profiles.
+    Objects {
+        has_profile: bool,
+        aws_url: Option<&'a str>,
+    },
+}
+
+/// The cluster that the environment selects.
+pub struct Choice {
+    /// `None` stands for AWS, which only object commands use.
+    pub url: Option<String>,
+    /// The line to print if the environment also names another cluster.
+    pub notice: Option<String>,
+}
+
+/// Chooses the cluster from the environment.
+pub fn choose(kind: CommandKind<'_>) -> Choice {
+    let named = |name: &'static str| variable(name).map(|url| (url, name));
+    let (cairn, aws) = (named("CAIRN_ENDPOINT"), named("AWS_ENDPOINT_URL_S3").or_else(|| named("AWS_ENDPOINT_URL")));
+    let local = Some((LOCAL_URL.to_owned(), "the default"));
+    // An empty value is probably a script's mistake, and must fail rather than select the local server.
+    let cairn_or_empty = std::env::var("CAIRN_ENDPOINT").ok().map(|url| (url, "CAIRN_ENDPOINT"));
+    let chosen = match kind {
+        CommandKind::Admin => {
+            let container = own_server().map(|server| (server.url.clone(), "this container's server"));
+            let listener = named("CAIRN_LISTEN").or_else(|| named("MINIO_ADDRESS"));
+            let of_keys = match (cairn_keys(), aws_keys()) {
+                (Some(_), _) => None,
+                (None, Some(_)) => aws.clone(),
+                (None, None) => listener.and_then(|(address, name)| Some((url_of(&address)?, name))),
+            };
+            cairn_or_empty.or(container).or(of_keys).or(local)
+        }
+        CommandKind::Import => cairn_or_empty.or(local),
+        CommandKind::Health => local,
+        // Root's keys go where the admin commands send them, and never to AWS.
+        CommandKind::Objects { has_profile, .. } if root_keys_for_objects(has_profile).is_some() => {
+            cairn.clone().or(local)
+        }
+        CommandKind::Objects { aws_url, .. } => {
+            let origin = aws.as_ref().map_or("the AWS profile", |(_, name)| *name);
+            aws_url.map(|url| (url.to_owned(), origin)).or_else(|| cairn.clone())
+        }
     };
-    url.unwrap_or_else(|| LOCAL_URL.to_owned())
+    let Some((url, origin)) = chosen else { return Choice { url: None, notice: None } };
+    let ignores_profile = !matches!(kind, CommandKind::Objects { .. }) && aws.is_none();
+    let profile = variable("AWS_PROFILE").filter(|_| ignores_profile).map(|_| "the endpoint of AWS_PROFILE".to_owned());
+    let other = [cairn, aws].into_iter().flatten().find(|(other, _)| !is_same_url(other, &url));
+    let other = other.map(|(url, name)| format!("{} ({name})", without_secrets(&url))).or(profile);
+    let notice =
+        other.map(|other| format!("using {} ({origin}), not {other}; choose with --alias", without_secrets(&url)));
+    Choice { url: Some(url), notice }
+}
+
+/// Returns whether two URLs differ at most in spelling: case, a default port, a trailing slash, or `localhost`.
+pub fn is_same_url(first: &str, second: &str) -> bool {
+    let normalize = |text: &str| {
+        let mut url = Url::parse(text).ok()?;
+        if url.host_str() == Some("localhost") {
+            url.set_host(Some("127.0.0.1")).ok()?;
+        }
+        Some(url.as_str().trim_end_matches('/').to_owned())
+    };
+    first == second || normalize(first).is_some_and(|url| Some(url) == normalize(second))
+}
+
+fn without_secrets(url: &str) -> String {
+    match Url::parse(url).ok().filter(Url::has_host) {
+        Some(url) => url.origin().ascii_serialization() + url.path().trim_end_matches('/'),
+        None => "an invalid URL".to_owned(),
+    }
 }
 
 /// Returns the container's server, unless a variable suggests that the caller means other keys or another cluster.
@@ -75,16 +153,4 @@ fn url_of(address: &str) -> Option<String> {
         host => host,
     };
     Some(format!("http://{host}:{port}"))
-}
-
-fn cairn_keys() -> Option<(String, String)> {
-    variable("CAIRN_ROOT_ACCESS_KEY").zip(variable("CAIRN_ROOT_SECRET_KEY"))
-}
-
-fn aws_keys() -> Option<(String, String)> {
-    variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"))
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }

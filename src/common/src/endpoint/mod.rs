@@ -1,18 +1,18 @@
 //! The connection of the admin commands: TLS trust, timeouts, typed calls and error messages.
 
+mod arguments;
 mod environment;
 mod trust;
 
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
 use cairn_gateway_admin_types::call::{self, Call};
-use cairn_gateway_admin_types::identities::Secret;
 use cairn_gateway_remote::{ErrorResponse, RawRequest, Store};
 use clap::Args;
 use futures::future::BoxFuture;
@@ -20,9 +20,14 @@ use http::StatusCode;
 use reqwest::{Client, Url};
 use serde::de::DeserializeOwned;
 
-pub use self::environment::{LOCAL_URL, credentials, import_credentials, session_token, uses_aws_keys};
-use self::environment::{default_url, own_server};
+use self::environment::own_server;
+pub use self::environment::{
+    Choice, CommandKind, LOCAL_URL, choose, credentials, import_credentials, is_same_url, root_keys_for_objects,
+    session_token, uses_aws_keys,
+};
+use crate::alias::Keys;
 use crate::confirm::quoted;
+use crate::errln;
 use crate::terminal::print;
 pub use cairn_gateway_remote::status_of;
 
@@ -49,38 +54,60 @@ pub struct ConnectOptions {
     pub timeout: Option<humantime::Duration>,
 }
 
-/// Connection to the admin API. Credentials come from `CAIRN_ROOT_ACCESS_KEY` and `CAIRN_ROOT_SECRET_KEY`, or else
-/// from AWS's or MinIO's variables.
-#[derive(Debug, Clone, Args)]
+/// Connection to the admin API of the cluster that an alias, `--endpoint` or the environment selects.
+#[derive(Debug, Clone)]
 pub struct Endpoint {
-    /// URL of a Cairn server or gateway [default: AWS_ENDPOINT_URL if the keys are AWS's, otherwise http://127.0.0.1:9000]
-    #[arg(long, env = "CAIRN_ENDPOINT", value_name = "URL", default_value_t = default_url(), hide_default_value = true)]
+    /// The URL.
     pub endpoint: String,
-
     /// Region to sign requests for. Defaults to the region that the endpoint reports.
-    #[arg(long, env = "CAIRN_REGION", value_name = "NAME", hide = true)]
     pub region: Option<String>,
-
-    #[command(flatten)]
     pub connection: ConnectOptions,
-
-    /// Print JSON.
-    #[arg(long)]
+    /// Whether to print JSON.
     pub json: bool,
-
+    origin: Origin,
     /// Created by the first request. It remembers the region that the endpoint requires.
-    #[arg(skip)]
     store: SharedStore,
-
     /// Replaces the keys from the environment.
-    #[arg(skip)]
-    keys: Option<(String, Secret)>,
+    keys: Option<Keys>,
+}
+
+/// How an endpoint was selected.
+#[derive(Debug, Clone)]
+enum Origin {
+    Flag,
+    Alias {
+        name: String,
+        /// The connection options before the alias's CA was applied.
+        given: ConnectOptions,
+    },
+    Environment {
+        /// See [`Choice::notice`].
+        notice: Option<String>,
+        /// An argument has named a bucket here, so a later one cannot select another cluster.
+        has_bucket: bool,
+    },
+}
+
+/// Prints a [`Choice::notice`], once per process.
+pub fn announce(notice: Option<&str>) {
+    static ANNOUNCED: Once = Once::new();
+    if let Some(notice) = notice {
+        ANNOUNCED.call_once(|| errln!("cairn: {notice}"));
+    }
 }
 
 /// Like [`Endpoint::flags`]. The URL is always named, because a variable may have been set for one command only.
 pub fn flags(url: &str, ca: Option<&Path>) -> String {
-    let ca = ca.map(|file| format!(" --ca {}", quoted(&file.to_string_lossy())));
-    format!(" --endpoint {}{}", quoted(url), ca.unwrap_or_default())
+    format!(" --endpoint {}{}", quoted(url), ca_flag(ca))
+}
+
+/// Like [`flags`], for an alias.
+pub fn alias_flags(name: &str, ca: Option<&Path>) -> String {
+    format!(" --alias {}{}", quoted(name), ca_flag(ca))
+}
+
+fn ca_flag(ca: Option<&Path>) -> String {
+    ca.map(|file| format!(" --ca {}", quoted(&file.to_string_lossy()))).unwrap_or_default()
 }
 
 #[derive(Clone, Default)]
@@ -99,26 +126,28 @@ impl Endpoint {
     /// The URL is not valid, or the CA certificates cannot be read.
     pub fn with_keys(
         url: &str,
-        (access_key, secret_key): (String, String),
+        pair: (String, String),
         session_token: Option<String>,
         connection: ConnectOptions,
     ) -> Result<Self> {
-        let (keys, store) = (Some((access_key, Secret(secret_key))), SharedStore::default());
-        let endpoint = Self { endpoint: url.to_owned(), region: None, connection, json: false, store, keys };
-        let store = endpoint.connect()?.with_session_token(session_token);
+        let (keys, store) = (Some(Keys { pair, session_token }), SharedStore::default());
+        let endpoint =
+            Self { endpoint: url.to_owned(), region: None, connection, json: false, origin: Origin::Flag, store, keys };
+        let store = endpoint.connect()?;
         Ok(Self { store: SharedStore(Arc::new(store.into())), ..endpoint })
     }
 
-    /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use `keys`.
+    /// Returns the endpoint of another cluster, whose [calls](Self::call) and [clients](Self::connect) use these keys.
     #[must_use]
-    pub fn other(&self, url: &str, (access_key, secret_key): (String, String), ca: Option<PathBuf>) -> Self {
+    pub fn other(&self, url: &str, pair: (String, String), ca: Option<PathBuf>) -> Self {
         Self {
             endpoint: url.to_owned(),
             region: None,
             connection: ConnectOptions { ca, ..self.connection.clone() },
             json: self.json,
             store: SharedStore::default(),
-            keys: Some((access_key, Secret(secret_key))),
+            origin: Origin::Flag,
+            keys: Some(Keys { pair, session_token: None }),
         }
     }
 
@@ -133,7 +162,16 @@ impl Endpoint {
 
     /// Returns the flags, each after a space, that a suggested command needs to reach this endpoint and no other.
     pub fn flags(&self) -> String {
-        flags(&self.endpoint, self.connection.ca.as_deref())
+        let ca = self.given_options().ca.as_deref();
+        self.alias().map_or_else(|| flags(&self.endpoint, ca), |name| alias_flags(name, ca))
+    }
+
+    /// Returns the session token that belongs to the keys. [`Self::connect`] leaves out one from the environment.
+    pub fn session_token(&self) -> Option<String> {
+        match &self.keys {
+            Some(keys) => keys.session_token.clone(),
+            None => session_token().filter(|_| uses_aws_keys()),
+        }
     }
 
     /// Like [`Self::call`], with a longer timeout for requests that read chunk copies.
@@ -164,7 +202,7 @@ impl Endpoint {
         response.map_err(late)?.map_err(|error| explain(error, &self.endpoint, within))
     }
 
-    /// Creates a client for the endpoint, with the keys from the environment. Sends no request.
+    /// Creates a client for the endpoint. Sends no request.
     ///
     /// # Errors
     /// The environment has no credentials, the URL is not valid, or the CA certificates cannot be read.
@@ -172,7 +210,7 @@ impl Endpoint {
         let name = &self.endpoint;
         let mut connection = self.connection.clone();
         let keys = match (self.keys.clone(), own_server()) {
-            (Some((access, Secret(secret))), _) => (access, secret),
+            (Some(keys), _) => keys.pair,
             (None, Some(server)) if server.is_at(&parse(name)?) => {
                 connection.ca = connection.ca.or_else(|| server.certificate.clone());
                 (server.keys)()?
@@ -192,7 +230,11 @@ impl Endpoint {
             "invalid endpoint {name}: it must not have a query or fragment"
         );
         let region = self.region.as_deref().unwrap_or(REGION).to_owned();
-        Ok(Store::with_client(client(&base, &connection)?, base, keys, region))
+        if let Origin::Environment { notice, .. } = &self.origin {
+            announce(notice.as_deref());
+        }
+        let session_token = self.keys.as_ref().and_then(|keys| keys.session_token.clone());
+        Ok(Store::with_client(client(&base, &connection)?, base, keys, region).with_session_token(session_token))
     }
 
     #[inline(never)]

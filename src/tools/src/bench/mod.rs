@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, uses_aws_keys};
+use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::errln;
+use cairn_cli_common::place::bucket_name;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
@@ -47,7 +48,7 @@ pub struct Bench {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     objects: Option<u64>,
     /// Use a new prefix in this bucket, which should not be versioned [default: a temporary bucket]
-    #[arg(long)]
+    #[arg(long, value_parser = bucket_name)]
     bucket: Option<String>,
     /// IDs of local server processes whose CPU, memory and writes to report, separated by commas.
     #[arg(long, value_delimiter = ',')]
@@ -73,11 +74,7 @@ async fn run_unboxed(args: Bench) -> Result<()> {
         return print_line(&report::comparison(&report::read(before)?, &report::read(after)?)?);
     }
     ensure!(args.size.iter().all(|size| *size <= ByteSize::gib(5)), "--size must be at most 5GiB");
-    let Endpoint { endpoint, connection, region, .. } = &args.endpoint;
-    let region = region.clone().unwrap_or_else(|| "us-east-1".to_owned());
-    let store = crate::store::connect(endpoint, connection, cairn_cli_common::endpoint::credentials()?, region)?;
-    let store =
-        Arc::new(store.with_session_token(cairn_cli_common::endpoint::session_token().filter(|_| uses_aws_keys())));
+    let store = Arc::new(args.endpoint.connect()?.with_session_token(args.endpoint.session_token()));
     // List the buckets to learn the region. Ignore errors, because a user who may not list buckets may still use one.
     drop(store.list_bucket_names().await);
     let name = format!("cairn-bench-{:016x}", rand::random::<u64>());
