@@ -136,13 +136,20 @@ def test_an_application_with_a_policy_for_all_objects_works_after_the_switch(min
     [problem] = take_over(minio, new)["problems"]
     assert problem == "policy app: BUCKET/* does not allow listing in the target; see --overwrite"
 
-    [line] = [line for line in advice if line.startswith("policy app: ")]
+    [line] = [line for line in advice if line.startswith("policy app: access")]
+    assert any("without s3:ListBucketVersions" in line for line in advice)
     assert "s3:GetObjectVersion (add that action in MinIO" in line
     policy("app", "Allow", "*", Action=["s3:GetObject", "s3:GetObjectVersion", "s3:ListBucket"])
     result = take_over(minio, new, *LAST_RUN)
     assert result["replaced"] == ["policy app"] and line not in result["not_copied"]
     s3 = new.client(Keys("app", "app-secret"))
     assert allowed(s3.list_objects_v2) and allowed(s3.get_object, Key="a", VersionId="null")
+
+    # A wildcard gains no action that MinIO lacks.
+    policy("app", "Allow", "*", Action=["s3:*"])
+    take_over(minio, new, *LAST_RUN)
+    assert allowed(s3.get_bucket_versioning) and not allowed(s3.delete_public_access_block)
+    assert not allowed(s3.delete_bucket_ownership_controls)
 
 
 @pytest.mark.full

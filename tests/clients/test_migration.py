@@ -266,14 +266,14 @@ def test_a_dry_run_imports_no_identity(minio, mc, policy, new):
 
 def test_minio_forms_are_imported_and_lost_rights_are_reported(minio, mc, new, tmp_path):
     statements = [
-        {"Sid": "all-objects", "Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*-logs/*"]},
+        {"Sid": "all-objects", "Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": ["arn:aws:s3:::*-logs/*"]},
         {"Effect": "Allow", "Action": ["sts:AssumeRoleWithWebIdentity"]},
     ]
     (tmp_path / "objects").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
     mc(f"admin policy create old objects {tmp_path / 'objects'}")
     for _ in range(2):
         notices = [line for line in take_over(minio, new)["not_copied"] if line.startswith("policy ")]
-        assert len(notices) == 1 and notices[0].endswith("on arn:aws:s3:::*-logs in MinIO, and import with --overwrite)"), notices
+        assert len(notices) == 1 and notices[0].endswith("s3:ListBucketVersions (add that action in MinIO, and import with --overwrite)"), notices
 
 
 def test_nobody_comes_without_a_policy_that_denies(minio, mc, policy, new):

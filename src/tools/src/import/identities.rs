@@ -94,6 +94,8 @@ struct Identities<'a> {
     target: &'a Store,
     admin: Admin,
     overwrite: bool,
+    /// Whether a difference in access is a failure.
+    is_strict: bool,
     counts: &'a Counts,
     /// The policies that now match the source, each mapped to its name in the target. `groups` and `users` likewise
     /// hold the IAM groups and users that match.
@@ -123,7 +125,17 @@ pub(super) async fn import(source: &Store, target: &Store, options: &Options, co
     let export = &export;
     let (policies, groups, users) = Default::default();
     let admin = Admin::of(target, options.dry_run);
-    let mut all = Identities { export, target, admin, overwrite, counts, policies, groups, users };
+    let mut all = Identities {
+        export,
+        target,
+        admin,
+        overwrite,
+        is_strict: options.is_strict(),
+        counts,
+        policies,
+        groups,
+        users,
+    };
     for (name, policy) in &export.policies {
         let here = name_in_target(export, name, policy);
         if all.count("policy", name, all.policy(&here, policy).await) {
@@ -153,7 +165,7 @@ pub(super) async fn import(source: &Store, target: &Store, options: &Options, co
             all.report_lost_rights(&format!("service account {name}"), policy);
         }
     }
-    all.report_target_only(options.is_strict()).await
+    all.report_target_only().await
 }
 
 /// Returns a policy's name in the target. Built-in policies cannot be replaced, so a different policy of the same name
@@ -209,7 +221,8 @@ impl Identities<'_> {
         }
         let is_kept = !self.overwrite && present == normalize_policy(translated);
         if is_kept {
-            self.counts.problem(format!("{holder}: BUCKET/* does not allow listing in the target; see --overwrite"));
+            let line = format!("{holder}: BUCKET/* does not allow listing in the target; see --overwrite");
+            self.counts.leftover(line, self.is_strict);
         }
         is_kept
     }
@@ -379,10 +392,10 @@ impl Identities<'_> {
 
     /// Reports the identities and policies that only the target has. They are not removed, because one that was revoked
     /// in the source since an earlier run looks like one created in the target. The operator must decide.
-    async fn report_target_only(&self, is_strict: bool) -> Result<()> {
+    async fn report_target_only(&self) -> Result<()> {
         let report = |kind: &str, name: &str, grants_access: bool| {
             let line = format!("{kind} {name}: it is in the target, but not in the source");
-            self.counts.leftover(line, is_strict && grants_access);
+            self.counts.leftover(line, self.is_strict && grants_access);
         };
         let users = self.admin.get("list-users", &[]).await?.unwrap_or_default();
         for (name, user) in users.as_object().into_iter().flatten() {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use cairn_gateway_policy::{Kind, minio};
 use globset::{Glob, GlobSet};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Actions that, in MinIO, also cover requests that name a version. AWS has a separate `ObjectVersion` action for each.
 const VERSIONED: &[&str] = &[
@@ -21,13 +21,33 @@ const VERSIONED: &[&str] = &[
     "s3:PutObjectTagging",
 ];
 
-/// The actions on a bucket that clients commonly need.
+/// The actions on a bucket that MinIO implements. A wildcard must not gain others, such as those on ACLs and history.
 const BUCKET_ACTIONS: &[&str] = &[
     "s3:CreateBucket",
+    "s3:DeleteBucket",
+    "s3:DeleteBucketPolicy",
     "s3:GetBucketLocation",
+    "s3:GetBucketNotification",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetBucketPolicy",
+    "s3:GetBucketPolicyStatus",
+    "s3:GetBucketTagging",
+    "s3:GetBucketVersioning",
+    "s3:GetEncryptionConfiguration",
+    "s3:GetLifecycleConfiguration",
+    "s3:GetReplicationConfiguration",
     "s3:ListBucket",
     "s3:ListBucketMultipartUploads",
     "s3:ListBucketVersions",
+    "s3:ListenBucketNotification",
+    "s3:PutBucketNotification",
+    "s3:PutBucketObjectLockConfiguration",
+    "s3:PutBucketPolicy",
+    "s3:PutBucketTagging",
+    "s3:PutBucketVersioning",
+    "s3:PutEncryptionConfiguration",
+    "s3:PutLifecycleConfiguration",
+    "s3:PutReplicationConfiguration",
 ];
 
 const IN_MINIO: &str = "in MinIO, and import with --overwrite";
@@ -70,33 +90,38 @@ pub fn translate(policy: &Value, kind: Kind) -> Result<Value> {
     Ok(policy)
 }
 
-/// Returns an identity or session policy in which each Allow of bucket actions on `BUCKET/*` also names `BUCKET`, which
-/// it covers in MinIO.
+/// Adds to an identity or session policy the bucket actions that an Allow on `BUCKET/*` gives in MinIO.
 pub fn with_buckets(policy: &Value) -> Value {
     let mut policy = policy.clone();
-    for statement in policy.get_mut("Statement").and_then(Value::as_array_mut).into_iter().flatten() {
-        let is_for_buckets = statement.get("NotAction").is_some() || texts(statement, "Action").any(is_bucket_action);
-        if statement["Effect"] == "Allow" && is_for_buckets {
-            extend(statement.get_mut("Resource"), |resource| bucket_of(resource).filter(|name| is_safe_to_add(name)));
-        }
+    if let Some(statements) = policy.get_mut("Statement").and_then(Value::as_array_mut) {
+        let added: Vec<_> = statements.iter().filter_map(bucket_statement).collect();
+        statements.extend(added);
     }
     policy
 }
 
-/// Whether an action pattern may cover an action on a bucket.
-fn is_bucket_action(pattern: &str) -> bool {
-    pattern.contains("Bucket") || !(pattern.contains("Object") || pattern.contains("Multipart"))
-}
-
-/// Whether the pattern `BUCKET` matches no objects beyond those of `BUCKET/*`. Wildcards match slashes too, so `*-logs`
-/// would add the object `private/my-logs`.
-fn is_safe_to_add(bucket: &str) -> bool {
-    !bucket.trim_end_matches('*').contains(['*', '?'])
+fn bucket_statement(statement: &Value) -> Option<Value> {
+    let is_named = |action: &&str| match statement.get("NotAction") {
+        Some(_) => !covers(statement, "NotAction", action),
+        None => covers(statement, "Action", action),
+    };
+    let actions: Vec<_> = BUCKET_ACTIONS.iter().copied().filter(is_named).collect();
+    let buckets = texts(statement, "Resource").filter_map(bucket_of);
+    let buckets: BTreeSet<_> = buckets.filter(|bucket| !covers(statement, "Resource", bucket)).collect();
+    if statement["Effect"] != "Allow" || actions.is_empty() || buckets.is_empty() {
+        return None;
+    }
+    let mut added = json!({ "Effect": "Allow", "Action": actions, "Resource": buckets });
+    if let Some(condition) = statement.get("Condition") {
+        added["Condition"] = condition.clone();
+    }
+    Some(added)
 }
 
 /// Describes the rights that an identity policy gives in MinIO but not after its import, and how to restore each. The
 /// change belongs in MinIO, because `--overwrite` replaces the policy in the target.
 pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
+    let policy = with_buckets(policy);
     let statements = policy["Statement"].as_array().into_iter().flatten();
     let allows: Vec<_> = statements.filter(|statement| statement["Effect"] == "Allow").collect();
     let is_allowed = |action: &str, resource: &str| {
@@ -105,15 +130,12 @@ pub fn lost_rights(policy: &Value) -> BTreeSet<String> {
     let mut lost = BTreeSet::new();
     for statement in &allows {
         for resource in texts(statement, "Resource") {
-            if let Some(bucket) = bucket_of(resource)
-                && !is_safe_to_add(&bucket)
-                && BUCKET_ACTIONS
-                    .iter()
-                    .any(|action| covers(statement, "Action", action) && !is_allowed(action, &bucket))
+            if !resource.contains('/')
+                && covers(statement, "Action", "s3:ListBucket")
+                && !is_allowed("s3:ListBucketVersions", resource)
             {
                 lost.insert(format!(
-                    "listing and other actions on the bucket itself, which MinIO allows by {resource} alone (add a \
-                     statement for those actions on {bucket} {IN_MINIO})"
+                    "listing versions, which MinIO allows without s3:ListBucketVersions (add that action {IN_MINIO})"
                 ));
             }
             for action in texts(statement, "Action").flat_map(version_actions) {
@@ -170,8 +192,6 @@ fn bucket_of(resource: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// Translates a statement with one list, checks that it gains no other field, and returns the list.
@@ -202,18 +222,16 @@ mod tests {
     }
 
     #[test]
-    fn an_allow_gains_its_bucket_unless_that_is_needless_or_adds_objects() {
-        for (action, resource, added, is_advised) in [
-            ("s3:*", "a/*", Some("a"), false),
-            ("s3:ListBucketMultipartUploads", "team-*/*", Some("team-*"), false),
-            ("s3:PutObject", "a/*", None, false),
-            ("s3:*", "a/x/*", None, false),
-            ("s3:*", "*-logs/*", None, true),
+    fn an_allow_gains_only_minios_actions_on_its_bucket_under_the_same_condition() {
+        for (action, resource, added) in [
+            ("s3:*", "a/*", Some((BUCKET_ACTIONS, "a"))),
+            ("s3:ListBucket", "*-logs/*", Some((&["s3:ListBucket"][..], "*-logs"))),
+            ("s3:PutObject", "a/*", None),
+            ("s3:*", "a/x/*", None),
         ] {
-            let policy = json!({ "Statement": [{ "Effect": "Allow", "Action": [action], "Resource": [resource] }] });
-            let expected: Vec<_> = std::iter::once(resource).chain(added).collect();
-            assert_eq!(with_buckets(&policy)["Statement"][0]["Resource"], json!(expected));
-            assert_eq!(lost_rights(&policy).len(), usize::from(is_advised), "{action} {resource}");
+            let allow = |actions: &[&str], on: &str| json!({ "Effect": "Allow", "Action": actions, "Resource": [on], "Condition": 1 });
+            let expected = added.map(|(actions, bucket)| allow(actions, bucket));
+            assert_eq!(bucket_statement(&allow(&[action], resource)), expected);
         }
     }
 
