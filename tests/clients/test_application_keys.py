@@ -12,7 +12,7 @@ from minio import MinioAdmin
 from minio.credentials import StaticProvider
 from minio.error import MinioAdminException
 from pki import SecureServer
-from test_iam import unique
+from test_iam import client_of, unique
 from tools import before_expiry, eventually, run
 
 
@@ -102,6 +102,13 @@ def test_an_application_is_confined_even_in_a_bucket_that_it_recreates(root, cai
     credentials = StaticProvider(keys.access_key, keys.secret_key)
     with pytest.raises(MinioAdminException, match="AccessDenied"):
         MinioAdmin(endpoint=f"127.0.0.1:{root.port}", credentials=credentials, secure=False).add_service_account()
+
+    cairn("policy", "attach", "readwrite", "--user", name)
+    s3.get_bucket_versioning(Bucket=name)
+    cairn("policy", "detach", "readwrite", "--user", name)
+    client_of(root, "iam", root.keys).delete_user_policy(UserName=name, PolicyName="application")
+    with error("AccessDenied", 403):
+        s3.list_objects_v2(Bucket=name)
 
 
 def test_a_mistake_creates_nothing_and_a_second_run_widens_nothing(root, cairn, name):

@@ -79,6 +79,7 @@ def call_settings(api):
 
 def call_identities(api):
     api("add_user", body={"name": "anna"})
+    api("add_application", "gallery")
     api("declare_user", "old")
     api("rename_user", "old", body={"name": "ben"})
     key = api("add_key", "anna", body={"description": "a", "expires": "2099-01-01T00:00:00Z"})["access_key"]

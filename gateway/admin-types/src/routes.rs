@@ -121,6 +121,8 @@ routes! {
     add_user() <= iam::NewUser => iam::CreatedUser = POST "admin/v1/users", "CreateUser";
     /// Create a user who has no access key, and only the permissions that policies give.
     declare_user(name) => () = PUT "admin/v1/users/{name}";
+    /// Create an application's user, who has no access key, and needs a policy even for the buckets that it owns.
+    add_application(name) => () = PUT "admin/v1/applications/{name}";
     /// Show a user with its permissions and keys.
     user(name) => iam::UserDetails = GET "admin/v1/users/{name}", "GetUser";
     /// Rename or move a user.

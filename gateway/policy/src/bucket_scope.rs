@@ -50,15 +50,9 @@ impl BucketScope {
 
     /// Returns the only policy of an application's own user.
     pub fn user_policy(&self) -> String {
-        let actions = self.actions();
         // By default, users can add keys for themselves, which would outlive the revocation of a leaked one.
         let no_keys = json!({ "Effect": "Deny", "Action": "admin:*ServiceAccount", "Resource": "*" });
-        let mut statements = vec![self.allow(&actions), no_keys];
-        if self.may_write {
-            // A user who recreates a deleted bucket owns it, and an owner may do everything that is not denied.
-            statements.push(json!({ "Effect": "Deny", "NotAction": actions, "Resource": self.resources() }));
-        }
-        format!("{:#}", document(&statements))
+        format!("{:#}", document(&[self.allow(&self.actions()), no_keys]))
     }
 
     /// Recognizes a [key policy](Self::key_policy), including those of releases that did not allow `s3:CreateBucket`.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use cairn_gateway_admin_types::routes;
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_policy::bucket_scope::{APPLICATION_POLICY, BucketScope};
 use cairn_gateway_protocol::bucket_name;
@@ -126,7 +127,7 @@ async fn create_application(
         };
     }
     let (user, policy) = (("UserName", name), ("PolicyName", APPLICATION_POLICY));
-    visit.iam("CreateUser", &[user]).await.map_err(|error| match error.code {
+    visit.api(routes::add_application(name)).await.map_err(|error| match error.code {
         Code::EntityAlreadyExists => S3Error::with(
             error.code,
             tf(

@@ -63,7 +63,7 @@ pub(super) async fn create(arguments: Application) -> Result<()> {
 
 /// Creates the user, which must be new, with its policy and key. Removes it again if a later step fails.
 async fn create_user(endpoint: &Endpoint, name: &str, scope: &BucketScope, key: &KeyFields) -> Result<CreatedKey> {
-    endpoint.call(routes::declare_user(name)).await.map_err(|error| explain(error, name, endpoint))?;
+    endpoint.call(routes::add_application(name)).await.map_err(|error| explain(error, name, endpoint))?;
     let steps = async {
         endpoint.call(routes::put_inline("users", name, APPLICATION_POLICY, &Raw(scope.user_policy().into()))).await?;
         endpoint.call(routes::add_key(name, key)).await
@@ -88,6 +88,7 @@ fn explain(error: Error, name: &str, endpoint: &Endpoint) -> Error {
             "only root can create an application's key; other administrators use `cairn user add` and \
              `cairn policy attach`",
         ),
+        Some("MethodNotAllowed") => error.context("this command needs a gateway of release 0.4 or later"),
         _ => error,
     }
 }

@@ -1,15 +1,15 @@
-//! The routes that only `cairn apply` needs. They have no `admin:` action, so only root may use them.
+//! The routes of `cairn apply` and `cairn key create`. They have no `admin:` action, so only root may use them.
 
 use cairn_gateway_admin_types::identities::{DeclaredKey, NewUser, Proof, Secret, Verified};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner};
+use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner, policy_only_id};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::extract::Path;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{AccessKey, MAX_IDENTITY_NAME_LEN};
-use cairn_storage_base::types::now_ms;
+use cairn_storage_base::types::{UserId, now_ms};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -19,8 +19,16 @@ use crate::new_user::new_user;
 use crate::response::json_response;
 
 pub(super) async fn add_user(Path([name]): Path<1>, editor: Editor) -> Reply {
+    add_keyless_user(name, UserId::random(), editor).await
+}
+
+pub(super) async fn add_application(Path([name]): Path<1>, editor: Editor) -> Reply {
+    add_keyless_user(name, policy_only_id(), editor).await
+}
+
+async fn add_keyless_user(name: String, id: UserId, editor: Editor) -> Reply {
     let mut user = new_user(NewUser { name, display_name: None })?;
-    user.access_key = format!("{NO_KEY_NOR_BUCKETS}{}", user.id);
+    (user.id, user.access_key) = (id, format!("{NO_KEY_NOR_BUCKETS}{id}"));
     editor.apply(RootCommand::AddUser { user }).await
 }
 

@@ -23,6 +23,7 @@ pub(super) fn routes() -> Routes {
         .bind(ROUTES.user, async |CurrentUsers(table), Path([name])| views::user(&table, &name).map(Json))
         .bind(ROUTES.add_user, users::add)
         .bind(ROUTES.declare_user, declared::add_user)
+        .bind(ROUTES.add_application, declared::add_application)
         .bind(ROUTES.rename_user, users::rename)
         .bind(ROUTES.switch_user, users::switch)
         .bind(ROUTES.remove_user, users::remove)
