@@ -403,3 +403,18 @@ def test_a_partial_backup_is_restored_and_then_healed_from_another_repository(tm
     finally:
         old.kill()
         new.kill()
+
+
+@pytest.mark.full
+def test_an_archive_with_snowball_metadata_is_restored(tmp_path):
+    site, archive, metadata = Site(tmp_path), {"Bucket": "snow", "Key": "a.tar"}, {"snowball-auto-extract": "true"}
+    try:
+        site.start("--metadata-groups", "1").s3.create_bucket(Bucket="snow")
+        site.s3.put_object(**archive, Body=b"files")
+        site.s3.copy_object(**archive, CopySource=archive, MetadataDirective="REPLACE", Metadata=metadata)
+        repository = site.back_up()
+        site.s3.delete_object(**archive)
+        site.cairn("restore", *repository.words, "--bucket", "snow", "--key", "a.tar")
+        assert site.s3.head_object(**archive)["Metadata"] == metadata
+    finally:
+        site.kill()

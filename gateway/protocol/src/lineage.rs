@@ -32,6 +32,10 @@ pub const IMPORT_MODIFIED: &str = "x-cairn-import-modified";
 pub const IMPORT_ETAG: &str = "x-cairn-import-etag";
 /// Returned by HeadBucket with [`SITE`], if the caller may use the import headers.
 pub const IMPORT_ALLOWED: &str = "x-cairn-import-allowed";
+/// Makes MinIO store the files in a PutObject's tar archive, instead of the archive. Cairn refuses it.
+pub const SNOWBALL: &str = "x-amz-meta-snowball-auto-extract";
+/// States that [`SNOWBALL`] is only the stored metadata of an archive that is being restored or copied.
+pub const KEEP_ARCHIVE: &str = "x-cairn-keep-archive";
 /// The action that the import headers need.
 pub const IMPORT_ACTION: &str = "admin:ImportObject";
 

@@ -12,6 +12,7 @@ use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{
     Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, presign, sign_headers, uri_encode,
 };
+use cairn_gateway_protocol::lineage;
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, header};
@@ -223,6 +224,9 @@ impl Store {
     /// As [`Self::send`].
     pub async fn put(&self, mut request: S3Request<'_>, len: u64, body: Body) -> Result<Response> {
         request.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
+        if request.headers.contains_key(lineage::SNOWBALL) {
+            request.headers.insert(lineage::KEEP_ARCHIVE, HeaderValue::from_static("true"));
+        }
         self.send_signed(&request, None, UNSIGNED_PAYLOAD.to_owned(), body).await
     }
 

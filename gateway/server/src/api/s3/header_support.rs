@@ -31,8 +31,6 @@ const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-";
 const SOURCE_KEY: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
-/// Makes MinIO store the files in a PutObject's tar archive, instead of the archive.
-const SNOWBALL: &str = "x-amz-meta-snowball-auto-extract";
 const SNOWBALL_REFUSAL: &str = "Cairn does not unpack snowball archives. Upload the files individually, or omit the \
                                 metadata snowball-auto-extract to store the archive itself.";
 
@@ -114,7 +112,7 @@ pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
             "x-amz-acl" if row.promises.contains(&P::OwnersAcl) && !OWNERS_ACLS.contains(&value.as_bytes()) => {
                 return Err(not_implemented(name));
             }
-            SNOWBALL if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(row, headers) => {
+            lineage::SNOWBALL if value.as_bytes().eq_ignore_ascii_case(b"true") && is_new_upload(row, headers) => {
                 return Err(S3Error::with(Code::NotImplemented, SNOWBALL_REFUSAL).detail("Header", name));
             }
             "x-amz-storage-class" => storage_class::check(value)?,
@@ -173,11 +171,12 @@ fn reads(row: &OperationSpec, name: &str) -> bool {
     }
 }
 
-/// Returns whether a request is a PutObject other than a replica or an import, which only repeat stored metadata.
+/// Returns whether a request is a PutObject other than a replica, import or restore, which repeat stored metadata.
 fn is_new_upload(row: &OperationSpec, headers: &HeaderMap) -> bool {
     row.operation == Operation::PutObject
         && !headers.contains_key(replica::REPLICA_OF)
         && !headers.contains_key(lineage::IMPORT_MODIFIED)
+        && !headers.contains_key(lineage::KEEP_ARCHIVE)
 }
 
 fn is_read(name: &str) -> bool {
