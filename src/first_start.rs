@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use cairn_gateway::operation::Target;
 use cairn_storage::cluster::{RootCredentials, secret};
-use cairn_storage::durable;
+use cairn_storage::{durable, text_file};
 
 use crate::options::Settings;
 use crate::survey::{self, Contents};
@@ -18,7 +18,7 @@ use crate::{credentials, image, invocation};
 
 const MARKER_PREFIX: &str = ".cairn-bucket-";
 
-/// An empty file in each data directory of a server that has applied [`ServerUrl`] since its first start.
+/// Holds the host, in each data directory of a server that has applied [`ServerUrl`] since its first start.
 const SERVER_URL_MARKER: &str = ".cairn-path-style-url";
 
 /// The effect of MinIO's conventions on this start. Empty unless the server runs in the image or as `minio`.
@@ -104,31 +104,33 @@ impl ServerUrl {
         Target::parse(&host, "/", None, &settings.domains).ok()?.virtual_host.then_some(Self { host })
     }
 
-    /// Adds the host to the S3 domains if this server is new or did so before, and returns whether it did. Call it
+    /// Adds the host to the S3 domains if this server is new or did so before, and returns the URL if so. Call it
     /// before the node starts.
-    pub async fn adopt(directories: &[PathBuf], settings: &mut Settings) -> Result<bool> {
-        let Some(url) = Self::of(settings) else { return Ok(false) };
+    pub async fn adopt(directories: &[PathBuf], settings: &mut Settings) -> Result<Option<Self>> {
+        let Some(url) = Self::of(settings) else { return Ok(None) };
+        let host = url.host.clone();
         let (directories, is_alone) = (directories.to_vec(), is_alone(settings));
         let inspect = move || {
-            survey::each(&directories, |path| path.join(SERVER_URL_MARKER).exists()).contains(&Some(true))
+            let hosts = survey::each(&directories, |path| text_file::read(&path.join(SERVER_URL_MARKER)).ok());
+            hosts.into_iter().flatten().flatten().any(|saved| saved.trim() == host)
                 || (is_alone && are_new(&survey::each(&directories, survey::contents)))
         };
         let applies = tokio::task::spawn_blocking(inspect).await?;
         if applies {
             tracing::info!(host = url.host, "the host of the server's URL counts as a --domain");
-            settings.domains.push(url.host);
+            settings.domains.push(url.host.clone());
         } else {
             url.warn();
         }
-        Ok(applies)
+        Ok(applies.then_some(url))
     }
 
     /// Records the adoption in every directory that lacks the record, so that it outlives any one disk.
-    pub async fn remember(directories: Vec<PathBuf>) {
-        let write = |directory: &Path| {
+    pub async fn remember(self, directories: Vec<PathBuf>) {
+        let write = move |directory: &Path| {
             let path = directory.join(SERVER_URL_MARKER);
             if !path.exists()
-                && let Err(error) = durable::write_atomic(&path, &[], 0o644)
+                && let Err(error) = durable::write_atomic(&path, self.host.as_bytes(), 0o644)
             {
                 tracing::warn!(%error, path = %path.display(), "failed to record that the server's URL is path-style");
             }

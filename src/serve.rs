@@ -69,7 +69,7 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     let (shutdown, recorded) = process::start()?;
     let Some(first_start) = shutdown.unless(FirstStart::prepare(&directories, &settings)).await else { return Ok(()) };
     let Some(adopted) = shutdown.unless(ServerUrl::adopt(&directories, &mut settings)).await else { return Ok(()) };
-    let (first_start, is_url_adopted) = (first_start?, adopted?);
+    let (first_start, adopted) = (first_start?, adopted?);
     let buckets: Vec<_> = settings.startup.buckets.iter().cloned().chain(first_start.buckets()).collect();
     let provisioning = Provisioning::load(settings.startup.apply.as_deref(), &buckets)?;
     if let Some(provisioning) = provisioning.as_ref().filter(|_| settings.join.is_empty()) {
@@ -89,8 +89,8 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
     let node = node?;
     first_start.save_keys(&directories, node.root_credentials().0)?;
-    if is_url_adopted {
-        ServerUrl::remember(directories.clone()).await;
+    if let Some(url) = adopted {
+        url.remember(directories.clone()).await;
     }
     match directories.len() {
         _ if is_ephemeral => tracing::info!("the data is temporary, and is removed at exit"),

@@ -24,11 +24,12 @@ pub enum Contents {
 /// Runs `work` on all directories concurrently. The result is `None` for a directory that timed out.
 pub fn each<T: Send + 'static>(
     directories: &[PathBuf],
-    work: impl Fn(&Path) -> T + Copy + Send + 'static,
+    work: impl Fn(&Path) -> T + Clone + Send + 'static,
 ) -> Vec<Option<T>> {
     let deadline = Instant::now() + TIMEOUT;
     let start = |path: PathBuf| {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+        let work = work.clone();
         // A failure to spawn drops the sender, which counts as a timeout.
         drop(std::thread::Builder::new().spawn(move || drop(sender.send(work(&path)))));
         receiver

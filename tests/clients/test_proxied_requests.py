@@ -128,6 +128,9 @@ def test_the_server_url_of_a_new_cluster_is_path_style_whichever_buckets_exist(t
             listing = at_host(server.service, f"{bucket}.minio.localhost", "GET", "/")
             assert f"<Name>{bucket}</Name>".encode() in listing.body
             server.kill()
+        server.start(MINIO_SERVER_URL="http://after-restart.localhost")
+        server.wait_until_ready()
+        assert b"<ListBucketResult" in at_host(server.service, "after-restart.localhost", "GET", "/").body
 
 
 @pytest.mark.full
