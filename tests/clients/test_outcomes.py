@@ -61,6 +61,16 @@ def test_undo_does_not_claim_a_key_that_has_only_a_marker(cairn, versioned):
     assert done.stdout == "" and "no version to restore" in done.stderr and "nothing was restored" in done.stderr
 
 
+def test_a_recursive_undo_leaves_a_version_that_was_removed_below_its_marker(cairn, versioned):
+    version = versioned.s3.put_object(Bucket=versioned.name, Key="erased")["VersionId"]
+    cairn("snapshot", "create", versioned, "one")
+    delete(versioned, "erased")
+    versioned.s3.delete_object(Bucket=versioned.name, Key="erased", VersionId=version)
+    assert "on purpose" in cairn.run("undo", "-r", f"s3://{versioned}").stderr and versioned.keys() == []
+    cairn("undo", f"s3://{versioned}/erased")
+    assert versioned.keys() == ["erased"]
+
+
 def test_undo_fails_if_the_key_stays_deleted(cairn, versioned, proxy):
     fill(versioned, "key")
     delete(versioned, "key")

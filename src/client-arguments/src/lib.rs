@@ -89,7 +89,7 @@ pub enum Command {
     /// That needs cluster level 5, s3:ListSnapshots and the permissions of a rewind.
     ///
     /// With -r or a glob, it restores objects however long ago they were removed. --since and --newer-than limit that,
-    /// and skip objects that only a snapshot holds.
+    /// and skip objects that only a snapshot holds. To keep an object from returning, use `cairn history purge`.
     Undo(WithCommon<Undo>),
     /// Show folders and objects as a tree.
     Tree(WithCommon<Tree>),

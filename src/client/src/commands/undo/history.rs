@@ -76,12 +76,11 @@ pub async fn undelete_unversioned(
         if (removed.is_some() && !period.contains(removed)) || object.latest_version().await?.is_some() {
             return anyhow::Ok(None);
         }
-        let past = Object { bucket: format!("{}_at_{}", object.bucket, found.point), ..object };
-        match past.latest_version().await {
-            Ok(Some(version)) if version.is_null_version() => return Ok(Some(found)),
-            Err(error) if !is_refusal(&error) => return Err(error),
-            _ if period.contains(removed) => drop(skipped.set(found)),
-            _ => {}
+        if was_unversioned(&object, &found.point).await? {
+            return Ok(Some(found));
+        }
+        if period.contains(removed) {
+            drop(skipped.set(found));
         }
         Ok(None)
     };
@@ -95,6 +94,15 @@ pub async fn undelete_unversioned(
         ));
     }
     Ok(())
+}
+
+/// Returns whether the object is known to have had no version ID at a point in history.
+pub async fn was_unversioned(object: &Object, point: &str) -> Result<bool> {
+    let past = Object { bucket: format!("{}_at_{point}", object.bucket), ..object.clone() };
+    match past.latest_version().await {
+        Err(error) if is_refusal(&error) => Ok(false),
+        found => Ok(found?.is_some_and(|version| version.is_null_version())),
+    }
 }
 
 /// Returns the states of a key, if its previous state is an object that was written in a later second than `version`.

@@ -86,7 +86,7 @@ impl Versions<'_> {
         } else {
             let stack = entries.try_fold(Stack::new(&top), |stack, entry| future::ok(stack.with(&entry))).await?;
             self.period.check(path, Some(stack.removed))?;
-            Box::pin(self.undelete(&folder, stack)).await?;
+            Box::pin(self.undelete(&folder, stack, true)).await?;
         }
         Ok(shape)
     }
@@ -117,7 +117,7 @@ impl Versions<'_> {
         let markers = stream::iter(simple).map(|stack| Ok(stack.top)).boxed_local();
         Box::pin(remove_all(self.session, folder, markers, Guard::None, "undelete")).await?;
         let undelete = |stack: Stack| async move {
-            match Box::pin(self.undelete(folder, stack)).await {
+            match Box::pin(self.undelete(folder, stack, false)).await {
                 Err(error) if error.is::<Missing>() => self.session.out.warn(&error.to_string()),
                 result => result?,
             }
@@ -126,7 +126,8 @@ impl Versions<'_> {
         each(self.session, stream::iter(others).map(Ok).boxed_local(), &|stack| undelete(stack).boxed_local()).await
     }
 
-    async fn undelete(&self, folder: &Object, stack: Stack) -> Result<()> {
+    /// A version that was removed by its ID returns from history only if the user has named its key.
+    async fn undelete(&self, folder: &Object, stack: Stack, is_named: bool) -> Result<()> {
         let target = Object { version: None, ..stack.top.object(folder) };
         if stack.may_lack_version()
             && let Some(states) = self.in_history(&target, stack.written).await?
@@ -134,6 +135,14 @@ impl Versions<'_> {
         {
             let is_in_period = history::ended(&states).is_none_or(|ended| self.period.contains(Some(ended)));
             ensure!(is_in_period, removed_earlier(&target));
+            if let Some(previous) = states.previous.as_ref().filter(|_| !is_named) {
+                ensure!(
+                    Box::pin(history::was_unversioned(&target, &previous.point)).await?,
+                    Missing(format!(
+                        "the version of {target} may have been removed on purpose; to restore it, undo that key"
+                    ))
+                );
+            }
             // A null marker dates the removal. Any other may have been added to a key that was long gone.
             if stack.has_null_marker || self.period.contains(history::ended(&states)) {
                 return Box::pin(history::undo_one(self.session, &target, states, Period::ALL)).await;
