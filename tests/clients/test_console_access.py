@@ -84,6 +84,7 @@ def new_key(page):
     return Keys(*(page.get_by_label(label, exact=True).input_value() for label in ["Access key", "Secret key"]))
 
 
+@pytest.mark.full
 def test_a_user_from_its_making_to_its_deletion(page, store):
     follow(page, "Users")
     unfold(page, "New user")
