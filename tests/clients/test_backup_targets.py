@@ -59,7 +59,9 @@ def cairn(disaster, tmp_path, monkeypatch):
 CAT = ["--bucket", "photos", "--key", "cat", "--to", "-"]
 
 
-@pytest.mark.parametrize("line", ["nas:/backup", "offsite:vault", "status", "--init me@nas:backup", "--json list"])
+@pytest.mark.parametrize(
+    "line", ["nas:/backup", "offsite:vault", "typo/vault", "status", "--init me@nas:backup", "--json list"]
+)
 def test_no_repository_is_created_at_a_remote_path_or_a_guessed_command(cairn, tmp_path, line):
     assert f"write ./{line.split()[-1]}" in cairn.fails("backup", *line.split())
     assert list(tmp_path.iterdir()) == []

@@ -245,7 +245,7 @@ def test_verify_names_roots_keys_and_what_only_the_standby_has(pair):
     assert here.access_key in standby.command("replication", "failover", "primary", bucket, "--dry-run").stderr
 
 
-def test_an_alias_stands_for_the_target_only_if_it_has_its_url_or_is_named(pair, tmp_path):
+def test_an_alias_stands_for_the_target_only_if_it_has_its_url(pair, tmp_path):
     primary, standby = pair
     bucket, variables = versioned_bucket(primary.s3), {"XDG_CONFIG_HOME": str(tmp_path), "CAIRN_TARGET_ACCESS_KEY": ""}
 
@@ -259,6 +259,7 @@ def test_an_alias_stands_for_the_target_only_if_it_has_its_url_or_is_named(pair,
         set_alias(name, site, site.keys)
     command, verify = ["standby", "standby", bucket, "--alias", "primary"], ["verify", f"primary/{bucket}"]
     assert f"no keys for standby at {standby.url}" in replication(*command, ok=False).stderr
+    assert "but the target standby is" in replication(*command, "--target-alias", "primary", ok=False).stderr
     replication(*command, "--overwrite", "--target-alias", "remote")
     standby.s3.head_bucket(Bucket=bucket)
     assert "Not compared: identities" in replication(*verify).stdout

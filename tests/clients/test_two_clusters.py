@@ -316,3 +316,11 @@ def test_a_new_local_path_that_looks_remote_gets_a_warning(cairn, east, name):
     east.s3.create_bucket(Bucket=name)
     east.s3.put_object(Bucket=name, Key="a", Body=b"a")
     assert "is the local path ./offsite:vault" in cairn(f"sync s3://{name} offsite:vault").err
+
+
+def test_the_suggested_undo_reaches_the_cluster_of_the_removal(cairn, east, west, name):
+    cairn(f"mb east/{name} --with-versioning")
+    cairn(f"put file east/{name}/a")
+    done = cairn(f"rm s3://{name}/a")
+    [undo] = re.findall(r"cairn (undo .*)", done.out + done.err)
+    assert cairn(undo, AWS_ENDPOINT_URL=west.url).reached == {"east"}

@@ -313,7 +313,7 @@ pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8
 async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
     match check_all(verify, repair, endpoint).await {
         Ok(found) => {
-            show(endpoint, &found.json(), || print(&found.render(repair)));
+            show(endpoint, &found.json(), || endpoint.print_report(&found.render(repair)));
             u8::from(!found.is_clean())
         }
         Err(error) => {

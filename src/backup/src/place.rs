@@ -61,6 +61,19 @@ impl<'a> Place<'a> {
         Ok(Self::Directory(text))
     }
 
+    /// Returns an explanation if this may be `ALIAS/BUCKET` with a typo, or with the alias of another user.
+    pub fn unknown_alias(self) -> Option<String> {
+        let Self::Directory(path) = self else { return None };
+        let (first, rest) = split(path);
+        let is_unknown = !(first.is_empty() || rest.is_empty() || Path::new(first).exists());
+        is_unknown.then(|| {
+            format!(
+                "this user has no alias {first}, so {path} is a new path on this machine. If that is intended, write {}",
+                explicit(path)
+            )
+        })
+    }
+
     /// Returns an explanation and a remedy if this is a directory, but was probably meant as something else.
     pub fn likely_mistake(self) -> Option<String> {
         let Self::Directory(path) = self else { return None };
@@ -88,7 +101,7 @@ impl<'a> Place<'a> {
 pub fn check_output_directory(path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
     // An unreadable file of aliases must not prevent a restore.
-    let has_alias = || is_alias(split(&text).0).unwrap_or(false);
+    let has_alias = || !split(&text).1.is_empty() && is_alias(split(&text).0).unwrap_or(false);
     ensure!(
         path.exists() || !(is_remote(&text) || has_alias()),
         "{text} looks like a remote location, but must be a directory on this machine. For a directory of that name, \

@@ -70,7 +70,8 @@ pub fn bucket_name(text: &str) -> Result<String> {
 pub fn looks_remote(text: &str) -> bool {
     let Some((host, path)) = first_segment(text).0.split_once(':') else { return false };
     let digits = (host.bytes().rev().take_while(u8::is_ascii_digit), path.bytes().take_while(u8::is_ascii_digit));
-    (digits.0.count(), digits.1.count()) != (2, 2)
+    let before_hour = host.trim_end_matches(|character: char| character.is_ascii_digit()).chars().next_back();
+    (digits.0.count(), digits.1.count()) != (2, 2) || !matches!(before_hour, None | Some('T' | '-' | '_' | ' '))
 }
 
 /// Returns `text` without a leading `ALIAS/`, for checking the rest before the alias is selected.
@@ -111,7 +112,11 @@ mod tests {
 
     #[test]
     fn a_colon_before_the_first_slash_looks_remote() {
-        assert!(["nas:/backup", "me@nas:backup", "offsite:", "https://host/b"].into_iter().all(looks_remote));
+        assert!(
+            ["nas:/backup", "10.0.0.20:22/b", "nas01:01", "me@nas:backup", "offsite:", "https://host/b"]
+                .into_iter()
+                .all(looks_remote)
+        );
         assert!(!["./nas:", "/a:b", "logs/a:b", "at-12:30", "backup"].into_iter().any(looks_remote));
     }
 }

@@ -25,7 +25,8 @@ pub async fn create(endpoint: &Endpoint, bucket: &str, name: Option<String>, at:
     let at = bucket.resolve(at.unwrap_or(&Moment::Now)).await?;
     let snapshot =
         endpoint.call(routes::add_snapshot(bucket.name, &NamedPoint { name, at: Some(at.encoded()) })).await?;
-    let line = format!("Created snapshot {}. Read it as s3://{}", snapshot.name, snapshot.bucket);
+    let store = endpoint.alias().map_or("s3://".to_owned(), |alias| format!("{alias}/"));
+    let line = format!("Created snapshot {}. Read it as {store}{}", snapshot.name, snapshot.bucket);
     Output::new(endpoint).result(&[line], &snapshot)
 }
 

@@ -4,8 +4,8 @@
 //! for a new one. If it has only backups from before that level, any new repository needs `--init`.
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{Endpoint, parse};
+use cairn_cli_common::{alias, errln};
 use cairn_gateway_admin_types::routes;
 
 use super::session::status_at_start;
@@ -45,7 +45,10 @@ impl Destination {
         let (address, is_new) = (location.address()?, !location.has_repository());
         let id = blake3::hash(address.as_bytes()).to_string();
         if is_new && !arguments.init {
-            ensure_never_used(&address, &id, endpoint).await?;
+            ensure_never_used(&address, &id, endpoint, place).await?;
+        }
+        if let Some(doubt) = place.unknown_alias() {
+            errln!("warning: {doubt}");
         }
         Ok(Self { repository: location.open_or_create().await?, address, id, is_new })
     }
@@ -62,7 +65,7 @@ async fn ensure_other_cluster(location: &Location<'_>, endpoint: &Endpoint) -> R
     Ok(())
 }
 
-async fn ensure_never_used(address: &str, id: &str, endpoint: &Endpoint) -> Result<()> {
+async fn ensure_never_used(address: &str, id: &str, endpoint: &Endpoint, place: Place<'_>) -> Result<()> {
     const REMEDY: &str =
         "If it is on a drive or a share, check that it is mounted. To create a new repository, pass `--init`";
     let backups = retry(status_at_start, || endpoint.call(routes::backups())).await.context("cannot start a backup")?;
@@ -75,5 +78,9 @@ async fn ensure_never_used(address: &str, id: &str, endpoint: &Endpoint) -> Resu
         "{address} holds no repository, but may have had one: this cluster was backed up before, and recorded no \
          destination, which needs cluster level 5. {REMEDY}"
     );
+    // A job that was tried by hand may run as a user who lacks the alias.
+    if let Some(doubt) = place.unknown_alias() {
+        ensure!(backups.destinations.is_empty(), "{doubt}");
+    }
     Ok(())
 }

@@ -97,7 +97,8 @@ pub fn undo_command(session: &Session, path: &Object) -> String {
     let options = &session.options;
     let file = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
     let flags = [
-        ("endpoint", options.endpoint.clone()),
+        // A variable may have selected the store for this command only.
+        ("endpoint", path.store.url_without_alias()),
         ("profile", options.profile.clone()),
         ("region", options.region.clone()),
         ("ca", file(&options.ca)),

@@ -39,6 +39,13 @@ pub struct Store {
     history: Option<history::HistoryApi>,
 }
 
+impl Store {
+    /// Returns the URL, unless the store is AWS or its paths start with an alias.
+    pub fn url_without_alias(&self) -> Option<String> {
+        (self.label == "s3://" && self.endpoint != "AWS").then(|| self.endpoint.clone())
+    }
+}
+
 /// The location of an object or folder in a store: a bucket and an object key or key prefix.
 #[derive(Clone)]
 pub struct Object {

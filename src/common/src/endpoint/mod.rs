@@ -183,8 +183,20 @@ impl Endpoint {
     pub async fn show<R: DeserializeOwned>(&self, call: Call<R>, text: impl FnOnce(&R) -> String) -> Result<R> {
         let (_, body) = self.send(call.request, RESPONSE_TIMEOUT).await?;
         let response = decode(&body)?;
-        print(&if self.json { format!("{}\n", String::from_utf8_lossy(&body)) } else { text(&response) });
+        if self.json {
+            print(&format!("{}\n", String::from_utf8_lossy(&body)));
+        } else {
+            self.print_report(&text(&response));
+        }
         Ok(response)
+    }
+
+    /// Prints a report. The commands that it suggests may come from the server, which does not know the alias.
+    pub fn print_report(&self, text: &str) {
+        print(text);
+        if let Some(alias) = self.alias().filter(|_| text.contains("`cairn ")) {
+            errln!("cairn: to reach this cluster, add `--alias {alias}` to the suggested commands");
+        }
     }
 
     /// Like [`Self::call`], but returns the status and the body as they are.

@@ -36,8 +36,8 @@ use clap::Args;
 // Not doc comments, because clap would use them as the command's description.
 #[derive(Debug, Args)]
 pub struct OtherSite {
-    /// Alias with the target's URL and root keys. It overrides --target-endpoint [default: with --alias, the alias that
-    /// has the target's name and URL]
+    /// Alias with the target's URL and root keys. Another URL also needs --target-endpoint [default: with --alias, the
+    /// alias that has the target's name and URL]
     #[arg(long, value_name = "NAME")]
     target_alias: Option<String>,
 

@@ -53,7 +53,14 @@ impl Site {
     fn alias_of(&self, target: &str, options: &OtherSite) -> Result<Option<Endpoint>> {
         let url = self.url_of(target, options)?;
         if let Some(name) = &options.target_alias {
-            return self.endpoint.other_by_alias(name).map(Some);
+            let other = self.endpoint.other_by_alias(name)?;
+            let own_url = &other.endpoint;
+            ensure!(
+                is_same_url(own_url, url),
+                "the alias {name} is {own_url}, but the target {target} is {url}; if both are the same cluster, pass the \
+                 alias's URL as --target-endpoint"
+            );
+            return Ok(Some(other));
         }
         let namesake = self.endpoint.alias().and_then(|_| self.endpoint.other_by_alias(target).ok());
         Ok(namesake.filter(|other| is_same_url(&other.endpoint, url)))
