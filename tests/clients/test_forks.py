@@ -76,7 +76,7 @@ def test_an_unfinished_fork_is_closed_and_resumes_from_the_moment_at_which_it_be
     objects, fork = b.fill({"a": b"1", "denied": b"2", "z": b"3"}), Bucket(s3, new_name())
     deny_reading(b, "denied")
     message = cairn.fails("fork", b, fork)
-    assert "failed: denied" in message and f"`cairn fork {b} {fork}`" in message
+    assert "failed: denied" in message and f"`cairn fork {b} {fork} --endpoint {b.s3.meta.endpoint_url}`" in message
     for attempt in [fork.keys, lambda: fork["a"], lambda: fork.put("b", b"")]:
         with error("InvalidBucketState", 409) as caught:
             attempt()

@@ -263,6 +263,8 @@ def test_an_alias_stands_for_the_target_only_if_it_has_its_url(pair, tmp_path):
     replication(*command, "--overwrite", "--target-alias", "remote")
     standby.s3.head_bucket(Bucket=bucket)
     assert "Not compared: identities" in replication(*verify).stdout
+    named = standby.command("replication", "verify", f"primary/{bucket}", "--target-alias", "remote", **variables)
+    assert "Identities and bucket settings at standby" in named.stdout
     set_alias("standby", standby, standby.keys)
     assert "Identities and bucket settings at standby" in replication(*verify).stdout
 

@@ -282,9 +282,7 @@ def test_an_import_reads_one_alias_and_writes_to_another(cairn, east, west, name
 
 def test_an_unknown_alias_or_a_second_cluster_is_refused_before_any_request(cairn, east):
     for line, cause in [
-        ("user list --alias north", "no alias"),
-        ("ls --alias north", "no alias"),
-        ("health --alias north", "no alias"),
+        *((" ".join([*command, "--alias", "north"]), "no alias") for command in [["status"], ["ls"], ["health"]]),
         ("user list --alias=", "no alias"),
         (f"user list --alias west --endpoint {east.url}", "--endpoint"),
         (f"quota west/photos --endpoint {east.url}", "--endpoint"),
