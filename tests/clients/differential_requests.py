@@ -193,7 +193,9 @@ def admin_changes():
 def admin_routes():
     """Every route with every method, and with odd parameters and separators."""
     choices = {"kind": "nodes", "holders": "users", "switch": "enable", "bucket": "things"}
-    for path in [path for path in OPENAPI["paths"] if path != f"{ADMIN}/trace"]:
+    # The previous release lacks these. One never ends, and the other would give the servers different users.
+    added = {f"{ADMIN}/trace", f"{ADMIN}/applications/{{name}}"}
+    for path in [path for path in OPENAPI["paths"] if path not in added]:
         plain = re.sub(r"\{(\w+)\}", lambda name: choices.get(name[1], "nothing"), path)
         variants = [f"{plain}/", f"{plain}//", f"{plain}/more", "/" + plain[1:].replace("/", "%2F")]
         variants.append(plain.rsplit("/", 1)[0])

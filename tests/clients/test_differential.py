@@ -22,7 +22,7 @@ from wire import HOST, Request, send
 pytestmark = pytest.mark.full
 
 IDS_AND_TIMES = [
-    r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?Z?",
+    r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z| UTC)?",
     r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT",
     r"\d{8}T\d{6}Z",
     r"\b1\d{12}\b",
@@ -46,6 +46,11 @@ MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|expla
 EXPECTED = [
     ("An admin request that matches no route", ("admin/v1/nodes", "admin/v1/user-quota"), {400, 404}, {405}),
     ("until `cairn replication approve` releases them", ("admin/v1/replication/approve/",), {405}, {400}),
+    ("leads each settings card with its state", ("console/settings?", "console/assets/console.css"), {200}, {200}),
+    ("gives an application its own user and key", ("console/keys?",), {200}, {200}),
+    # A refused form shows its page again.
+    ("leads each settings card with its state", ("console/settings?",), {400}, {400}),
+    ("gives an application its own user and key", ("console/keys?",), {400}, {400}),
 ]
 
 
