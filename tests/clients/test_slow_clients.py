@@ -64,10 +64,12 @@ def advance(crowd, position):
         running = [each for each in crowd.transfers if not each.ended]
         return sum(position == crowd.size or each.delivered(backlogs) < position for each in running)
 
+    # One good sample is proof. A later one can fall short, because an unacknowledged byte is queued at both ends.
+    has_arrived = False
     with contextlib.suppress(AssertionError):
-        eventually(lambda: not lagging(), BLOCKED_SECONDS)
+        has_arrived = eventually(lambda: not lagging(), BLOCKED_SECONDS)
     assert not crowd.failures()
-    assert lagging() == 0, f"transfers are blocked before byte {position}"
+    assert has_arrived, f"{lagging()} transfers are blocked before byte {position}"
 
 
 def test_a_small_put_completes_beside_unfinished_large_uploads(server):
