@@ -4,14 +4,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use cairn_storage_base::backoff::Backoff;
 use tokio::time::Instant;
 
 /// A bucket name and an object key in that bucket.
 pub(crate) type Key = (String, String);
 
 /// Initial and maximum retry delay.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(60);
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Failed attempts after which an event is dropped, if the target accepts the events of other object keys meanwhile.
 /// `TRIES` takes about an hour. `TRIES_WHEN_BLOCKING` takes a few minutes, and applies if the event blocks the queue.
@@ -73,7 +73,7 @@ impl Failures {
         failure.last = begun;
         let is_over = is_alone && failure.isolated_failures >= tries;
         // After dropping an event, try the key's next event immediately.
-        failure.pause = if is_over { Duration::ZERO } else { (2 * failure.pause).clamp(INITIAL_BACKOFF, MAX_BACKOFF) };
+        failure.pause = if is_over { Duration::ZERO } else { BACKOFF.after(failure.pause) };
         is_over
     }
 }
@@ -113,7 +113,7 @@ mod tests {
         assert!(!failures.fail(&key("k"), start, false));
         failures.record_outage(start + Duration::from_secs(1));
         for minute in 1..1_000 {
-            assert!(!failures.fail(&key("k"), start + minute * MAX_BACKOFF, true));
+            assert!(!failures.fail(&key("k"), start + minute * BACKOFF.max, true));
         }
         failures.take(&key("k"), start);
         assert!(failures.is_due(&key("k"), start) && failures.last(&key("k")).is_none());

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Target;
-use super::failures::{Failures, Key, MAX_BACKOFF};
+use super::failures::{BACKOFF, Failures, Key};
 use super::notice::Notification;
 
 /// How often to poll for events that were queued through another gateway.
@@ -140,7 +140,7 @@ impl Route {
                     if is_healthy {
                         tracing::warn!(%group, target, %error, "failed to deliver events; they stay queued and will be retried");
                     }
-                    (2 * pause).min(MAX_BACKOFF)
+                    BACKOFF.after(pause)
                 }
             };
         }

@@ -1,12 +1,13 @@
 //! Retry delays for a store that limits the request rate.
 
+use cairn_storage_base::backoff::{self, with_jitter};
+
 use std::time::Duration;
 
 use crate::errors::is_throttled;
 use crate::response::ErrorResponse;
 
-const FIRST_DELAY: Duration = Duration::from_millis(200);
-const MAX_DELAY: Duration = Duration::from_secs(30);
+const DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
 /// Maximum retries of a throttled request. The delays add up to about three minutes, which outlasts a rate limit that
 /// is counted per minute.
@@ -22,8 +23,7 @@ impl Backoff {
     /// Waits and returns true if `error` is throttling and the request has retries left.
     pub async fn wait_if_throttled(&mut self, error: &anyhow::Error) -> bool {
         let Some(delay) = self.next_delay(error) else { return false };
-        // Jitter keeps the workers from retrying all at once.
-        tokio::time::sleep(delay.mul_f64(1.0 + rand::random::<f64>() / 4.0)).await;
+        tokio::time::sleep(with_jitter(delay)).await;
         true
     }
 
@@ -32,7 +32,7 @@ impl Backoff {
             return None;
         }
         let requested = error.downcast_ref::<ErrorResponse>()?.retry_after.unwrap_or_default();
-        let delay = (FIRST_DELAY * (1 << self.retries)).max(requested).min(MAX_DELAY);
+        let delay = DELAYS.nth(self.retries).max(requested).min(DELAYS.max);
         self.retries += 1;
         Some(delay)
     }
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn throttling_delays_double_up_to_a_limit_and_then_end() {
         let all = delays(429, "TooManyRequests", None);
-        assert_eq!((all.len(), all[0], all[1], all[11]), (12, FIRST_DELAY, 2 * FIRST_DELAY, MAX_DELAY));
+        assert_eq!((all.len(), all[0], all[1], all[11]), (12, DELAYS.first, 2 * DELAYS.first, DELAYS.max));
         assert_eq!(delays(503, "SlowDown", None), all);
         assert!(delays(403, "AccessDenied", None).is_empty());
     }
@@ -63,6 +63,6 @@ mod tests {
     #[test]
     fn retry_after_is_honoured_up_to_the_limit() {
         assert_eq!(delays(429, "", Some(Duration::from_secs(3)))[0], Duration::from_secs(3));
-        assert_eq!(delays(429, "", Some(Duration::MAX))[0], MAX_DELAY);
+        assert_eq!(delays(429, "", Some(Duration::MAX))[0], DELAYS.max);
     }
 }

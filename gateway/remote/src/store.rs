@@ -13,6 +13,7 @@ use cairn_gateway_protocol::auth::sign::{
     Credentials, UNSIGNED_PAYLOAD, Unsigned, payload_hash, presign, sign_headers, uri_encode,
 };
 use cairn_gateway_protocol::lineage;
+use cairn_storage_base::backoff;
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, header};
@@ -26,9 +27,9 @@ use crate::errors::{is_throttled, is_transient};
 use crate::idle::Transfers;
 use crate::response::{ErrorResponse, Product, body_up_to, code_of, read_bucket_names, short_body};
 
-/// Maximum attempts of a request that fails with a transient error. `PAUSE` is the first retry delay.
+/// Maximum attempts of a request that fails with a transient error.
 const ATTEMPTS: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
 /// Timeout for a request that is not retried.
 const NO_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -178,7 +179,7 @@ impl Store {
             if !is_transient(&error) || is_throttled(&error) || failures + 1 == ATTEMPTS {
                 return Err(error);
             }
-            tokio::time::sleep(PAUSE * (1 << failures)).await;
+            tokio::time::sleep(RETRY_DELAYS.nth(failures)).await;
             failures += 1;
         }
     }

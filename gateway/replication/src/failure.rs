@@ -7,6 +7,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_remote::{
     ErrorResponse, code_of, is_permanent, is_throttled, is_transient, is_transport_error, status_of,
 };
+use cairn_storage_base::backoff::Backoff;
 use http::StatusCode;
 
 /// Error codes that concern every object of a destination.
@@ -22,9 +23,9 @@ const OUTAGE_CODES: [&str; 6] = [
 /// Maximum length of a failure's description, in characters. A target chooses much of its text.
 const MAX_DESCRIPTION_LEN: usize = 400;
 
-/// How often [`retry`] repeats a request, and its first delay, which doubles.
+/// How often [`retry`] repeats a request.
 const RETRIES: u32 = 5;
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Repeats `request` after transient failures. For the steps of a transfer whose failure would restart it: without
 /// this, a large object might never pass an unreliable link.
@@ -34,7 +35,7 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(request: im
             Err(failure) if failure.is_transient() => {}
             result => return result,
         }
-        tokio::time::sleep(RETRY_DELAY * (1 << retries)).await;
+        tokio::time::sleep(RETRY_DELAYS.nth(retries)).await;
     }
     request().await
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_storage_api::meta::replication::Backlog;
 use cairn_storage_api::meta::{commands, queries};
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{BucketId, GroupId, Level};
 use tokio::sync::watch;
@@ -81,9 +82,10 @@ impl Watcher {
     async fn follow(mut self) {
         let (woken, stop) = (self.shared.targets().signal(self.group), self.shared.stop.clone());
         let idle = if self.shared.links.is_empty() { UNUSED_POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
-        let mut retry_delay = HOLDER_POLL_INTERVAL;
+        let backoff = Backoff::new(HOLDER_POLL_INTERVAL, idle);
+        let mut retry_delay = backoff.first;
         while let Some(polled) = stop.run_until_cancelled(self.poll(idle)).await {
-            retry_delay = if polled.is_some() { HOLDER_POLL_INTERVAL } else { idle.min(2 * retry_delay) };
+            retry_delay = if polled.is_some() { backoff.first } else { backoff.after(retry_delay) };
             let interval = polled.unwrap_or(retry_delay);
             sleep(MIN_POLL_INTERVAL).await;
             tokio::select! {

@@ -7,13 +7,13 @@ use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use cairn_storage_api::meta::replication::{Change, Entry};
+use cairn_storage_base::backoff::Backoff;
 use tokio::time::Instant;
 
 /// How many keys of one queue are sent at once.
 const LANES: usize = 32;
 
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 
 /// If this many keys fail for the first time and none succeeds, the target counts as down.
 const OUTAGE_THRESHOLD: u32 = 3;
@@ -65,7 +65,7 @@ impl Schedule {
             is_retry_pass: false,
             saw_failed: false,
             retry_at: Some(now),
-            retry_delay: FIRST_RETRY_DELAY,
+            retry_delay: BACKOFF.first,
             outages: 0,
             down_since: None,
             paused_until: now,
@@ -129,8 +129,7 @@ impl Schedule {
             return;
         }
         if self.is_retry_pass {
-            self.retry_delay =
-                if self.saw_failed { MAX_RETRY_DELAY.min(2 * self.retry_delay) } else { FIRST_RETRY_DELAY };
+            self.retry_delay = if self.saw_failed { BACKOFF.after(self.retry_delay) } else { BACKOFF.first };
             self.retry_at = None;
         }
         if self.saw_failed {
@@ -168,7 +167,7 @@ impl Schedule {
             Ending::Sent => {
                 self.outages = 0;
                 if self.down_since.take().is_some() {
-                    (self.retry_at, self.retry_delay, self.paused_until) = (Some(now), FIRST_RETRY_DELAY, now);
+                    (self.retry_at, self.retry_delay, self.paused_until) = (Some(now), BACKOFF.first, now);
                 }
                 return;
             }

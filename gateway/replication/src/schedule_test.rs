@@ -126,7 +126,7 @@ fn every_entry_is_sent_once_and_in_order_despite_outages_and_keys_that_always_fa
         model.poisoned.clear();
         model.run(Duration::from_secs(300));
         assert!(model.queue.is_empty(), "seed {seed}");
-        assert_eq!(model.schedule.next_page(model.now + MAX_RETRY_DELAY), None, "seed {seed}");
+        assert_eq!(model.schedule.next_page(model.now + BACKOFF.max), None, "seed {seed}");
     }
 }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
+use cairn_storage_base::backoff::{Backoff, with_jitter};
 use http::StatusCode;
 
 /// The delays between these attempts add up to about a minute, which outlasts an election or the restart of a node.
 const ATTEMPTS: u32 = 10;
-const FIRST_DELAY: Duration = Duration::from_millis(200);
-const MAX_DELAY: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(15));
 
 /// Repeats an idempotent request while it fails with a server error, throttling or no response. `status_of` returns
 /// the HTTP status of an error, if it has one.
@@ -24,15 +24,14 @@ pub(crate) async fn retry_if<T, F: Future<Output = Result<T>>>(
     may_pass: impl Fn(&Error) -> bool,
     mut request: impl FnMut() -> F,
 ) -> Result<T> {
-    let mut delay = FIRST_DELAY;
+    let mut delay = BACKOFF.first;
     for _ in 1..ATTEMPTS {
         match request().await {
             Err(error) if may_pass(&error) => {}
             result => return result,
         }
-        // Jitter keeps the workers from retrying all at once.
-        tokio::time::sleep(delay.mul_f64(1.0 + rand::random::<f64>() / 4.0)).await;
-        delay = (delay * 2).min(MAX_DELAY);
+        tokio::time::sleep(with_jitter(delay)).await;
+        delay = BACKOFF.after(delay);
     }
     request().await
 }

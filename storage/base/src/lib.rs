@@ -2,6 +2,7 @@
 //!
 //! It depends on no database and opens no socket.
 
+pub mod backoff;
 pub mod ballast;
 pub mod buffer;
 pub mod claims;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_gateway_policy::Network;
 use cairn_gateway_protocol::origin::{Origin, Peer};
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use http::HeaderMap;
@@ -39,7 +40,7 @@ pub use self::trail::Trail;
 const BATCH_LEN: usize = 1 << 20;
 
 /// Initial and maximum retry delay for a failing sink.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The destinations of the audit log. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -184,17 +185,17 @@ async fn run<S: Sink>(delivery: Arc<tokio::sync::Mutex<Delivery<S>>>) {
         if lines.is_empty() {
             *lines = queue.take(BATCH_LEN);
         }
-        let mut pause = RETRY_DELAYS.0;
+        let mut pause = BACKOFF.first;
         while let Err(error) = sink.send(lines).await {
             metrics::counter!("cairn_audit_failures_total", "sink" => queue.name).increment(1);
-            if pause == RETRY_DELAYS.0 {
+            if pause == BACKOFF.first {
                 tracing::warn!(sink = queue.name, %error, "failed to deliver audit log lines; they stay queued and will be retried");
             }
             sleep(pause).await;
-            pause = (2 * pause).min(RETRY_DELAYS.1);
+            pause = BACKOFF.after(pause);
         }
         lines.clear();
-        if pause != RETRY_DELAYS.0 {
+        if pause != BACKOFF.first {
             tracing::info!(sink = queue.name, "audit log delivery has resumed");
         }
     }

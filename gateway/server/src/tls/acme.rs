@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::{durable, text_file};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -34,9 +35,7 @@ const BACKOFF_FILE: &str = "backoff.json";
 
 /// Exponential backoff between attempts to order a certificate, reset once no renewal is due. CAs allow only a few
 /// failures per hour.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
-const BACKOFF_FACTOR: u32 = 4;
-const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
+const BACKOFF: Backoff = Backoff { first: Duration::from_secs(5), max: Duration::from_secs(60 * 60), factor: 4 };
 
 /// How often the renewal time is rechecked, because the system clock may be adjusted.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -85,17 +84,13 @@ struct Attempt {
 
 impl Attempt {
     fn pause(&self) -> Duration {
-        Duration::from_secs(self.pause_seconds).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
+        Duration::from_secs(self.pause_seconds).clamp(BACKOFF.first, BACKOFF.max)
     }
 
     /// Returns the remaining backoff, which never exceeds the full delay even if the clock was set back.
     fn left(&self, now: u64) -> Duration {
         self.pause().saturating_sub(Duration::from_secs(now.saturating_sub(self.began)))
     }
-}
-
-fn next_backoff(pause: Duration) -> Duration {
-    (pause * BACKOFF_FACTOR).min(MAX_BACKOFF)
 }
 
 pub(super) struct Acme {
@@ -145,7 +140,7 @@ impl Acme {
         loop {
             let left = self.until_renewal(tls);
             if !left.is_zero() && unsaved.is_none() {
-                if std::mem::replace(&mut pause, INITIAL_BACKOFF) != INITIAL_BACKOFF {
+                if std::mem::replace(&mut pause, BACKOFF.first) != BACKOFF.first {
                     let file = self.state.join(BACKOFF_FILE);
                     // If removal fails, the stale file only lengthens later backoffs.
                     let _ = spawn_blocking(move || std::fs::remove_file(file)).await;
@@ -182,7 +177,7 @@ impl Acme {
             }
             // Back off after a success too: with a wrong clock, every new certificate may be due immediately.
             sleep(pause).await;
-            pause = next_backoff(pause);
+            pause = BACKOFF.after(pause);
         }
     }
 
@@ -202,14 +197,14 @@ impl Acme {
                 .ok()
         };
         let last = spawn_blocking(read).await.ok().flatten();
-        let Some(last) = last.filter(|last| last.domains == self.settings.domains) else { return INITIAL_BACKOFF };
+        let Some(last) = last.filter(|last| last.domains == self.settings.domains) else { return BACKOFF.first };
         let left = last.left(now_seconds());
         if !left.is_zero() && self.until_renewal(tls).is_zero() {
             let file = self.state.join(BACKOFF_FILE).display().to_string();
             tracing::warn!(file, retry_seconds = left.as_secs(), "resuming the ACME backoff from the previous run");
             sleep(left).await;
         }
-        next_backoff(last.pause())
+        BACKOFF.after(last.pause())
     }
 
     async fn save_attempt(&self, pause: Duration) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cairn_cli_common::endpoint::{self, ConnectOptions, Endpoint};
 use cairn_gateway_admin_types::call;
+use cairn_storage_base::backoff;
 use std::time::Duration;
 
 use anyhow::{Error, Result};
@@ -17,8 +18,7 @@ use cairn_gateway_remote::{
 /// Maximum size of a response, in bytes. The largest is the list of all policies.
 pub const MAX_RESPONSE_LEN: usize = 64 << 20;
 
-/// The first retry delay, which doubles each time.
-const FIRST_DELAY: Duration = Duration::from_millis(200);
+const RETRY_DELAYS: backoff::Backoff = backoff::Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 
 /// Retries after a server error. Their delays add up to 51 seconds, which outlasts an election.
 const SERVER_ERROR_RETRIES: u32 = 8;
@@ -115,7 +115,7 @@ impl Client {
                     false => error,
                 });
             }
-            tokio::time::sleep(FIRST_DELAY * (1 << failures)).await;
+            tokio::time::sleep(RETRY_DELAYS.nth(failures)).await;
             failures += 1;
         }
     }

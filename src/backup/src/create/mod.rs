@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use cairn_cli_common::errln;
 use cairn_cli_common::shutdown::Shutdown;
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::types::Level;
 
 pub(crate) use self::chunks::Copied;
@@ -34,8 +35,7 @@ const INTERRUPTED: &str = "interrupted; repeat the command to resume";
 
 /// How often the copy of the metadata is started before its interruption is an error.
 const ATTEMPTS: u32 = 5;
-/// The delay before the second attempt. It doubles with each further one.
-const FIRST_DELAY: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 
 pub(crate) async fn back_up(
     arguments: &Create,
@@ -43,7 +43,7 @@ pub(crate) async fn back_up(
     lock: &Lock,
     shutdown: &Shutdown,
 ) -> Result<(Index, Copied)> {
-    let (mut attempt, mut delay) = (1, FIRST_DELAY);
+    let (mut attempt, mut delay) = (1, BACKOFF.first);
     loop {
         let session =
             shutdown.unless(Session::start(&arguments.endpoint, attempt == 1)).await.context(INTERRUPTED)??;
@@ -62,7 +62,7 @@ pub(crate) async fn back_up(
         attempt += 1;
         errln!("warning: starting again from a new moment (attempt {attempt} of {ATTEMPTS}): {error:#}");
         shutdown.unless(tokio::time::sleep(delay)).await.context(INTERRUPTED)?;
-        delay *= 2;
+        delay = BACKOFF.after(delay);
     }
 }
 

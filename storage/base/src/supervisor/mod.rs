@@ -27,9 +27,9 @@ use tokio::time::{Instant, sleep};
 use self::faults::Fault;
 use self::registry::{Declaration, Registration, STABLE_AFTER};
 pub use self::registry::{TaskProblem, problems};
+use crate::backoff::Backoff;
 
-const FIRST_RESTART_DELAY: Duration = Duration::from_millis(100);
-const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+const RESTARTS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The most characters of a panic's message that are reported.
 const MAX_MESSAGE_CHARS: usize = 200;
 
@@ -212,7 +212,7 @@ fn run_with_restarts(
             let (started, create) = (Instant::now(), &mut create);
             let Err(panicked) = watch(&registration, Box::pin(async move { create().await })).await else { return };
             panics = if started.elapsed() < STABLE_AFTER { panics.saturating_add(1) } else { 1 };
-            let delay = FIRST_RESTART_DELAY.saturating_mul(2u32.saturating_pow(panics - 1)).min(MAX_RESTART_DELAY);
+            let delay = RESTARTS.nth(panics - 1);
             tracing::error!(task = declaration.name, panics, "a background task panicked; restarting it");
             registration.record_panics(panics, panicked.message);
             sleep(delay).await;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::{CommandResult, MetaService, ServiceError};
 use cairn_storage_api::meta::backup::ExportAnswer;
 use cairn_storage_api::meta::{Answer, Envelope, Query};
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, GroupId, MAX_COMMAND_LEN, ReplicaId};
 use futures::FutureExt;
@@ -33,9 +34,8 @@ const ENVELOPE_SLACK: usize = 4096;
 /// How long to wait for another process's response before trying another replica.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The initial backoff before retrying a group that has no leader.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// The delays before retrying a group that has no leader.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
 /// How often a caller that waits for a leader checks whether the leader has changed.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -76,7 +76,7 @@ struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     fn new(inner: &'a Inner, group: GroupId) -> Self {
         let deadline = Instant::now() + inner.settings.retry_for;
-        Self { inner, group, deadline, pause: FIRST_PAUSE, hint: None, asked: Vec::new() }
+        Self { inner, group, deadline, pause: BACKOFF.first, hint: None, asked: Vec::new() }
     }
 
     /// Picks the next replica to try: a local leader, then the reported leader, then any member.
@@ -150,7 +150,7 @@ impl<'a> Attempts<'a> {
             return Err(ServiceError::Unavailable);
         }
         tokio::time::sleep_until(self.deadline.min(now + self.pause)).await;
-        self.pause = LONGEST_PAUSE.min(self.pause * 2);
+        self.pause = BACKOFF.after(self.pause);
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{Observed, Standing};
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, Level};
 use cairn_storage_chunk as chunk;
@@ -26,9 +27,8 @@ use super::super::metadata_dir::MetadataDir;
 use super::super::{lost_index, store};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The initial delay before a repair is attempted again. It doubles with each attempt.
-const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
+/// The delays before a repair is attempted again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60 * 60));
 /// After this long without a metadata failure, a disk's count of consecutive failures starts over.
 const STABLE_AFTER: Duration = Duration::from_secs(5 * 60);
 
@@ -60,7 +60,7 @@ impl Repair {
         let (now, pending) = (Instant::now(), Pending::default());
         Self {
             next_attempt: now,
-            retry_delay: FIRST_RETRY_DELAY,
+            retry_delay: BACKOFF.first,
             holes: Vec::new(),
             pending,
             failures: (0, now),
@@ -78,7 +78,7 @@ impl Repair {
         loop {
             tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await;
             if !db.is_damaged() {
-                (self.retry_delay, self.next_attempt) = (FIRST_RETRY_DELAY, Instant::now());
+                (self.retry_delay, self.next_attempt) = (BACKOFF.first, Instant::now());
                 continue;
             }
             contain(db).await;
@@ -122,7 +122,7 @@ impl Repair {
 
     fn back_off(&mut self) {
         self.next_attempt = Instant::now() + self.retry_delay;
-        self.retry_delay = MAX_RETRY_DELAY.min(self.retry_delay * 2);
+        self.retry_delay = BACKOFF.after(self.retry_delay);
     }
 
     /// Fetches the damaged metadata's records from other replicas, once the disk has stopped.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::meta::queries;
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{ballast, descriptors, timer};
@@ -41,8 +42,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long to wait for a disk to close when it is taken out of use.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial and maximum delay between attempts to reopen an absent disk.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const MAX_RETRY: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 const DAMAGED_AGAIN: &str = "its metadata is damaged, and failed again after a rebuild";
 
@@ -187,7 +187,7 @@ async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
 
 async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<LocalDisk> {
     let inner = &view.inner;
-    let mut pause = FIRST_RETRY;
+    let mut pause = BACKOFF.first;
     loop {
         tokio::time::sleep(pause).await;
         let reopened = match repair.take_unrepairable() {
@@ -207,7 +207,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
             }
             Err(Absent::NotThere(why)) => {
                 inner.set_absent(path.to_owned(), why);
-                pause = FIRST_RETRY;
+                pause = BACKOFF.first;
             }
             Err(Absent::MetadataLost(disk, why)) if has_quorum_without(view, disk).await => {
                 tracing::error!(%disk, path = %path.display(), %why, "recreating a disk's metadata; the old metadata is in meta.lost");
@@ -216,17 +216,17 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
                 if let Err(error) = aside.unwrap_or_else(|error| Err(error.into())) {
                     tracing::warn!(%error, "failed to move the unusable metadata directory to meta.lost");
                 }
-                pause = MAX_RETRY.min(pause * 2);
+                pause = BACKOFF.after(pause);
             }
             Err(Absent::Unusable(why)) if why.kind == FailureKind::IndexDamaged => {
                 repair.note_damaged_index();
                 inner.set_absent(path.to_owned(), why);
-                pause = MAX_RETRY.min(pause * 2);
+                pause = BACKOFF.after(pause);
             }
             Err(Absent::Unusable(why) | Absent::MetadataLost(_, why)) => {
                 tracing::warn!(path = %path.display(), %why, "a disk cannot be opened");
                 inner.set_absent(path.to_owned(), why);
-                pause = MAX_RETRY.min(pause * 2);
+                pause = BACKOFF.after(pause);
             }
         }
     }

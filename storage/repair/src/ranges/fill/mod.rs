@@ -24,6 +24,7 @@ use std::time::Duration;
 use cairn_storage_api::client::{DiskError, ServiceError};
 use cairn_storage_api::cluster::{fill_order, spare_pieces};
 use cairn_storage_api::status::RowVersion;
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, GroupId, Row};
 use cairn_storage_erasure::locate::off_thread;
@@ -43,8 +44,8 @@ use crate::World;
 const FILLED_NOTE: &str = "filled";
 /// How often the task looks for a new cluster map.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest pause before rows that made no progress are tried again.
-const MAX_BACKOFF: Duration = Duration::from_secs(8);
+/// The pauses before rows that made no progress are tried again.
+const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(8));
 /// How many disks are listed concurrently.
 const CONCURRENT_SOURCES: usize = 4;
 
@@ -136,7 +137,7 @@ fn takes_pieces(map: &ClusterMap, disk: DiskId) -> bool {
 pub async fn run(disk: &RangeDisk) {
     let (world, progress) = (&*disk.world, &disk.progress.fill);
     let filler = Filler::new(world, disk.id, progress);
-    let mut backoff = POLL_INTERVAL;
+    let mut backoff = BACKOFF.first;
     loop {
         let (generation, map) = (world.generation(), world.client().map());
         let outcome = step(disk, &filler, &map).await.unwrap_or_else(|error| {
@@ -144,7 +145,7 @@ pub async fn run(disk: &RangeDisk) {
             Outcome::Stuck
         });
         let retry_at = (outcome == Outcome::Stuck).then(|| Instant::now() + backoff);
-        backoff = if retry_at.is_some() { (backoff * 2).min(MAX_BACKOFF) } else { POLL_INTERVAL };
+        backoff = if retry_at.is_some() { BACKOFF.after(backoff) } else { BACKOFF.first };
         if outcome == Outcome::Advanced {
             continue;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::cluster::report::MAX_NAMED_CHUNKS;
+use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::types::{ChunkId, Form};
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, WorkItem, Worklist};
 use cairn_storage_erasure::locate::off_thread;
@@ -28,8 +29,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a disk waits for others to make progress on the pieces that it left to them.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(4);
 /// The shortest and the longest pause before unfinished pieces are tried again.
-const MIN_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(16);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 
 /// A set of the disk's pieces.
 #[derive(Clone)]
@@ -275,9 +275,9 @@ impl Schedule {
             _ => Some((tally.deferred, now)),
         };
         let is_stuck = tally.finished == 0 && generation == self.generation;
-        let longest = if tally.deferred > 0 { TAKEOVER_DELAY / 4 } else { MAX_BACKOFF };
-        self.backoff = if is_stuck { self.backoff * 2 } else { Duration::ZERO }.clamp(MIN_BACKOFF, longest);
-        let rest = if is_stuck { (now - started) * 4 } else { Duration::ZERO }.max(MIN_BACKOFF);
+        let longest = if tally.deferred > 0 { TAKEOVER_DELAY / 4 } else { BACKOFF.max };
+        self.backoff = if is_stuck { BACKOFF.after(self.backoff).min(longest) } else { BACKOFF.first };
+        let rest = if is_stuck { (now - started) * 4 } else { Duration::ZERO }.max(BACKOFF.first);
         let has_left = tally.left() > 0;
         self.generation = generation;
         self.rested_at = has_left.then(|| now + rest);
