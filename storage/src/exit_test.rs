@@ -26,6 +26,7 @@ fn exit_while_databases_are_in_use(directory: &std::path::Path) -> ! {
     let (opened, has_opened) = mpsc::channel();
     for number in 0..8 {
         let (path, opened) = (directory.join(number.to_string()), opened.clone());
+        #[expect(clippy::disallowed_methods, reason = "the test needs a real thread")]
         std::thread::spawn(move || {
             loop {
                 let _database = rocksdb::DB::open_default(&path).unwrap();

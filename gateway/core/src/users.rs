@@ -33,8 +33,8 @@ use cairn_storage_api::meta::record::{AccessKey, Details, Entity, OidcProvider, 
 use cairn_storage_api::seal::{Keyring, key_id_of_secret_key};
 use cairn_storage_base::request_context::note_client_cause;
 use cairn_storage_base::supervisor::tasks;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ROOT_GROUP, Stamp, UserId, now_ms};
+use cairn_storage_base::{runtime, timer};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -457,7 +457,7 @@ impl Shared {
             Some((epoch, table)) => {
                 // The table may be large, with many policies to parse.
                 let keyring = self.keyring.clone();
-                let read = tokio::task::spawn_blocking(move || Table::new(*table, &keyring, epoch, generation, begun));
+                let read = runtime::spawn_blocking(move || Table::new(*table, &keyring, epoch, generation, begun));
                 Some(read.await.map_err(|_| Code::InternalError)?)
             }
             None => None,

@@ -10,6 +10,7 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::payload_hash::PayloadHash;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use cairn_storage_base::queue::{Permits, Size};
+use cairn_storage_base::runtime;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
@@ -35,7 +36,7 @@ type Job<T> = AbortOnDropHandle<Result<T, JoinError>>;
 
 impl HashPermits {
     pub(super) fn new() -> Self {
-        Self(Permits::new(std::thread::available_parallelism().map_or(1, usize::from)))
+        Self(Permits::new(runtime::cpus()))
     }
 
     /// Runs the hashing job `work` on a blocking thread once a permit is available. The job's length (`bytes`) and the
@@ -50,7 +51,7 @@ impl HashPermits {
         let turns = self.0.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             let turn = turns.acquire(1, size, bytes).await;
-            tokio::task::spawn_blocking(move || work(turn)).await
+            runtime::spawn_blocking(move || work(turn)).await
         }))
     }
 }

@@ -8,6 +8,7 @@ use std::hint::black_box;
 use std::sync::{LazyLock, mpsc};
 
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, Simd, dispatch, u32x8, u32x16};
 use md5::block_api::compress;
@@ -94,9 +95,7 @@ enum Wakeup {
 
 /// The process's queue of MD5 jobs. It has a hashing slot for every second CPU, since MD5 is half of the work on a
 /// body. With more slots, no jobs would queue up to be batched.
-static QUEUE: LazyLock<Queue> = LazyLock::new(|| {
-    Queue::new(std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2)))
-});
+static QUEUE: LazyLock<Queue> = LazyLock::new(|| Queue::new(runtime::cpus().div_ceil(2)));
 
 /// The waiting jobs, and the number of free hashing slots.
 struct Queue(Mutex<(VecDeque<QueuedJob>, usize)>);

@@ -5,6 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN};
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
@@ -26,7 +27,7 @@ pub(crate) async fn restore_chunk(
     let mut memory = shared.pool.open(len, len, form);
     let pieces = read(shared, &mut memory, len, bytes).await?;
     let parity = memory.close();
-    let hashing = tokio::task::spawn_blocking(move || {
+    let hashing = runtime::spawn_blocking(move || {
         let mut hasher = blake3::Hasher::new();
         for piece in &pieces {
             hasher.update(piece);

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::FallocateFlags;
 
-use crate::durable;
+use crate::{durable, runtime};
 
 const FILE: &str = "ballast";
 /// The temporary file that [`can_allocate`] creates and removes.
@@ -135,16 +135,14 @@ fn len(reserve: u64) -> u64 {
 
 /// The bytes that are free on the file system of `directory`. Blocks the thread.
 pub fn free(directory: &Path) -> io::Result<u64> {
-    let stat = rustix::fs::statvfs(directory)?;
-    Ok(stat.f_bavail * stat.f_frsize)
+    Ok(runtime::file_system(directory)?.free_bytes)
 }
 
 /// Whether files of `len` bytes can be created in `directory` now. Tries to allocate one, because a quota may be lower
 /// than the free space. Blocks the thread.
 pub fn can_allocate(directory: &Path, len: u64) -> bool {
-    let Ok(stat) = rustix::fs::statvfs(directory) else { return false };
-    // A file system that allocates inodes on demand reports a total of zero.
-    if stat.f_bavail * stat.f_frsize < len || (stat.f_files > 0 && stat.f_favail < MIN_INODES) {
+    let Ok(space) = runtime::file_system(directory) else { return false };
+    if space.free_bytes < len || space.free_inodes.is_some_and(|free| free < MIN_INODES) {
         return false;
     }
     let path = directory.join(TRIAL_FILE);

@@ -18,6 +18,7 @@ pub mod probe;
 pub mod queue;
 pub mod reload;
 pub mod request_context;
+pub mod runtime;
 pub mod shard;
 pub mod supervisor;
 pub mod text_file;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::direct::Direct;
-use crate::durable;
+use crate::{durable, runtime};
 
 const FILE: &str = "probe";
 /// The minimum interval between probes. Well under a second, so that a call every second always probes, even if late.
@@ -56,7 +56,7 @@ impl Probe {
                 Err(_) => return Ok(()),
             },
         };
-        match write_and_read(&files, &page) {
+        match runtime::simulate_sync(&self.path, LEN).and_then(|()| write_and_read(&files, &page)) {
             Ok(()) => {
                 state.files = Some(files);
                 Ok(())

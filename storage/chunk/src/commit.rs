@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::supervisor;
 use cairn_storage_base::types::{ChunkId, UnixMillis};
+use cairn_storage_base::{runtime, supervisor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::batch::Batch;
@@ -75,7 +75,7 @@ enum PendingReply {
 /// Commits operations in batches, until `Stop` arrives or all senders are dropped.
 pub fn run(shared: &Shared, mut ops: mpsc::Receiver<Op>) {
     let mut pending = Vec::with_capacity(BATCH);
-    while ops.blocking_recv_many(&mut pending, BATCH) > 0 {
+    while runtime::block_on(ops.recv_many(&mut pending, BATCH)) > 0 {
         let stop = pending.iter().position(|op| matches!(op, Op::Stop));
         pending.truncate(stop.unwrap_or(pending.len()));
         supervisor::working();

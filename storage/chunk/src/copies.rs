@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::BLOCK;
 use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::{descriptors, runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::commit::Op;
@@ -167,9 +167,9 @@ impl Copies {
     /// Records a corrupt copy. Returns false if it was deleted or replaced meanwhile.
     pub fn mark_corrupt(&self, id: &ChunkId, at: Location, bad_blocks: u128, checksums: Option<Box<[u32]>>) -> bool {
         let (answer, answered) = oneshot::channel();
-        if self.ops.blocking_send(Op::MarkCorrupt { id: *id, at, bad_blocks, checksums, answer }).is_err() {
+        if runtime::block_on(self.ops.send(Op::MarkCorrupt { id: *id, at, bad_blocks, checksums, answer })).is_err() {
             return true;
         }
-        !matches!(answered.blocking_recv(), Ok(Ok(false)))
+        !matches!(runtime::block_on(answered), Ok(Ok(false)))
     }
 }

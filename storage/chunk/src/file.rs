@@ -4,12 +4,12 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_storage_base::direct::{Direct, DirectWriter, is_refused, write_all_at};
-use cairn_storage_base::durable;
+use cairn_storage_base::{durable, runtime};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, preadv2};
 
@@ -83,6 +83,22 @@ pub struct Space {
     pub capacity: u64,
     /// The bytes that this process may still write.
     pub free: u64,
+}
+
+type OpenSegments = fn(&Path) -> Arc<dyn SegmentDir>;
+
+static SIMULATED: OnceLock<OpenSegments> = OnceLock::new();
+
+/// Replaces all segment directories of this process, for a simulation. Only the first call has an effect.
+pub fn simulate_segments(open: OpenSegments) {
+    SIMULATED.get_or_init(|| open);
+}
+
+pub fn segment_dir(path: PathBuf) -> Arc<dyn SegmentDir> {
+    match SIMULATED.get() {
+        Some(open) => open(&path),
+        None => Arc::new(RealDir(path)),
+    }
 }
 
 /// A [`SegmentDir`] on a real file system.
@@ -169,8 +185,8 @@ impl SegmentDir for RealDir {
     }
 
     fn space(&self) -> io::Result<Space> {
-        let stat = rustix::fs::statvfs(&self.0)?;
-        Ok(Space { capacity: stat.f_blocks * stat.f_frsize, free: stat.f_bavail * stat.f_frsize })
+        let space = runtime::file_system(&self.0)?;
+        Ok(Space { capacity: space.capacity_bytes, free: space.free_bytes })
     }
 
     fn file_len(&self, number: u64) -> io::Result<Option<u64>> {

@@ -89,7 +89,7 @@ use cairn_storage_base::types::UnixMillis;
 pub use damage::{Damage, LostSegments};
 pub use disk_order::{DiskCursor, DiskStep};
 pub use error::ChunkError;
-pub use file::{SegmentDir, SegmentFile, Space};
+pub use file::{SegmentDir, SegmentFile, Space, simulate_segments};
 pub use index::{WorkItem, Worklist};
 pub use rebuild::{index_path, needs_index_rebuild, rebuild_index, rebuild_index_at};
 pub use recover::{Report, segment_path};

@@ -12,7 +12,6 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use cairn_storage_base::durable;
 use rustix::fs::FlockOperation;
@@ -20,7 +19,7 @@ use rustix::fs::FlockOperation;
 use crate::Options;
 use crate::batch::Batch;
 use crate::error::ChunkError;
-use crate::file::{RealDir, SegmentDir, SegmentFile, segment_name};
+use crate::file::{RealDir, SegmentDir, SegmentFile, segment_dir, segment_name};
 use crate::format::{FIRST_RECORD, RecordHeader, SegmentHeader, record_len};
 use crate::index::{Changes, Entry, Index, Location};
 use crate::scan::{read_segment_header, rotted_blocks, scan, verify_payload};
@@ -93,8 +92,7 @@ impl StoreDir {
     }
 
     pub fn segments(&self, options: &Options) -> Segments {
-        let real = || Arc::new(RealDir(self.root.join("segments")));
-        Segments::new(options.segments.clone().unwrap_or_else(|| real()))
+        Segments::new(options.segments.clone().unwrap_or_else(|| segment_dir(self.root.join("segments"))))
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::ballast;
+use cairn_storage_base::runtime::Condvar;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::Options;

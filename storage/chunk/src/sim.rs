@@ -2,6 +2,8 @@
 //! of the unsynced pages, lengths and names, and only single sectors of some pages. This covers every order and path by
 //! which writes can reach a disk.
 
+#![allow(clippy::disallowed_types, reason = "only tests with real threads wait for a condition here")]
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -392,7 +394,7 @@ impl SegmentFile for SimFile {
     }
 
     fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let bytes: Vec<u8> = pieces.iter().flat_map(|piece| piece.iter().copied()).collect();
+        let bytes = pieces.iter().map(|piece| &**piece).collect::<Vec<_>>().concat();
         assert_eq!((offset % PAGE, bytes.len() % PAGE_LEN), (0, 0), "records are whole pages");
         let write = |state: &mut State| {
             let file = state.file(self.number)?;

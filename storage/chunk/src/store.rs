@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService};
+use cairn_storage_base::runtime::{self, Thread};
 use cairn_storage_base::supervisor::{StopDisk, Task, tasks};
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, UnixMillis};
 use futures::FutureExt;
@@ -81,9 +81,9 @@ pub struct ChunkStore {
 }
 
 struct Threads {
-    writer: JoinHandle<()>,
-    committer: JoinHandle<()>,
-    keeper: JoinHandle<()>,
+    writer: Thread,
+    committer: Thread,
+    keeper: Thread,
 }
 
 impl ChunkStore {
@@ -352,7 +352,7 @@ impl ChunkStore {
             maintenance::note_checkpoint(&shared, &mut Location::default())?;
             shared.index.flush()
         };
-        let flushed = tokio::task::spawn_blocking(flush).await;
+        let flushed = runtime::spawn_blocking(flush).await;
         flushed.unwrap_or_else(|error| Err(ChunkError::Unusable(error.to_string())))
     }
 
@@ -362,9 +362,9 @@ impl ChunkStore {
         let (jobs, ops, shared) = (self.jobs.clone(), self.ops.clone(), self.shared.clone());
         let stop = move || {
             // A send fails only if the thread has already exited, so errors are ignored.
-            let _ = jobs.blocking_send(Job::Stop);
+            let _ = runtime::block_on(jobs.send(Job::Stop));
             let wrote = threads.writer.join();
-            let _ = ops.blocking_send(Op::Stop);
+            let _ = runtime::block_on(ops.send(Op::Stop));
             let committed = threads.committer.join();
             shared.bell.signal_stop();
             let kept = threads.keeper.join();
@@ -372,7 +372,7 @@ impl ChunkStore {
                 shared.fail("stopping", &"a thread of the chunk store panicked");
             }
         };
-        if let Err(error) = tokio::task::spawn_blocking(stop).await {
+        if let Err(error) = runtime::spawn_blocking(stop).await {
             tracing::warn!(%error, "failed to stop the chunk store's threads");
         }
     }
@@ -390,7 +390,7 @@ impl ChunkStore {
             let _held = (place, turn);
             work(copies)
         };
-        let done = tokio::task::spawn_blocking(work).await;
+        let done = runtime::spawn_blocking(work).await;
         done.unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
     }
 }
@@ -433,7 +433,7 @@ fn spawn(
     task: Task<StopDisk>,
     shared: &Arc<Shared>,
     body: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, ChunkError> {
+) -> Result<Thread, ChunkError> {
     let shared = shared.clone();
     task.spawn_thread(shared.options.label.clone(), body, move |panicked| shared.fail("internal error", &panicked))
         .map_err(ChunkError::io("failed to start a thread"))

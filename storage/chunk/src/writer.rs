@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::queue::Jobs;
 use cairn_storage_base::supervisor;
 use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::{descriptors, runtime};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
@@ -78,7 +78,7 @@ impl Writer {
                 0 if jobs.is_empty() => {
                     self.commit_group();
                     supervisor::idle();
-                    jobs.blocking_recv().ok_or(TryRecvError::Disconnected)
+                    runtime::block_on(jobs.recv()).ok_or(TryRecvError::Disconnected)
                 }
                 count if count < jobs.max_capacity() => jobs.try_recv(),
                 _ => Err(TryRecvError::Empty),
@@ -99,7 +99,7 @@ impl Writer {
     fn commit_group(&mut self) {
         self.group_bytes = 0;
         for stored in self.group.drain(..) {
-            if self.commits.blocking_send(Op::Stored(stored)).is_err() {
+            if runtime::block_on(self.commits.send(Op::Stored(stored))).is_err() {
                 tracing::debug!("a chunk was written while the store closed");
             }
         }

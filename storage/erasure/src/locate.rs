@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::{Client, DiskError, MAX_PIECES};
 use cairn_storage_api::status::PieceInfo;
 use cairn_storage_base::request_context::Timer;
+use cairn_storage_base::runtime;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, Scheme};
 use futures::StreamExt;
@@ -186,5 +187,5 @@ pub async fn read_stripe(
 
 /// Runs CPU-heavy work on the blocking pool.
 pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, DiskError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| DiskError::Unavailable(error.to_string()))
+    runtime::spawn_blocking(work).await.map_err(|error| DiskError::Unavailable(error.to_string()))
 }

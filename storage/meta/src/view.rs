@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_storage_api::meta::record::{BucketRecord, Versioning};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::BucketId;
 use parking_lot::RwLock;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, ReadTier, Snapshot};
@@ -37,7 +38,8 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn in_memory(self) -> Self {
-        Self { in_memory: true, ..self }
+        // The cache depends on the timing of RocksDB's threads, which a seed cannot reproduce.
+        Self { in_memory: !runtime::is_simulated(), ..self }
     }
 
     fn options(&self) -> ReadOptions {

@@ -11,4 +11,5 @@ pub mod fuzz;
 pub mod mdns;
 pub mod remote;
 pub mod server;
+pub mod simulated;
 pub mod wire;

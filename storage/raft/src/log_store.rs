@@ -7,6 +7,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use futures::{Stream, StreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -254,7 +255,7 @@ impl Log {
                 (next, end.min(state.cache.first()))
             };
             let log = self.clone();
-            let scanned = tokio::task::spawn_blocking(move || log.scan_into(entries, taken, next..end, limit)).await;
+            let scanned = runtime::spawn_blocking(move || log.scan_into(entries, taken, next..end, limit)).await;
             let mut state = self.shared.state.lock();
             (entries, taken) = match scanned.map_err(io::Error::other)? {
                 Ok(so_far) => so_far,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use cairn_storage_api::meta::Batch;
+use cairn_storage_base::runtime;
 use openraft::StorageError;
 use openraft::storage::RaftLogStorageExt;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -173,7 +174,7 @@ fn a_read_that_a_truncation_overtakes_returns_the_remaining_entries() {
     with_ten_entries_on_disk(async |mut log| {
         // The read queues behind this.
         let (release, released) = std::sync::mpsc::channel::<()>();
-        drop(tokio::task::spawn_blocking(move || released.recv()));
+        drop(runtime::spawn_blocking(move || released.recv()));
         let mut reader = log.clone();
         let mut read = std::pin::pin!(indexes(&mut reader, 0..10));
         assert!(futures::poll!(&mut read).is_pending());
@@ -189,13 +190,13 @@ fn a_read_that_a_purge_overtakes_between_two_scans_returns_the_remaining_entries
     with_ten_entries_on_disk(async |mut log| {
         log.blocking_append((10..20).map(|index| entry(1, index, 0))).await.unwrap();
         let (release, released) = std::sync::mpsc::channel::<()>();
-        drop(tokio::task::spawn_blocking(move || released.recv()));
+        drop(runtime::spawn_blocking(move || released.recv()));
         let mut reader = log.clone();
         let mut read = std::pin::pin!(indexes(&mut reader, 0..20));
         assert!(futures::poll!(&mut read).is_pending());
         drop(release);
         // The read's first scan finishes before this task does.
-        tokio::task::spawn_blocking(|| ()).await.unwrap();
+        runtime::spawn_blocking(|| ()).await.unwrap();
         log.purge(id(1, 14)).await.unwrap();
         assert_eq!(read.await, [15, 16, 17, 18, 19]);
         assert!(!log.is_damaged());

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cairn_storage_api::meta::StoreError;
+use cairn_storage_base::runtime;
 use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -96,7 +97,7 @@ impl StateMachine {
         work: impl FnOnce(&dyn StateMachineStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let store = self.store.clone();
-        match tokio::task::spawn_blocking(move || work(&*store)).await {
+        match runtime::spawn_blocking(move || work(&*store)).await {
             Ok(done) => done,
             Err(error) => Err(StoreError::State(error.to_string())),
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cairn_storage_api::client::blocks::{can_rebuild, read_by_block};
 use cairn_storage_api::client::{DiskError, RepairService};
 use cairn_storage_api::status::DamagedCopy;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::ChunkId;
 use cairn_storage_chunk::hashes_to;
 
@@ -37,7 +38,7 @@ pub async fn rebuild(disks: Vec<Arc<dyn RepairService>>, chunk: ChunkId) -> Resu
 
 /// Returns `data` if it has the chunk's hash, and `Corrupt` otherwise.
 pub async fn checked(chunk: ChunkId, data: Vec<Bytes>) -> Result<Vec<Bytes>, DiskError> {
-    let checked = tokio::task::spawn_blocking(move || hashes_to(&chunk, &data).then_some(data)).await;
+    let checked = runtime::spawn_blocking(move || hashes_to(&chunk, &data).then_some(data)).await;
     checked.map_err(|error| DiskError::Unavailable(error.to_string()))?.ok_or(DiskError::Corrupt)
 }
 

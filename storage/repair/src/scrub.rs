@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::status::ScrubStatus;
-use cairn_storage_base::durable;
 use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme, UnixMillis, now_ms};
+use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, DiskCursor, DiskStep};
 use cairn_storage_erasure::locate::{Search, locate, read_stripe};
 use futures::future::BoxFuture;
@@ -140,7 +140,7 @@ pub async fn scrub_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkSto
             Ok(more) => {
                 if !more || kept.elapsed() > SAVE_INTERVAL {
                     let scrub = scrub.clone();
-                    let _ = tokio::task::spawn_blocking(move || scrub.save()).await;
+                    let _ = runtime::spawn_blocking(move || scrub.save()).await;
                     kept = Instant::now();
                 }
             }
@@ -272,7 +272,7 @@ async fn step(
             }
             progress.cursor.get_or_insert_with(|| store.disk_cursor()).clone()
         };
-        let (next, cursor) = tokio::task::spawn_blocking(move || (listing.next_on_disk(&mut cursor), cursor))
+        let (next, cursor) = runtime::spawn_blocking(move || (listing.next_on_disk(&mut cursor), cursor))
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))?;
         let checked = match next? {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now_ms};
-use cairn_storage_base::{placement, timer};
+use cairn_storage_base::{placement, runtime, timer};
 use cairn_storage_chunk::{ChunkStore, StoredPiece};
 
 use crate::pressure::grace;
@@ -238,7 +238,7 @@ impl DiskScan {
     /// Processes the next chunks after `after`, group by group. Returns the position to resume at, if more remain.
     async fn step(&mut self, after: Option<ChunkId>, check_homes: bool) -> Result<Option<ChunkId>, StepError> {
         let store = self.store.clone();
-        let chunks = tokio::task::spawn_blocking(move || store.list_with_damage(after, STEP))
+        let chunks = runtime::spawn_blocking(move || store.list_with_damage(after, STEP))
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))??;
         metrics::counter!("cairn_index_entries_read_total").increment(chunks.len() as u64);

@@ -1,6 +1,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use cairn_storage_chunk as chunk;
 
 use super::*;
@@ -51,7 +52,7 @@ impl Setup {
 
     /// Scans twice with the grace time in between, so that unreferenced chunks are marked and then deleted.
     async fn scan_twice(&mut self, check_homes: bool) -> [bool; 2] {
-        let pause = || tokio::task::spawn_blocking(|| sleep_wall_clock(2 * GRACE_MS + 1));
+        let pause = || runtime::spawn_blocking(|| sleep_wall_clock(2 * GRACE_MS + 1));
         pause().await.unwrap();
         let first = self.walk.all(MIN_PAUSE, check_homes, || false).await;
         pause().await.unwrap();

@@ -13,8 +13,8 @@ use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{self, Observed, Standing};
 use cairn_storage_api::meta::{Rejection, commands};
 use cairn_storage_base::supervisor::tasks;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupEntry, GroupId, ROOT_GROUP, ReplicaId};
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_raft::{Origin, ReplicaStatus};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -65,7 +65,7 @@ fn running(inner: &Inner) -> HashSet<(GroupId, ReplicaId)> {
 /// Deletes the disk's replicas that the cluster map no longer lists, and starts those newly assigned to it.
 async fn place_replicas(inner: &Inner, disk: &Arc<LocalDisk>, map: &ClusterMap) -> Result<(), String> {
     let db = disk.db.clone();
-    let records = tokio::task::spawn_blocking(move || db.replicas()).await;
+    let records = runtime::spawn_blocking(move || db.replicas()).await;
     let records = records.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let running = running(inner);
     for record in records.iter().filter(|record| !record.retired) {

@@ -13,6 +13,7 @@ use cairn_storage_api::cluster::{RootCredentials, StartError};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, queries};
 use cairn_storage_api::seal::SealError;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{
     ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, Level, NodeEntry, NodeId,
     ROOT_GROUP, ReplicaId, UserId,
@@ -136,7 +137,7 @@ fn weight(disk: &LocalDisk) -> u32 {
 pub async fn settle(view: Arc<View>, root: Option<RootCredentials>) {
     let mut warned = false;
     let directories = view.inner.options.directories.clone();
-    let recovery = tokio::task::spawn_blocking(move || Recovery::load(&directories)).await.ok().flatten();
+    let recovery = runtime::spawn_blocking(move || Recovery::load(&directories)).await.ok().flatten();
     while let Err(error) = settle_once(&view, root.as_ref(), recovery.as_ref()).await {
         if !warned {
             tracing::warn!(%error, "the metadata groups are not responding yet; retrying");
@@ -174,7 +175,7 @@ pub async fn settle_once(
     if recovery.is_some() {
         wait_until_saved(view).await;
         let directories = view.inner.options.directories.clone();
-        let _ = tokio::task::spawn_blocking(move || Recovery::forget(&directories)).await;
+        let _ = runtime::spawn_blocking(move || Recovery::forget(&directories)).await;
         view.inner.recovering.store(false, Ordering::Release);
         tracing::warn!("recovery is complete; the recovered cluster map is now in use");
     }
@@ -204,7 +205,7 @@ async fn wait_until_saved(view: &View) {
     let wait = async {
         loop {
             let directories = view.inner.options.directories.clone();
-            let kept = tokio::task::spawn_blocking(move || SavedState::load(&directories)).await.ok().flatten();
+            let kept = runtime::spawn_blocking(move || SavedState::load(&directories)).await.ok().flatten();
             if kept.is_some_and(|kept| !map.supersedes(&kept.map)) {
                 return;
             }

@@ -9,8 +9,8 @@ use cairn_storage_api::client::{CommandResult, Disks, MetaService, ServiceError}
 use cairn_storage_api::cluster::diagnosis::address_conflict;
 use cairn_storage_api::cluster::report::AddressConflict;
 use cairn_storage_api::meta::{Command, Envelope, RootCommand, queries};
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterId, GroupId, now_ms};
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_net::cluster::formation::{AddressClaim, Formation, Record};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -117,7 +117,7 @@ async fn save(inner: &Inner, record: Record) {
     let mut saves = Vec::new();
     for disk in inner.local_disks().iter().filter(|disk| disk.is_up()) {
         let (path, cluster) = (disk.path().to_owned(), inner.cluster);
-        saves.push(tokio::task::spawn_blocking(move || {
+        saves.push(runtime::spawn_blocking(move || {
             if let Err(error) = record.store(&path, cluster) {
                 tracing::warn!(path = %path.display(), %error, "failed to save the record of the cluster's formation");
             }

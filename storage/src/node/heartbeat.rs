@@ -2,23 +2,21 @@
 //! start, and refreshing the cluster map.
 
 use std::collections::{HashMap, HashSet};
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::Disks;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterId, NodeEntry, NodeId, Relation};
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::relay::Target;
-use cairn_storage_net::remote::{CallError, resolve};
+use cairn_storage_net::remote::{CallError, refuses_connections, resolve};
 use cairn_storage_net::wire::Stale;
 use cairn_storage_net::wire::beat::Beat;
 use cairn_storage_net::wire::context::OLDER;
 use cairn_storage_net::wire::map_delta::differ_only_in_rows;
 use futures::future::join_all;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -58,9 +56,7 @@ pub async fn check_previous_address(inner: &Inner, cluster: ClusterId, node: &No
         return;
     }
     let Some((address, session)) = inner.peers.lock().other_process(node, session) else { return };
-    // A node listens on its TCP port with every protocol.
-    let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await;
-    if matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
+    if tokio::time::timeout(PROBE_TIMEOUT, refuses_connections(&address)).await == Ok(true) {
         inner.peers.lock().note_exit(node.id, session);
         inner.heartbeat_due.notify_one();
     }
@@ -281,7 +277,7 @@ pub async fn keep(inner: Arc<Inner>) {
         if now.map.epoch.0 > 0 && !kept.as_ref().is_some_and(is_kept) {
             let saves = inner.local_disks().into_iter().filter(|disk| disk.is_up()).map(|disk| {
                 let (path, written) = (disk.path().to_owned(), now.clone());
-                tokio::task::spawn_blocking(move || {
+                runtime::spawn_blocking(move || {
                     if let Err(error) = written.save(&path) {
                         tracing::warn!(path = %path.display(), %error, "failed to save the cluster map");
                     }

@@ -40,6 +40,7 @@ use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::{RootCredentials, Secret, secret};
 use cairn_storage_api::seal::Keyring;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterMap, Epoch, GroupId, NodeEntry};
 use cairn_storage_net::cluster::directory::claim_for_failures;
 use cairn_storage_net::cluster::peers::SavedState;
@@ -464,7 +465,7 @@ async fn mark_formed(disks: &[Arc<LocalDisk>]) -> Result<(), StartError> {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| StartError::Metadata(error.to_string()))
+    runtime::spawn_blocking(work).await.map_err(|error| StartError::Metadata(error.to_string()))
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::cluster::{controller, space};
 use cairn_storage_api::status::RangeReport;
 use cairn_storage_balance as balance;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, DiskId, Level, ROOT_GROUP};
+use cairn_storage_base::{runtime, timer};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -133,7 +133,7 @@ impl Leader {
         let started = Instant::now();
         let earlier = self.planned.as_ref().map(|(seen, _)| seen.clone());
         let inputs = (map.clone(), controlled.clone(), reports.clone());
-        let planning = tokio::task::spawn_blocking(move || {
+        let planning = runtime::spawn_blocking(move || {
             let (map, controlled, reports) = inputs;
             let new = plan_tables(earlier.as_deref(), &map, controlled, &reports);
             (balance::disks_with_work(new.as_ref().unwrap_or(&map)), new)

@@ -1,13 +1,15 @@
 //! Connects the state machine of `cairn-storage-meta` to `cairn-storage-raft`; neither crate knows the other.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{GroupId, ROOT_GROUP};
 use cairn_storage_meta::{GroupStore, MetaError};
 use cairn_storage_raft::{Applied, Hole, SnapshotFrames, StateMachineStore};
 use rocksdb::DB;
+use tokio::sync::mpsc;
 
 /// Adapts a Raft group's `GroupStore` to the [`StateMachineStore`] trait.
 struct Store(Arc<GroupStore>);
@@ -103,13 +105,13 @@ impl StateMachineStore for Store {
 /// thread exits when this value is dropped.
 struct Frames {
     marker: Option<Vec<u8>>,
-    frames: Receiver<Result<Vec<u8>, MetaError>>,
+    frames: mpsc::Receiver<Result<Vec<u8>, MetaError>>,
 }
 
 /// The reading thread's ends of the channels to a [`Frames`].
 struct FrameSender {
     opened: SyncSender<Result<Option<Vec<u8>>, MetaError>>,
-    frames: SyncSender<Result<Vec<u8>, MetaError>>,
+    frames: mpsc::Sender<Result<Vec<u8>, MetaError>>,
 }
 
 impl FrameSender {
@@ -120,7 +122,7 @@ impl FrameSender {
         }
         for frame in reader {
             let failed = frame.is_err();
-            if self.frames.send(frame).is_err() || failed {
+            if runtime::block_on(self.frames.send(frame)).is_err() || failed {
                 return;
             }
         }
@@ -131,10 +133,10 @@ impl Frames {
     /// Runs `read` on a new thread, and returns once it has opened its view of the state.
     fn start(read: impl FnOnce(FrameSender) + Send + 'static) -> Result<Box<dyn SnapshotFrames>, StoreError> {
         let (opened, open) = sync_channel(1);
-        let (sender, frames) = sync_channel(1);
+        let (sender, frames) = mpsc::channel(1);
         let failed = |error: &dyn std::fmt::Display| StoreError::Disk(format!("failed to read a snapshot: {error}"));
-        let thread = std::thread::Builder::new().name("meta-snapshot".to_owned());
-        thread.spawn(move || read(FrameSender { opened, frames: sender })).map_err(|error| failed(&error))?;
+        let body = Box::new(move || read(FrameSender { opened, frames: sender }));
+        runtime::spawn_thread("meta-snapshot", body).map_err(|error| failed(&error))?;
         let marker = open.recv().map_err(|error| failed(&error))??;
         Ok(Box::new(Self { marker, frames }))
     }
@@ -143,7 +145,7 @@ impl Frames {
 impl SnapshotFrames for Frames {
     fn next_frame(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         // The sender is gone after the last frame.
-        Ok(self.frames.recv().ok().transpose()?)
+        Ok(runtime::block_on(self.frames.recv()).transpose()?)
     }
 
     fn marker(&self) -> Option<&[u8]> {

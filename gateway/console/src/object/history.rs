@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cairn_gateway_console_calls::call::Call;
 use cairn_gateway_console_calls::listing::{Versions, versions};
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_base::runtime;
 use http::Method;
 use maud::{Markup, html};
 
@@ -110,9 +111,7 @@ pub(crate) async fn compare(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     }
     let difference = match a.text.clone().zip(b.text.clone()) {
         Some((a, b)) if a == b => html! { p.notice { (t("The compared texts are the same.")) } },
-        Some((a, b)) => {
-            tokio::task::spawn_blocking(move || diff::render(&a, &b)).await.map_err(|_| Code::InternalError)?
-        }
+        Some((a, b)) => runtime::spawn_blocking(move || diff::render(&a, &b)).await.map_err(|_| Code::InternalError)?,
         None => {
             html! { div.pair { @for (side, shown) in [("A", &a), ("B", &b)] { div { h2 { (side) } (shown.preview()) } } } }
         }

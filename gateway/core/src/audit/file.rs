@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use cairn_storage_base::durable;
+use cairn_storage_base::{durable, runtime};
 
 use super::Sink;
 
@@ -98,7 +98,7 @@ impl Sink for File {
     /// Writes on a blocking thread without a timeout, so a hung disk never ties up more than one thread.
     async fn send(&mut self, lines: &mut VecDeque<Bytes>) -> io::Result<()> {
         let (file, bytes) = (self.clone(), lines.iter().flatten().copied().collect::<Vec<u8>>());
-        tokio::task::spawn_blocking(move || file.append(&bytes)).await.map_err(io::Error::other)??;
+        runtime::spawn_blocking(move || file.append(&bytes)).await.map_err(io::Error::other)??;
         lines.clear();
         Ok(())
     }

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use cairn_gateway_policy::Network;
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use cairn_storage_base::backoff::Backoff;
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use http::HeaderMap;
@@ -138,7 +139,7 @@ impl Audit {
             let _turn = turn;
             inner.source.search(before, limit, is_wanted)
         };
-        tokio::task::spawn_blocking(search).await?
+        runtime::spawn_blocking(search).await?
     }
 
     /// Starts the audit trail of a new request. If the request could not be parsed, only the address that it came from

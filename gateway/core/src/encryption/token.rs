@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_gateway_protocol::error::S3Error;
+use cairn_storage_base::runtime;
 use http::HeaderValue;
 use tokio::sync::Mutex;
 
@@ -34,7 +35,7 @@ impl Tokens {
             return Ok(known);
         }
         let fetch = self.fetch.clone();
-        let (token, _alone) = tokio::task::spawn_blocking(move || (fetch(), alone)).await.map_err(unavailable)?;
+        let (token, _alone) = runtime::spawn_blocking(move || (fetch(), alone)).await.map_err(unavailable)?;
         let token = token.map_err(unavailable)?;
         let mut token = HeaderValue::from_str(token.trim())
             .map_err(|_| unavailable("the Vault token is not a valid header value"))?;

@@ -14,6 +14,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListEntry, ListFrom, VersionEntry, Wanted};
 use cairn_storage_api::meta::record::{Attributes, VersionRecord, VersionSelector};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::now_ms;
 use futures::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
@@ -119,7 +120,7 @@ impl Report<'_> {
 
     async fn put_rows(&self, rows: Vec<Row>) -> Result<File, S3Error> {
         let (format, columns) = (self.inventory.format, self.inventory.columns.clone());
-        let written = tokio::task::spawn_blocking(move || format.write(&columns, &rows)).await;
+        let written = runtime::spawn_blocking(move || format.write(&columns, &rows)).await;
         let bytes = written.unwrap_or_else(|error| Err(error.into()));
         let bytes = bytes.map_err(|error| S3Error::with(Code::InternalError, error.to_string()))?;
         self.put(&format!("data/{:032x}.{}", rand::random::<u128>(), format.extension()), bytes).await

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use base64::Engine;
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use futures::TryStreamExt;
 
 use super::multipart::{File, MAX_FIELDS_LEN, Parser};
@@ -57,7 +58,7 @@ fn read(data: &[u8], piece: usize) -> Option<Read> {
     };
     let rest: Vec<_> = pieces.map(|piece| Ok::<_, std::io::Error>(Bytes::copy_from_slice(piece))).collect();
     let file = File::new(DELIMITER, begun.rest, Body::from_stream(futures::stream::iter(rest)));
-    let pieces = futures::executor::block_on(file.into_stream(0..=u64::MAX).try_collect::<Vec<Bytes>>());
+    let pieces = runtime::block_on(file.into_stream(0..=u64::MAX).try_collect::<Vec<Bytes>>());
     Some((begun.fields, begun.file_name, pieces.ok().map(|pieces| pieces.concat())))
 }
 

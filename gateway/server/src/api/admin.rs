@@ -10,6 +10,7 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::{ANY, READ, Router, Routes};
 use cairn_gateway_protocol::auth::Place;
 use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_base::runtime;
 use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 
@@ -45,7 +46,7 @@ async fn metrics(exchange: Exchange, _: Administrator) -> Reply {
     let Some(handle) = exchange.server.hooks.metrics.clone() else {
         return Err(S3Error::with(Code::NotImplemented, "Metrics are not enabled in this process."));
     };
-    let text = tokio::task::spawn_blocking(move || handle.render()).await.map_err(|_| Code::InternalError)?;
+    let text = runtime::spawn_blocking(move || handle.render()).await.map_err(|_| Code::InternalError)?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 

@@ -23,6 +23,7 @@ use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Target;
 use cairn_gateway_protocol::sealed;
+use cairn_storage_base::runtime;
 use http::{HeaderMap, Response, StatusCode, header};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -154,7 +155,7 @@ async fn with_derivation_permit<T: Send + 'static>(
 ) -> Result<T, S3Error> {
     let permit = timeout(max_wait, DERIVATION_PERMITS[usize::from(reach == Reach::Own)].acquire()).await;
     let permit = permit.ok().and_then(Result::ok).ok_or(Code::SlowDown)?;
-    let task = tokio::task::spawn_blocking(move || {
+    let task = runtime::spawn_blocking(move || {
         // Hold the permit until the work ends, even if the request is cancelled.
         let _permit = permit;
         derive()

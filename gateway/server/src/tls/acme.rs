@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_base::backoff::Backoff;
+use cairn_storage_base::runtime::spawn_blocking;
 use cairn_storage_base::{durable, text_file};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -21,7 +22,6 @@ use instant_acme::{
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::challenge::Challenges;

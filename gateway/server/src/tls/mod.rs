@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_base::reload::PollTimer;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::now_ms;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -254,7 +255,7 @@ impl Tls {
     /// Runs `work` on a blocking thread, because the certificate files may be on a hung disk.
     async fn in_background<T: Send + 'static>(&self, work: impl FnOnce(&Served) -> T + Send + 'static) -> Option<T> {
         let served = self.served.clone();
-        tokio::task::spawn_blocking(move || work(&served)).await.ok()
+        runtime::spawn_blocking(move || work(&served)).await.ok()
     }
 }
 

@@ -28,6 +28,7 @@ use self::faults::Fault;
 use self::registry::{Declaration, Registration, STABLE_AFTER};
 pub use self::registry::{TaskProblem, problems};
 use crate::backoff::Backoff;
+use crate::runtime::{self, Thread};
 
 const RESTARTS: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The most characters of a panic's message that are reported.
@@ -129,7 +130,7 @@ impl Task<StopDisk> {
         disk: String,
         body: impl FnOnce() + Send + 'static,
         stop_disk: impl FnOnce(Panicked) + Send + 'static,
-    ) -> io::Result<std::thread::JoinHandle<()>> {
+    ) -> io::Result<Thread> {
         spawn_thread(self.0, Some(disk), Box::new(body), Box::new(stop_disk))
     }
 }
@@ -189,15 +190,20 @@ fn spawn_thread(
     disk: Option<String>,
     body: Box<dyn FnOnce() + Send>,
     on_panic: Box<dyn FnOnce(Panicked) + Send>,
-) -> io::Result<std::thread::JoinHandle<()>> {
-    std::thread::Builder::new().name(declaration.name.to_owned()).spawn(move || {
+) -> io::Result<Thread> {
+    // Simulated threads share their thread-local variables, and are killed by unwinding.
+    if runtime::is_simulated() {
+        return runtime::spawn_thread(declaration.name, body);
+    }
+    let supervised = move || {
         CURRENT_THREAD.set(Some(Registration::new(declaration, disk)));
         let result = catch_unwind(AssertUnwindSafe(body));
         CURRENT_THREAD.set(None);
         if let Err(payload) = result {
             on_panic(record_panic(declaration.name, &*payload));
         }
-    })
+    };
+    runtime::spawn_thread(declaration.name, Box::new(supervised))
 }
 
 #[inline(never)]

@@ -4,11 +4,12 @@
 //! certificate immediately after its clock jumps.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cairn_storage_api::cluster::{Secret, StartError};
 use cairn_storage_base::reload::PollTimer;
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::text_file::TextFile;
 use cairn_storage_base::types::{UnixMillis, now_ms};
@@ -54,12 +55,21 @@ impl Credentials {
     /// # Errors
     /// [`StartError::Settings`]: a file cannot be read, or other nodes would reject the certificate.
     pub fn new(secret: &Secret, given: Option<&CertificateFiles>) -> Result<Arc<Self>, StartError> {
+        // Simulated processes never use their certificates, and deriving the CA would take most of their time.
+        static SIMULATED: OnceLock<Arc<Credentials>> = OnceLock::new();
+        if let Some(shared) = SIMULATED.get().filter(|shared| shared.secret == *secret && given.is_none()) {
+            return Ok(shared.clone());
+        }
         let (secret, now) = (secret.clone(), now_ms());
         let Some(files) = given else {
             let failed = |error| StartError::Settings(format!("failed to issue an internal certificate: {error}"));
             let authority = Authority::new(&secret).map_err(failed)?;
             let current = Mutex::new((Arc::new(authority.issue(now).map_err(failed)?), now));
-            return Ok(Arc::new(Self { secret, authority: Some(authority), current }));
+            let credentials = Arc::new(Self { secret, authority: Some(authority), current });
+            if runtime::is_simulated() {
+                SIMULATED.get_or_init(|| credentials.clone());
+            }
+            return Ok(credentials);
         };
         let (tls, fingerprint) = files.load()?;
         let credentials = Arc::new(Self { secret, authority: None, current: Mutex::new((Arc::new(tls), now)) });
@@ -102,7 +112,7 @@ async fn follow(credentials: Weak<Credentials>, files: CertificateFiles, mut loa
         timer.wait().await;
         let Some(credentials) = credentials.upgrade() else { return };
         let files = files.clone();
-        let Ok(loaded) = tokio::task::spawn_blocking(move || files.load()).await else { continue };
+        let Ok(loaded) = runtime::spawn_blocking(move || files.load()).await else { continue };
         let was_failing = std::mem::replace(&mut is_failing, loaded.is_err());
         match loaded {
             Ok((tls, fingerprint)) if fingerprint != loaded_fingerprint => {

@@ -1,7 +1,7 @@
 //! The data directories of a node: inspects and locks them, and assigns identities to new ones.
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use cairn_storage_api::cluster::StartError;
@@ -10,7 +10,7 @@ use cairn_storage_api::cluster::report::OLD_COPY;
 use cairn_storage_base::types::{
     ClusterId, ClusterMap, DiskId, DiskState, GroupId, Incarnation, Level, Levels, NodeId, ROOT_GROUP, ReplicaId,
 };
-use cairn_storage_base::{ballast, durable};
+use cairn_storage_base::{ballast, durable, runtime};
 use rustix::fs::FlockOperation;
 
 use super::ballot::Ballot;
@@ -108,8 +108,7 @@ pub fn claim_for_failures(paths: &[PathBuf], founding: Founding, failures: u8) -
 
 /// Returns the size in bytes of the file system that holds the directory, or would hold it once created.
 pub fn capacity(path: &Path) -> Option<u64> {
-    let stat = resolved(path).ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
-    Some(stat.f_blocks.saturating_mul(stat.f_frsize))
+    resolved(path).ancestors().find_map(|path| Some(runtime::file_system(path).ok()?.capacity_bytes))
 }
 
 fn refuse_same_path(paths: &[PathBuf]) -> Result<(), StartError> {
@@ -131,7 +130,7 @@ pub fn resolved(path: &Path) -> PathBuf {
 
 /// Whether a file system is mounted at the path, that is, whether the path is on another device than its parent.
 fn is_mounted(path: &Path) -> bool {
-    let device = |path: &Path| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
+    let device = |path: &Path| runtime::device(path).ok();
     let path = resolved(path);
     path.parent().is_some_and(|parent| device(&path).is_some() && device(&path) != device(parent))
 }

@@ -29,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::call::MAX_TEXT_LEN;
 use super::{CallError, http3};
 use crate::cluster::Credentials;
+use crate::simulated::{self, NETWORK};
 use crate::wire::auth::Challenge;
 use crate::wire::protocol::{self, Protocol};
 use crate::wire::tls::{MEMBER_NAME, READ_LEN, WRITE_LEN};
@@ -85,6 +86,7 @@ enum Sender {
     Http1(Mutex<http1::SendRequest<Pieces>>, AbortOnDropHandle<hyper::Result<()>>),
     Http2(http2::SendRequest<Pieces>, Peer),
     Http3(http3::Sender),
+    Simulated(Box<dyn simulated::Connection>),
 }
 
 /// The node at the other end of an HTTP/2 connection.
@@ -134,6 +136,9 @@ impl Connector {
     }
 
     async fn connect_to(&self, address: SocketAddr) -> Result<Sender, Cause> {
+        if let Some(network) = NETWORK.get() {
+            return Ok(Sender::Simulated(network.connect(address).await?));
+        }
         match self.protocol {
             Protocol::Plain => Sender::http1(connect_tcp(address).await?).await,
             Protocol::Http1 => Sender::http1(self.connect_tls(address, Protocol::Http1).await?).await,
@@ -203,6 +208,7 @@ impl Connection {
             Sender::Http1(sender, _) => sender.lock().is_closed(),
             Sender::Http2(sender, _) => sender.is_closed(),
             Sender::Http3(sender) => sender.close_cause().is_some(),
+            Sender::Simulated(connection) => connection.is_closed(),
         };
         !is_closed && !self.has_ended.load(Ordering::Relaxed) && self.opened.elapsed() < protocol::RETIRE_AFTER
     }
@@ -211,7 +217,7 @@ impl Connection {
     pub(super) fn http2_peer(&self) -> Option<&Peer> {
         match &self.sender {
             Sender::Http2(_, peer) => Some(peer),
-            Sender::Http1(..) | Sender::Http3(_) => None,
+            Sender::Http1(..) | Sender::Http3(_) | Sender::Simulated(_) => None,
         }
     }
 
@@ -272,6 +278,9 @@ impl Sender {
             }
             Self::Http2(sender, _) => Ok(sender.clone().try_send_request(absolute(request)?).await?.map(Body::new)),
             Self::Http3(sender) => Box::pin(sender.send(absolute(request)?, deadline)).await,
+            Self::Simulated(connection) => {
+                connection.send(request.map(Body::new)).await.map_err(|error| Failure::Unknown(error.into()))
+            }
         }
     }
 
@@ -279,10 +288,19 @@ impl Sender {
     async fn close_cause(&mut self) -> Option<Cause> {
         match self {
             Self::Http1(_, driver) => Some(driver.await.ok()?.err()?.into()),
-            Self::Http2(..) => None,
+            Self::Http2(..) | Self::Simulated(_) => None,
             Self::Http3(sender) => Some(sender.close_cause()?.into()),
         }
     }
+}
+
+/// Whether `address` refuses connections. A node listens on its TCP port with every protocol.
+pub async fn refuses_connections(address: &str) -> bool {
+    let connected = match NETWORK.get().zip(address.parse().ok()) {
+        Some((network, address)) => network.connect(address).await.map(drop),
+        None => TcpStream::connect(address).await.map(drop),
+    };
+    connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {

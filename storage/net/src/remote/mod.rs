@@ -43,6 +43,7 @@ use crate::mdns;
 use crate::wire::map_delta::{Digest, Freshness, Routes};
 use crate::wire::{Context, Hello, Place, Protocol, View, message, path};
 pub use call::CallError;
+pub use connection::refuses_connections;
 
 /// How often the client fetches the cluster map, and which disks are up, from a node.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

@@ -18,6 +18,7 @@ use cairn_storage_api::cluster::StartError;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::now_ms;
 use cairn_storage_base::{descriptors, memory};
+use futures::FutureExt;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
@@ -35,6 +36,7 @@ use tower::Layer;
 
 use super::{admission, http3};
 use crate::cluster::Credentials;
+use crate::simulated::{NETWORK, Network};
 use crate::wire::protocol::{self, Protocol};
 use crate::wire::tls::{FIRST_BYTE, READ_LEN, WRITE_LEN};
 
@@ -62,8 +64,12 @@ pub struct Server {
 /// A node's listening sockets: a TCP port and, for HTTP/3, the same UDP port.
 pub struct Sockets {
     pub address: SocketAddr,
-    tcp: std::net::TcpListener,
-    udp: Option<UdpSocket>,
+    bound: Bound,
+}
+
+enum Bound {
+    System(std::net::TcpListener, Option<UdpSocket>),
+    Simulated(&'static dyn Network),
 }
 
 impl Sockets {
@@ -74,10 +80,13 @@ impl Sockets {
     /// [`StartError::Listen`].
     pub async fn bind(address: &str, protocol: Protocol) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen { address: address.to_owned(), source };
+        if let Some((network, address)) = NETWORK.get().zip(address.parse().ok()) {
+            return Ok(Self { address, bound: Bound::Simulated(*network) });
+        }
         let tcp = TcpListener::bind(address).await.and_then(TcpListener::into_std).map_err(failed)?;
         let address = tcp.local_addr().map_err(failed)?;
         let udp = (protocol == Protocol::Http3).then(|| UdpSocket::bind(address)).transpose().map_err(failed)?;
-        Ok(Self { address, tcp, udp })
+        Ok(Self { address, bound: Bound::System(tcp, udp) })
     }
 }
 
@@ -111,9 +120,12 @@ impl Server {
         bounds: (usize, usize),
     ) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen { address: sockets.address.to_string(), source };
-        let listener = sockets.tcp.try_clone().and_then(TcpListener::from_std).map_err(failed)?;
-        let endpoint =
-            sockets.udp.as_ref().map(|udp| http3::endpoint(udp, &credentials)).transpose().map_err(failed)?;
+        let (tcp, udp) = match &sockets.bound {
+            Bound::System(tcp, udp) => (tcp, udp),
+            Bound::Simulated(network) => return Ok(Self::start_simulated(*network, sockets.address, router)),
+        };
+        let listener = tcp.try_clone().and_then(TcpListener::from_std).map_err(failed)?;
+        let endpoint = udp.as_ref().map(|udp| http3::endpoint(udp, &credentials)).transpose().map_err(failed)?;
         let stop = CancellationToken::new();
         let serving = AcceptState { router, credentials, stop: stop.clone(), bounds };
         let quic =
@@ -122,6 +134,13 @@ impl Server {
             tokio::join!(accept(listener, serving), quic);
         }));
         Ok(Self { address: sockets.address, stop: stop.drop_guard(), task })
+    }
+
+    fn start_simulated(network: &dyn Network, address: SocketAddr, router: Router) -> Self {
+        let serving = network.listen(address, router, |request, peer| drop(request.insert(ConnectionPeer::at(peer))));
+        let stop = CancellationToken::new();
+        let task = tasks::INTERNAL_LISTENER.spawn(stop.clone().run_until_cancelled_owned(serving).map(drop).boxed());
+        Self { address, stop: stop.drop_guard(), task }
     }
 
     /// Stops accepting connections, and gives requests in flight `grace` to finish.

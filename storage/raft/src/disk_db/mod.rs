@@ -30,9 +30,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, io};
 
-use cairn_storage_base::memory;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, descriptors, durable};
+use cairn_storage_base::{memory, runtime};
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, WriteBufferManager};
 use tokio::sync::{Semaphore, watch};
@@ -277,6 +277,10 @@ impl DiskDb {
 
     /// Returns the size of the database's files. Blocks the thread.
     pub fn stored_bytes(&self) -> u64 {
+        // The size depends on the timing of RocksDB's threads, which a seed cannot reproduce.
+        if runtime::is_simulated() {
+            return 0;
+        }
         let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
         files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     }

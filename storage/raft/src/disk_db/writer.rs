@@ -5,15 +5,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
 use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
 use cairn_storage_base::memory;
+use cairn_storage_base::runtime::{self, Condvar, Thread};
 use cairn_storage_base::supervisor::{self, Panicked, tasks};
 use cairn_storage_base::types::DiskId;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch};
 use tokio::sync::{Notify, watch};
 
@@ -84,7 +84,7 @@ pub(crate) struct Writer {
     queue: Mutex<Queue>,
     arrived: Condvar,
     written: Notify,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    thread: Mutex<Option<Thread>>,
     failure: watch::Sender<Option<Arc<str>>>,
     synced_sequence: AtomicU64,
     promise: RecentPromise,
@@ -102,7 +102,7 @@ impl Writer {
         let writer = Arc::new(Self {
             disk,
             queue: Mutex::default(),
-            arrived: Condvar::new(),
+            arrived: Condvar::default(),
             written: Notify::new(),
             thread: Mutex::default(),
             failure: watch::Sender::new(None),
@@ -214,10 +214,8 @@ impl Writer {
         self.queue.lock().stopping = true;
         self.arrived.notify_one();
         let thread = self.thread.lock().take();
-        // A callback on the writer thread may drop the last reference, and a thread cannot join itself.
-        if let Some(thread) = thread.filter(|thread| thread.thread().id() != std::thread::current().id())
-            && thread.join().is_err()
-        {
+        // The caller may be that thread, if a callback drops the last reference.
+        if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!(disk = %self.disk, "the writer of the disk's metadata panicked");
         }
     }
@@ -318,6 +316,9 @@ impl Writer {
         #[cfg(test)]
         if self.break_next.load(Ordering::SeqCst) {
             return Err(io::Error::other("broken by a test"));
+        }
+        if sync {
+            runtime::simulate_sync(db.path(), batch.size_in_bytes())?;
         }
         // Write and fsync separately, so that state machines writing to the database meanwhile do not wait for the
         // fsync.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{ExportAnswer, ExportRequest, ExportStep, PausedAt};
 use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, ReplicaId, now_ms};
 use futures::FutureExt;
@@ -83,7 +84,7 @@ impl Exports {
             return Err("its frames must be requested in order");
         }
         let frames = export.frames.clone();
-        let read = tokio::task::spawn_blocking(move || frames.lock().next_frame()).map(|read| match read {
+        let read = runtime::spawn_blocking(move || frames.lock().next_frame()).map(|read| match read {
             Ok(Ok(Some(frame))) => ExportAnswer::Frame(Bytes::from(frame)),
             Ok(Ok(None)) => ExportAnswer::End,
             Ok(Err(error)) => ExportAnswer::Failed(error.to_string()),
@@ -151,7 +152,7 @@ async fn open_reader(
         return Ok(ExportAnswer::Failed("the backup does not hold it".to_owned()));
     }
     let store = leader.store.clone();
-    let frames = match tokio::task::spawn_blocking(move || store.export()).await {
+    let frames = match runtime::spawn_blocking(move || store.export()).await {
         Ok(Ok(frames)) => frames,
         Ok(Err(error)) => return Ok(ExportAnswer::Failed(error.to_string())),
         Err(_) => return Err(RequestFailure::Unavailable),

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -312,7 +313,7 @@ impl RaftNetworkV2<Consensus> for Connection {
         let mut digest = Digest::default();
         let send = async {
             loop {
-                let read = tokio::task::spawn_blocking(move || {
+                let read = runtime::spawn_blocking(move || {
                     let frame = frames.next_frame();
                     (frames, frame)
                 });

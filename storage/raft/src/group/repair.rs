@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
 use futures::future::join_all;
 use openraft::storage::RaftLogStorage;
@@ -327,7 +328,7 @@ impl Replica {
             let page = read_page(&db, &family, &store.key_prefix(), &from, to.as_deref().map(Vec::as_slice)).ok()?;
             is_at_marker().then_some(page)
         };
-        tokio::task::spawn_blocking(read).await.ok()?
+        runtime::spawn_blocking(read).await.ok()?
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection, StoreError};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -199,7 +200,7 @@ impl Replica {
                     drop(permit);
                     answer
                 };
-                let read = tokio::task::spawn_blocking(read).await;
+                let read = runtime::spawn_blocking(read).await;
                 read.unwrap_or_else(|error| Err(StoreError::State(error.to_string())))
             }
             Ok(Err(error)) => Err(error),
@@ -241,7 +242,7 @@ impl Replica {
         self.check_space_for_snapshot()?;
         let current = self.incoming.lock().take();
         let path = self.incoming_path();
-        let incoming = tokio::task::spawn_blocking(move || {
+        let incoming = runtime::spawn_blocking(move || {
             let mut incoming = match current {
                 Some(current) if current.is_at(transfer, number) => current,
                 other if number == 0 => {
@@ -292,7 +293,7 @@ impl Replica {
         let incoming = incoming.ok_or_else(|| io::Error::other("snapshot frames are missing"))?;
         let raft = self.raft.clone();
         let install = async move {
-            let received = tokio::task::spawn_blocking(move || incoming.finish(sent.digest)).await;
+            let received = runtime::spawn_blocking(move || incoming.finish(sent.digest)).await;
             let received = received.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let snapshot: Snapshot<SnapshotData> = Snapshot { meta, snapshot: Box::new(received) };
             let response = raft.install_full_snapshot(vote, snapshot).await;

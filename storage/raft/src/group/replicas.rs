@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_storage_api::meta::StoreError;
+use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
 use futures::future::BoxFuture;
@@ -233,7 +234,7 @@ impl Replicas {
             settings: self.inner.settings.clone(),
             stores: self.inner.stores.clone(),
         };
-        let prepared = tokio::task::spawn_blocking(move || preparation.run()).await;
+        let prepared = runtime::spawn_blocking(move || preparation.run()).await;
         let (log, machine, store) = prepared.map_err(|error| failed(error.to_string()))??;
         let stopped_by = db.note_replica_start(group);
         if !log.is_empty() {
@@ -343,7 +344,7 @@ impl Replicas {
         self.inner.ended.lock().remove(&(group, replica));
         let stores = self.inner.stores.clone();
         let cluster = self.inner.cluster;
-        tokio::task::spawn_blocking(move || {
+        runtime::spawn_blocking(move || {
             stores.open(db.database().clone(), group).and_then(|store| store.wipe()).map_err(io::Error::other)?;
             let record = codec::encode_replica(&ReplicaRecord { cluster, group, replica, retired: true })?;
             let state = |kind| keys::state(group, replica, kind);
@@ -453,7 +454,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Closes a disk's metadata database on the blocking pool, with a timeout.
 async fn close(db: Arc<DiskDb>, close: fn(&DiskDb)) {
     let disk = db.disk();
-    match tokio::time::timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || close(&db))).await {
+    match tokio::time::timeout(CLOSE_TIMEOUT, runtime::spawn_blocking(move || close(&db))).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%disk, %error, "failed to close the metadata database"),
         Err(_) => tracing::error!(%disk, "closing the metadata database timed out; abandoning it"),
@@ -536,7 +537,7 @@ impl Preparation {
         let Self { cluster, group, replica, .. } = *self;
         let value = codec::encode_replica(&ReplicaRecord { cluster, group, replica, retired: false })?;
         let change = Change::PutState { key: keys::state(group, replica, keys::RECORD), value };
-        futures::executor::block_on(self.db.writer().write(vec![change], true))
+        runtime::block_on(self.db.writer().write(vec![change], true))
     }
 }
 

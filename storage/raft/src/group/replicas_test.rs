@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use cairn_storage_api::client::{MetaService, ServiceError};
 use cairn_storage_api::meta::Query;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::MAX_COMMAND_LEN;
 
 use super::*;
@@ -227,7 +228,7 @@ async fn nothing_acknowledged_is_lost_when_all_are_killed_at_once() {
             process.until("some commands", |_| acknowledged.load(Ordering::Acquire) >= more).await;
             expected.push(acknowledged.load(Ordering::Acquire));
             let (from, to) = (process.dir.path().to_owned(), copies.path().join(copy.to_string()));
-            tokio::task::spawn_blocking(move || copy_dir(&from, &to)).await.unwrap();
+            runtime::spawn_blocking(move || copy_dir(&from, &to)).await.unwrap();
         }
         stop.store(true, Ordering::Relaxed);
         expected

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{GroupId, ReplicaId};
+use cairn_storage_base::{runtime, timer};
 
 use super::replica::Replica;
 use super::replicas::Inner;
@@ -122,7 +122,7 @@ fn flush_tombstones(inner: &Inner) {
     for db in inner.disks() {
         // A disk that is short of space is flushed by `DiskDb::reclaim`, in steps that fit.
         if db.has_tombstones_to_flush() && inner.rooms.of(db.disk()) == SpaceLevel::Ample {
-            drop(tokio::task::spawn_blocking(move || db.flush_tombstones()));
+            drop(runtime::spawn_blocking(move || db.flush_tombstones()));
         }
     }
 }
@@ -130,6 +130,6 @@ fn flush_tombstones(inner: &Inner) {
 fn note_promises(inner: &Inner) {
     for db in inner.disks().into_iter().filter(|db| db.has_promise_to_note()) {
         // Not awaited: it reports its own failure, and a hung disk must not delay the others.
-        drop(tokio::task::spawn_blocking(move || db.note_promise()));
+        drop(runtime::spawn_blocking(move || db.note_promise()));
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::status::{MetadataCheck, MetadataDamage};
+use cairn_storage_base::runtime;
 use cairn_storage_raft::DiskDb;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -46,7 +47,7 @@ impl MetadataScans {
         }
         let (db, stop, ended) = (self.db.clone(), self.stop.clone(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = runtime::spawn_blocking(move || {
             let _guard = guard;
             db.scan_for_damage(&stop).map_err(|error| error.to_string())?;
             Ok(MetadataDamage { objects: db.damaged_objects(), ..db.known_damage() })

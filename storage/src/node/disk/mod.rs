@@ -10,7 +10,6 @@ mod space;
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -21,9 +20,9 @@ use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairServ
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::ballast::{self, Ballast};
-use cairn_storage_base::durable;
 use cairn_storage_base::probe::Probe;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
+use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkError, ChunkInfo, ChunkStore, Damage};
 use cairn_storage_meta as meta;
@@ -91,7 +90,7 @@ impl Memory {
     /// Returns the device number of a disk's file system. Warns if another disk shares that file system.
     /// Blocks the thread.
     fn file_system(&self, path: &Path) -> std::io::Result<u64> {
-        let device = std::fs::metadata(path)?.dev();
+        let device = runtime::device(path)?;
         let mut known = self.file_systems.lock();
         if let Some((other, _)) = known.iter().find(|(other, its)| **its == device && *other != path) {
             tracing::warn!(
@@ -299,7 +298,7 @@ impl LocalDisk {
         tracing::error!(disk = %self.id(), path = %self.path().display(), why, "taking a stale disk out of service");
         self.db.fail(why);
         let (path, file) = (self.path().to_owned(), self.identity_file.clone());
-        tokio::task::spawn_blocking(move || {
+        runtime::spawn_blocking(move || {
             if let Err(error) = file.update(|identity| identity.superseded = Some(why.to_owned())) {
                 tracing::warn!(path = %path.display(), %error, "failed to mark a disk as a stale copy");
             }
@@ -339,7 +338,7 @@ impl LocalDisk {
             let _place = place;
             work()
         };
-        tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(gone(&error)))
+        runtime::spawn_blocking(work).await.unwrap_or_else(|error| Err(gone(&error)))
     }
 
     /// Looks up each chunk in the index, and maps its copy with `describe`. A chunk without a copy yields `None`.

@@ -1,13 +1,13 @@
 //! The health and free space of an open disk's separate metadata directory.
 
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::probe::Probe;
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::DiskId;
 use cairn_storage_net::cluster::directory;
 use metrics::{Gauge, gauge};
@@ -43,7 +43,7 @@ impl MetadataVolume {
         directory.count_opening()?;
         let path = directory.path();
         let sharers = link::list(path.parent().unwrap_or(&path))?.len().max(1) as u64;
-        let (file_system, capacity) = (std::fs::metadata(&path)?.dev(), directory::capacity(&path).unwrap_or(0));
+        let (file_system, capacity) = (runtime::device(&path)?, directory::capacity(&path).unwrap_or(0));
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
             current: Mutex::new((directory, Instant::now())),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_storage_base::timer;
 use cairn_storage_base::types::DiskId;
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_raft::{Reclaimed, SpaceLevel, Urgency};
 use futures::FutureExt;
 use tokio::task::JoinHandle;
@@ -92,7 +92,7 @@ impl SpaceTask {
         let (volume, may_be_exhausted) = (disk.metadata_volume.clone(), disk.db.may_be_exhausted(free));
         if (may_be_exhausted || volume.is_some()) && self.measuring.as_ref().is_none_or(JoinHandle::is_finished) {
             let db = disk.db.clone();
-            self.measuring = Some(tokio::task::spawn_blocking(move || {
+            self.measuring = Some(runtime::spawn_blocking(move || {
                 if let Some(volume) = volume {
                     volume.measure();
                 }
@@ -116,13 +116,13 @@ impl SpaceTask {
         let db = disk.db.clone();
         let compacting = room != SpaceLevel::Starved;
         if db.is_compacting() != compacting {
-            self.work = Some(tokio::task::spawn_blocking(move || {
+            self.work = Some(runtime::spawn_blocking(move || {
                 db.set_compacting(compacting);
                 None
             }));
         } else if let Some(urgency) = self.due(room, db.database().latest_sequence_number()) {
             let metadata_bytes = disk.metadata_bytes.clone();
-            self.work = Some(tokio::task::spawn_blocking(move || {
+            self.work = Some(runtime::spawn_blocking(move || {
                 let (began, result) = (Instant::now(), db.reclaim(urgency));
                 metadata_bytes.store(db.stored_bytes(), Ordering::Relaxed);
                 Some((result, began.elapsed()))

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
-use cairn_storage_base::{ballast, timer};
+use cairn_storage_base::{ballast, runtime, timer};
 
 use crate::node::disk::LocalDisk;
 use crate::node::inner::Inner;
@@ -50,7 +50,7 @@ pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Opt
 async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFailure> {
     loop {
         let polled = disk.clone();
-        let poll = tokio::task::spawn_blocking(move || match polled.check() {
+        let poll = runtime::spawn_blocking(move || match polled.check() {
             Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled, reserve)),
             Err(trouble) => Err(trouble),
         });

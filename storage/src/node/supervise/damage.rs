@@ -13,8 +13,8 @@ use std::time::Duration;
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{Observed, Standing};
 use cairn_storage_base::backoff::Backoff;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, Level};
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_chunk as chunk;
 use cairn_storage_raft as raft;
 use cairn_storage_raft::{DiskDb, Hole, Patch, PreparedRepair};
@@ -87,7 +87,7 @@ impl Repair {
                 continue;
             }
             let (scanned, stop) = (db.clone(), disk.stop.clone());
-            let holes = tokio::task::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
+            let holes = runtime::spawn_blocking(move || scanned.scan_for_damage(&stop)).await;
             self.holes = db.holes();
             let obstacle = match (holes.unwrap_or_else(|error| Err(error.into())), db.fatal_damage()) {
                 (Err(error), _) => format!("the scan for damage failed: {error}"),
@@ -169,7 +169,7 @@ impl Repair {
 pub async fn contain(db: &Arc<DiskDb>) {
     let db = db.clone();
     // Only a panic makes this fail, and that has been logged.
-    let _ = tokio::task::spawn_blocking(move || db.contain_damage()).await;
+    let _ = runtime::spawn_blocking(move || db.contain_damage()).await;
 }
 
 fn groups_on(inner: &Inner, disk: DiskId) -> Vec<GroupEntry> {

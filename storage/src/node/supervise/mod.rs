@@ -17,7 +17,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
-use cairn_storage_base::{ballast, descriptors, timer};
+use cairn_storage_base::{ballast, descriptors, runtime, timer};
 use cairn_storage_net::cluster::directory;
 use cairn_storage_raft as raft;
 use cairn_storage_raft::{Origin, StartError};
@@ -136,7 +136,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
             }
         }
         let checked_disk = disk.clone();
-        let mut check_task = tokio::task::spawn_blocking(move || checked_disk.check());
+        let mut check_task = runtime::spawn_blocking(move || checked_disk.check());
         let found = match tokio::time::timeout(CHECK_TIMEOUT, &mut check_task).await {
             Ok(found) => found,
             Err(_) => {
@@ -212,7 +212,7 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
             Err(Absent::MetadataLost(disk, why)) if has_quorum_without(view, disk).await => {
                 tracing::error!(%disk, path = %path.display(), %why, "recreating a disk's metadata; the old metadata is in meta.lost");
                 let path = path.to_owned();
-                let aside = tokio::task::spawn_blocking(move || quarantine_metadata(&path)).await;
+                let aside = runtime::spawn_blocking(move || quarantine_metadata(&path)).await;
                 if let Err(error) = aside.unwrap_or_else(|error| Err(error.into())) {
                     tracing::warn!(%error, "failed to move the unusable metadata directory to meta.lost");
                 }
@@ -275,7 +275,7 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
         }
         Ok(disk)
     };
-    let opened = tokio::task::spawn_blocking(open).await;
+    let opened = runtime::spawn_blocking(open).await;
     let disk = opened.unwrap_or_else(|error| Err(Absent::Unusable(DiskFailure::of_system(error))))?;
     let was_damaged = disk.db.is_damaged();
     let started = match inner.introduce(&disk) {
@@ -322,7 +322,7 @@ pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool)
 
 async fn start_each_replica(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), String> {
     let db = disk.db.clone();
-    let records = tokio::task::spawn_blocking(move || db.replicas())
+    let records = runtime::spawn_blocking(move || db.replicas())
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())?;

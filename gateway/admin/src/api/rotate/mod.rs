@@ -12,6 +12,7 @@ use cairn_storage_api::meta::command::ResealedSecret;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::{Rejection, commands, queries};
 use cairn_storage_api::seal::{Keyring, SealError, is_sealed};
+use cairn_storage_base::runtime;
 use cairn_storage_base::types::ROOT_GROUP;
 
 pub use self::buckets::Rotated;
@@ -77,7 +78,7 @@ pub async fn reseal_batch(client: &Client, keyring: &Keyring, replaces_lost: boo
     let users = client.read(ROOT_GROUP, queries::UserTable { known: u64::MAX }).await?;
     let (_, table) = users.ok_or_else(|| unexpected("UserTable"))?;
     let master_keys = keyring.clone();
-    let planned = tokio::task::spawn_blocking(move || Plan::new(*table, &master_keys)).await;
+    let planned = runtime::spawn_blocking(move || Plan::new(*table, &master_keys)).await;
     let Plan { resealed, locked } = planned.map_err(|_| Code::InternalError)?.map_err(|error| {
         tracing::error!(%error, "failed to reseal secret keys");
         S3Error::with(Code::InternalError, format!("The secret keys cannot be sealed: {error}."))

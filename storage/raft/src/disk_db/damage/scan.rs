@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use cairn_storage_base::ballast;
 use cairn_storage_base::descriptors;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions};
@@ -65,8 +66,7 @@ impl DiskDb {
 
     fn has_space_to_flush(&self) -> bool {
         let in_memory: u64 = self.names.iter().map(|name| self.size(name, "rocksdb.cur-size-all-mem-tables")).sum();
-        let free = rustix::fs::statvfs(&self.path).map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize));
-        free.is_ok_and(|free| free / 4 > in_memory + (1 << 20))
+        ballast::free(&self.path).is_ok_and(|free| free / 4 > in_memory + (1 << 20))
     }
 
     /// Opens a checkpoint for reading. `fatal` receives the error with which the database itself would fail to open.

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterMap, Epoch, UnixMillis, now_ms};
+use cairn_storage_base::{runtime, timer};
 use cairn_storage_chunk::ChunkStore;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -128,7 +128,7 @@ impl Checker<'_> {
         work: impl FnOnce(&ChunkStore) -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, DiskError> {
         let store = self.disk.store.clone();
-        let done = tokio::task::spawn_blocking(move || work(&store)).await;
+        let done = runtime::spawn_blocking(move || work(&store)).await;
         done.map_err(|error| DiskError::Unavailable(error.to_string()))?
     }
 }

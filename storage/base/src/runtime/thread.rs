@@ -1,0 +1,114 @@
+//! Starting threads and blocking them.
+
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use parking_lot::MutexGuard;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+
+use super::{SIMULATOR, is_simulated};
+
+/// Runs `work` on Tokio's blocking pool.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    spawn_boxed(Box::new(work))
+}
+
+/// Not generic over the closure, because Tokio's task code is compiled again for each type.
+fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+    let Some(simulator) = SIMULATOR.get() else { return tokio::task::spawn_blocking(work) };
+    let (sender, result) = oneshot::channel();
+    simulator.spawn_blocking(Box::new(move || drop(sender.send(work()))));
+    tokio::spawn(async move {
+        match result.await {
+            Ok(value) => value,
+            // The simulated process was killed.
+            Err(_) => std::future::pending().await,
+        }
+    })
+}
+
+/// Blocks a thread, never a task, until `future` completes.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let Some(simulator) = SIMULATOR.get() else { return futures::executor::block_on(future) };
+    let mut future = pin!(future);
+    loop {
+        let waker = simulator.waker();
+        match future.as_mut().poll(&mut Context::from_waker(waker.as_ref().unwrap_or(Waker::noop()))) {
+            Poll::Ready(value) => return value,
+            Poll::Pending => simulator.park(),
+        }
+    }
+}
+
+/// The handle of a thread. Dropping it detaches the thread.
+#[derive(Debug)]
+pub struct Thread(Handle);
+
+#[derive(Debug)]
+enum Handle {
+    System(std::thread::JoinHandle<()>),
+    /// Closed when the thread ends.
+    Simulated(oneshot::Receiver<()>),
+}
+
+/// Runs `body` on a new thread.
+pub fn spawn_thread(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<Thread> {
+    let Some(simulator) = SIMULATOR.get() else {
+        return Ok(Thread(Handle::System(std::thread::Builder::new().name(name.to_owned()).spawn(body)?)));
+    };
+    let (running, ended) = oneshot::channel();
+    simulator.spawn_thread(Box::new(move || {
+        body();
+        drop(running);
+    }));
+    Ok(Thread(Handle::Simulated(ended)))
+}
+
+impl Thread {
+    /// Waits for the thread to end, unless it is the caller. Fails if it panicked.
+    pub fn join(self) -> std::thread::Result<()> {
+        match self.0 {
+            Handle::System(handle) if handle.thread().id() != std::thread::current().id() => handle.join()?,
+            Handle::Simulated(ended) if SIMULATOR.get().is_some_and(|it| it.waker().is_some()) => drop(block_on(ended)),
+            Handle::System(_) | Handle::Simulated(_) => {}
+        }
+        Ok(())
+    }
+}
+
+/// A condition variable. A wait may end without a notification.
+#[derive(Default)]
+pub struct Condvar {
+    system: parking_lot::Condvar,
+    simulated: Notify,
+}
+
+impl Condvar {
+    #[inline]
+    pub fn notify_one(&self) {
+        if is_simulated() {
+            self.simulated.notify_waiters();
+        } else {
+            self.system.notify_one();
+        }
+    }
+
+    pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
+        if is_simulated() {
+            MutexGuard::unlocked(guard, || block_on(self.simulated.notified()));
+        } else {
+            self.system.wait(guard);
+        }
+    }
+
+    pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
+        if is_simulated() {
+            let _ = MutexGuard::unlocked(guard, || block_on(tokio::time::timeout(timeout, self.simulated.notified())));
+        } else {
+            self.system.wait_for(guard, timeout);
+        }
+    }
+}

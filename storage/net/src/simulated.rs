@@ -1,0 +1,37 @@
+//! The interface through which a simulation replaces sockets, TLS and HTTP framing. Signatures, lanes, timeouts and
+//! routes stay in use.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
+
+use axum::Router;
+use axum::body::Body;
+use futures::future::BoxFuture;
+use http::{Extensions, Request, Response};
+
+/// The network, as the calling process sees it.
+pub trait Network: Sync {
+    /// Serves `router` until the future is dropped. `identify` adds the caller's address to a request.
+    fn listen(
+        &self,
+        address: SocketAddr,
+        router: Router,
+        identify: fn(&mut Extensions, IpAddr),
+    ) -> BoxFuture<'static, ()>;
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>;
+}
+
+/// A connection that carries concurrent requests.
+pub trait Connection: Send + Sync {
+    /// After an error, the request may have arrived.
+    fn send(&self, request: Request<Body>) -> BoxFuture<'_, io::Result<Response<Body>>>;
+    fn is_closed(&self) -> bool;
+}
+
+pub(crate) static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
+
+/// Replaces the network of this process. Only the first call has an effect.
+pub fn install(network: &'static dyn Network) {
+    NETWORK.get_or_init(|| network);
+}
