@@ -338,3 +338,20 @@ async fn copies_are_not_replaced_by_shards_that_one_node_could_destroy() {
         assert_eq!((plan.converts(), plan.waits), (converts, !converts));
     }
 }
+
+#[tokio::test]
+async fn a_third_copy_stays_while_only_two_disks_are_in_service() {
+    let fixture = fixture();
+    let id = fixture.put_copies(1, LONG, &[0, 1, 2]).await;
+    let located = locate(fixture.client(), &fixture.client().map(), &[id], Search::Rows).await.remove(0);
+    for (others, is_released) in [(DiskState::Out, false), (DiskState::Draining, true)] {
+        fixture.change(|map| {
+            map.disks[2..].iter_mut().for_each(|disk| disk.state = others);
+            map.layout.copies = Some(table(&[0, 1], map.epoch));
+        });
+        let (map, disk, piece) = (fixture.client().map(), disk_id(2), located.pieces[0].1);
+        let (is_up, has_room) = (&|_| true, &|_, _| true);
+        let plan = Facts { map: &map, disk, piece, chunk_len: piece.len, located: &located, is_up, has_room }.plan();
+        assert_eq!(!plan.old.is_empty(), is_released, "{others:?}");
+    }
+}
