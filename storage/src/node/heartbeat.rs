@@ -237,6 +237,8 @@ pub async fn follow_map(view: Arc<View>) {
             }
         } else if let Err(error) = form::refresh_map(&view).await {
             tracing::debug!(%error, "failed to fetch the cluster map from the root group");
+            // A new node that restarted before it saved a map knows neither the root group's voters nor the level.
+            view.inner.fetch_announced_map().await;
             tokio::time::sleep(MIN_HEARTBEAT_GAP).await;
         }
     }

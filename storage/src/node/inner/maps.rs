@@ -124,7 +124,11 @@ impl Inner {
 
     async fn fetch_map(&self, address: &str, freshness: Freshness) -> bool {
         let known = self.map();
-        match self.remote.newer_map(address, &known, freshness).await {
+        let fetched = match self.exchanges_changes() {
+            true => self.remote.newer_map(address, &known, freshness).await,
+            false => self.remote.view(address).await.map(|view| view.map),
+        };
+        match fetched {
             Ok(map) if map.cluster == self.cluster && map.generation == known.generation => {
                 if map.epoch > known.epoch {
                     self.set_map(Arc::unwrap_or_clone(map));
