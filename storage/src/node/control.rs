@@ -45,7 +45,10 @@ pub async fn follow(view: Arc<View>) {
         if map.epoch.0 > 0 && now != placed_for {
             placed_for = now;
             for disk in disks {
-                if let Err(why) = place_replicas(inner, &disk, &map).await {
+                // A hung disk must not hold up the others, and starting a replica cannot be cancelled.
+                let placing = tokio::spawn(place_replicas(inner.clone(), disk.clone(), map.clone()));
+                let Some(placed) = disk.stop.run_until_cancelled(placing).await else { continue };
+                if let Err(why) = placed.unwrap_or_else(|error| Err(error.to_string())) {
                     tracing::warn!(
                         disk = %disk.id(), %why,
                         "failed to start or delete the replicas of a disk; will retry"
@@ -63,8 +66,8 @@ fn running(inner: &Inner) -> HashSet<(GroupId, ReplicaId)> {
 }
 
 /// Deletes the disk's replicas that the cluster map no longer lists, and starts those newly assigned to it.
-async fn place_replicas(inner: &Inner, disk: &Arc<LocalDisk>, map: &ClusterMap) -> Result<(), String> {
-    let db = disk.db.clone();
+async fn place_replicas(inner: Arc<Inner>, disk: Arc<LocalDisk>, map: Arc<ClusterMap>) -> Result<(), String> {
+    let (inner, map, db) = (&*inner, &*map, disk.db.clone());
     let records = runtime::spawn_blocking(move || db.replicas()).await;
     let records = records.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let running = running(inner);
@@ -101,6 +104,11 @@ async fn place_replicas(inner: &Inner, disk: &Arc<LocalDisk>, map: &ClusterMap) 
             tracing::info!(group = %group.id, replica = %joining.replica, disk = %disk.id(), "starting a new replica");
             let started = inner.replicas.start_replica(disk.db.clone(), group.id, joining.replica, Origin::New).await;
             started.map_err(|error| error.to_string())?;
+            // If the disk was closed meanwhile, the new replica would keep its database locked against reopening.
+            if disk.stop.is_cancelled() || inner.open_disk(disk.id()).is_none() {
+                inner.replicas.remove_disk(disk.id()).await;
+                return Ok(());
+            }
         }
     }
     Ok(())
