@@ -185,7 +185,7 @@ async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
     }
 }
 
-async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<LocalDisk> {
+async fn wait_for_return(view: &Arc<View>, path: &Path, repair: &mut Repair) -> Arc<LocalDisk> {
     let inner = &view.inner;
     let mut pause = BACKOFF.first;
     loop {
@@ -203,6 +203,11 @@ async fn wait_for_return(view: &View, path: &Path, repair: &mut Repair) -> Arc<L
             Ok(disk) => {
                 tracing::info!(disk = %disk.id(), path = %path.display(), "a disk is back");
                 inner.add_disk(disk.clone());
+                // A new disk may have been closed while its node registered.
+                if view.client.map().disk(disk.id()).is_none() {
+                    let registration = tasks::REGISTRATION.run(view.clone(), |view| form::settle(view, None));
+                    tokio::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
+                }
                 return disk;
             }
             Err(Absent::NotThere(why)) => {
