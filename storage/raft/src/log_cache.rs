@@ -147,11 +147,18 @@ pub(crate) struct LogSize {
     removed: u64,
     /// Pairs of an index and the value of `added` right after it, in ascending order.
     marks: VecDeque<(u64, u64)>,
+    /// The distance between marks.
+    mark_bytes: u64,
 }
 
 const MARK_BYTES: u64 = 1 << 20;
 
 impl LogSize {
+    /// Tracks a log that is purged from `limit` bytes on.
+    pub(crate) fn new(limit: u64) -> Self {
+        Self { mark_bytes: MARK_BYTES.min(limit), ..Self::default() }
+    }
+
     /// Returns the size of the log's entries in bytes, to within [`MARK_BYTES`].
     pub(crate) fn bytes(&self) -> u64 {
         self.added - self.removed
@@ -160,7 +167,7 @@ impl LogSize {
     pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         self.added += bytes;
         let last = self.marks.back().map_or(self.removed, |mark| mark.1);
-        if self.added - last >= MARK_BYTES {
+        if self.added - last >= self.mark_bytes {
             self.marks.push_back((index, self.added));
         }
     }
@@ -263,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_log_is_cut_by_bytes() {
-        let mut size = LogSize::default();
+        let mut size = LogSize::new(64 << 20);
         (0..100).for_each(|index| size.add(index, 512 << 10));
         assert_eq!(size.bytes(), 50 << 20);
         let index = size.purge_index(20 << 20, u64::MAX).unwrap();

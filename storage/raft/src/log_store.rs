@@ -103,7 +103,7 @@ impl Log {
             flushed: None,
             membership: None,
             cache: LogCache::new(settings.log_cache_bytes),
-            size: LogSize::default(),
+            size: LogSize::new(settings.log_bytes),
             cuts: 0,
             is_damaged: false,
         };

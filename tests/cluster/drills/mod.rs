@@ -23,7 +23,7 @@ use serde_json::Value;
 use self::host::HostFault;
 use self::oracle::Pieces;
 use self::site::{CHUNK, Site, State};
-use crate::harness::{S3, body};
+use crate::harness::{S3, body, segments};
 use crate::hung::Frozen;
 
 const BUCKET: &str = "drill";
@@ -247,8 +247,13 @@ impl Drill {
     /// Compares the status with the oracle, and returns the status.
     async fn check(&self) -> Value {
         let (mut pieces, running) = (Pieces::default(), self.site.in_state(State::Running));
-        let scan =
-            |pieces: &mut Pieces| running.iter().for_each(|at| pieces.scan(*at, &self.site.members[*at].directory()));
+        let scan = |pieces: &mut Pieces| {
+            for at in &running {
+                for path in segments(&self.site.members[*at].directory()) {
+                    pieces.scan(*at, &std::fs::read(path).unwrap_or_default());
+                }
+            }
+        };
         scan(&mut pieces);
         let status = self.site.cluster.status().await.expect("a status");
         let claimed = status["tolerance"]["disks"].as_u64().expect("a tolerance") as usize;

@@ -1,9 +1,6 @@
 //! Counts the pieces that are really on the disks, by reading their segment files. It shares no code with the server.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
-
-use crate::harness::segments;
 
 const PAGE: usize = 4096;
 const BLOCK: usize = 64 << 10;
@@ -17,26 +14,28 @@ const HEADER_ALIGNMENT: usize = 64;
 pub type Hash = [u8; 32];
 
 /// The numbers of data and parity shards; `(1, 0)` for copies.
-type Form = (usize, usize);
+pub type Form = (usize, usize);
 
 /// The intact pieces of each chunk: for each form, pairs of a disk's number and a shard's index.
 #[derive(Default)]
 pub struct Pieces(HashMap<Hash, HashMap<Form, BTreeSet<(usize, usize)>>>);
 
 impl Pieces {
-    /// Adds the pieces in the data directory of disk `number`.
-    pub fn scan(&mut self, number: usize, directory: &Path) {
-        for bytes in segments(directory).into_iter().filter_map(|path| std::fs::read(path).ok()) {
-            let mut at = 0;
-            while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
-                let Some((hash, form, index, len)) = intact_record(rest) else {
-                    at += PAGE;
-                    continue;
-                };
-                self.0.entry(hash).or_default().entry(form).or_default().insert((number, index));
-                at += len.next_multiple_of(PAGE);
-            }
+    /// Adds the pieces in a segment file of disk `number`.
+    pub fn scan(&mut self, number: usize, segment: &[u8]) {
+        let mut at = 0;
+        while let Some(rest) = segment.get(at..).filter(|rest| !rest.is_empty()) {
+            let Some((hash, form, index, len)) = intact_record(rest) else {
+                at += PAGE;
+                continue;
+            };
+            self.insert(number, hash, form, index);
+            at += len.next_multiple_of(PAGE);
         }
+    }
+
+    pub fn insert(&mut self, disk: usize, chunk: Hash, form: Form, index: usize) {
+        self.0.entry(chunk).or_default().entry(form).or_default().insert((disk, index));
     }
 
     /// Returns how many disks may fail, whichever they are, with the chunk still readable; `None` if it is not readable.
@@ -57,7 +56,7 @@ impl Pieces {
 
 /// Parses the record at the start of `bytes`, if all its blocks match their checksums. Returns the chunk, the form, the
 /// shard's index and the record's length.
-fn intact_record(bytes: &[u8]) -> Option<(Hash, Form, usize, usize)> {
+pub fn intact_record(bytes: &[u8]) -> Option<(Hash, Form, usize, usize)> {
     let field = |at: usize| bytes.get(at..)?.first_chunk::<4>().copied();
     bytes.starts_with(b"CAIRNREC").then_some(())?;
     let len = u32::from_le_bytes(field(LENGTH_AT)?) as usize;

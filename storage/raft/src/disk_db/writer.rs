@@ -70,6 +70,15 @@ struct Queue {
     stopping: bool,
 }
 
+/// Closes the queue however its thread ends. Abandoned requests would keep the database open.
+struct CloseOnDrop<'a>(&'a Mutex<Queue>);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        let _abandoned = mem::replace(&mut *self.0.lock(), Queue { stopping: true, ..Queue::default() });
+    }
+}
+
 /// A writer's counters since it was started.
 #[derive(Debug, Default)]
 pub struct WriterStatistics {
@@ -116,21 +125,10 @@ impl Writer {
             hang: Default::default(),
         });
         let (runner, owner) = (writer.clone(), writer.clone());
-        let stop_disk = move |panicked| owner.abandon(&panicked);
+        let stop_disk = move |panicked: Panicked| owner.fail(&panicked.to_string());
         let thread = tasks::META_WRITER.spawn_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
         *writer.thread.lock() = Some(thread);
         Ok(writer)
-    }
-
-    /// Marks the disk as failed and closes the queue, after the thread has panicked.
-    fn abandon(&self, panicked: &Panicked) {
-        self.fail(&panicked.to_string());
-        let abandoned = {
-            let mut queue = self.queue.lock();
-            queue.stopping = true;
-            mem::take(&mut queue.requests)
-        };
-        drop(abandoned);
     }
 
     /// Waits until the queue has capacity. Call it before submitting large writes.
@@ -233,6 +231,7 @@ impl Writer {
     }
 
     fn run(&self, db: &DB) {
+        let _close = CloseOnDrop(&self.queue);
         let mut scratch = Vec::new();
         loop {
             let (requests, stopping) = {

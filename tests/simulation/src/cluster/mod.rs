@@ -1,0 +1,189 @@
+//! The cluster's processes, assembled as `cairn storage`, `cairn gateway` and `cairn server` do.
+
+mod client;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_gateway::data::{DataPath, DataSettings};
+use cairn_gateway::gateway::{Gateway, Settings};
+use cairn_gateway_server::middleware::Service;
+use cairn_storage::client::{Client, remote};
+use cairn_storage::cluster::{Credentials, RootCredentials, Secret};
+use cairn_storage::node::{Node, NodeOptions};
+use cairn_storage::seal::Keyring;
+use cairn_storage::types::ClusterSettings;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+pub use self::client::{Call, Response};
+use crate::machine::disk::{self, Disk};
+use crate::machine::journal::note;
+use crate::machine::network;
+use crate::machine::scheduler::{self, HostId, Pid, Reply};
+use crate::plan::Plan;
+
+pub const RESERVE: u64 = 8 << 20;
+/// How long the service manager waits before it restarts a process that has failed to start.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+pub struct Member {
+    pub host: HostId,
+    pub name: String,
+    /// Empty for a separate gateway.
+    pub disks: Vec<&'static Disk>,
+    pub has_gateway: bool,
+}
+
+/// A process that has finished starting.
+struct Running {
+    process: Pid,
+    node: Option<Node>,
+    gateway: Option<Service>,
+}
+
+pub struct Cluster {
+    pub plan: Plan,
+    secret: Secret,
+    root: RootCredentials,
+    members: Mutex<BTreeMap<HostId, Member>>,
+    running: Mutex<BTreeMap<HostId, Running>>,
+}
+
+/// Returns the ids of a disk and its node, once it has joined.
+pub fn identity(disk: &Disk) -> Option<(String, u64)> {
+    let identity: Value = serde_json::from_slice(&std::fs::read(disk.path.join("cairn.json")).ok()?).ok()?;
+    Some((identity["disk"].as_str()?.to_owned(), identity["node"].as_u64()?))
+}
+
+impl Cluster {
+    pub fn start(plan: Plan) -> &'static Self {
+        network::SPEED.get_or_init(|| plan.link);
+        let (secret, root) = (Secret::random(), RootCredentials::random());
+        let (members, running) = Default::default();
+        let cluster = &*Box::leak(Box::new(Self { plan, secret, root, members, running }));
+        let plan = &cluster.plan;
+        (0..plan.nodes).for_each(|number| cluster.add(plan.disks_per_node, number == 0 && plan.has_server));
+        (usize::from(plan.has_server)..2).for_each(|_| cluster.add(0, true));
+        cluster
+    }
+
+    pub fn add(&'static self, disks: usize, has_gateway: bool) {
+        let host = scheduler::add_host(String::new());
+        let name = format!("{}{host}", if disks == 0 { "gateway" } else { "node" });
+        scheduler::host(host).name.clone_from(&name);
+        let disks = (0..disks).map(|number| disk::mount(host, format!("{name}-disk{number}").into(), self.plan.disk));
+        self.members.lock().insert(host, Member { host, disks: disks.collect(), name, has_gateway });
+        self.restart(host);
+    }
+
+    /// Switches a host off for good.
+    pub fn discard(&self, host: HostId) {
+        self.members.lock().remove(&host);
+        scheduler::kill(host);
+    }
+
+    /// Mounts empty disks in place of a stopped node's dead ones.
+    pub fn replace_dead_disks(&self, host: HostId) {
+        let mut members = self.members.lock();
+        for disk in members.get_mut(&host).expect("a member").disks.iter_mut().filter(|disk| disk.is_dead()) {
+            *disk = disk::mount(host, disk.path.clone(), self.plan.disk);
+        }
+    }
+
+    pub fn members(&self) -> Vec<Member> {
+        self.members.lock().values().cloned().collect()
+    }
+
+    pub fn nodes(&self) -> Vec<Member> {
+        self.members().into_iter().filter(|member| !member.disks.is_empty()).collect()
+    }
+
+    pub fn disks(&self) -> Vec<&'static Disk> {
+        self.members().into_iter().flat_map(|member| member.disks).collect()
+    }
+
+    /// Returns the hosts of the two gateways. The second one is never a node.
+    pub fn gateways(&self) -> Vec<HostId> {
+        self.members.lock().values().filter(|member| member.has_gateway).map(|member| member.host).collect()
+    }
+
+    pub fn is_running(&self, host: HostId) -> bool {
+        self.running.lock().contains_key(&host)
+    }
+
+    pub fn restart(&'static self, host: HostId) {
+        let Some(member) = self.members.lock().get(&host).cloned() else { return };
+        scheduler::start(host, async move {
+            match self.boot(member).await {
+                Ok(running) => {
+                    self.running.lock().insert(host, running);
+                    let exit = Reply::<()>::new(move |_| {
+                        let _running = self.running.lock().remove(&host);
+                    });
+                    exit.send(std::future::pending().await);
+                }
+                Err(error) => {
+                    note!("failed to start: {error}");
+                    tokio::time::sleep(RESTART_DELAY).await;
+                    self.restart(host);
+                }
+            }
+        });
+    }
+
+    /// Shuts a process down, as SIGTERM does.
+    pub async fn stop(&self, host: HostId) {
+        let running = self.running.lock().remove(&host);
+        if let Some(Running { process, node: Some(node), .. }) = running {
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, scheduler::call(process, node.shutdown())).await;
+        }
+        scheduler::kill(host);
+        scheduler::delay(Duration::ZERO).await;
+    }
+
+    async fn boot(&self, member: Member) -> Result<Running, String> {
+        let process = scheduler::current();
+        let join: Vec<_> = self.nodes().iter().map(|node| network::address(node.host).to_string()).collect();
+        if member.disks.is_empty() {
+            let credentials = Credentials::new(&self.secret, None).expect("credentials");
+            let client = remote::connect(&join, credentials, Default::default(), Duration::from_secs(30));
+            let gateway = self.gateway(client.await.map_err(|error| error.to_string())?);
+            return Ok(Running { process, node: None, gateway: Some(gateway) });
+        }
+        let node = Node::start(self.node_options(&member, join)).await.map_err(|error| error.to_string())?;
+        Ok(Running { process, gateway: member.has_gateway.then(|| self.gateway(node.client())), node: Some(node) })
+    }
+
+    fn node_options(&self, member: &Member, join: Vec<String>) -> NodeOptions {
+        let (plan, ms) = (&self.plan, |time: Duration| Some(time.as_millis() as u64));
+        let mut options = NodeOptions {
+            directories: member.disks.iter().map(|disk| disk.path.clone()).collect(),
+            rpc: network::address(member.host).to_string(),
+            join,
+            bootstrap_expect: Some(plan.nodes),
+            settings: ClusterSettings { gc_grace_ms: ms(plan.grace), out_after_ms: ms(plan.out_after) },
+            failures: Some(plan.failures as u8),
+            redundancy: Some(plan.redundancy.parse().expect("a form")),
+            secret: Some(self.secret.clone()),
+            root: Some(self.root.clone()),
+            metadata_groups: plan.groups,
+            segment_len: 16 << 20,
+            reserve_bytes: RESERVE,
+            ..NodeOptions::default()
+        };
+        if plan.has_short_logs {
+            (options.raft.log_entries, options.raft.log_bytes, options.raft.log_cache_bytes) = (32, 8 << 10, 4 << 10);
+        }
+        options
+    }
+
+    fn gateway(&self, client: Client) -> Service {
+        let client = client.with_cache(if self.plan.has_read_cache { 1 << 20 } else { 0 });
+        let data = DataSettings { chunk_size: self.plan.chunk_len(), ..DataSettings::default() };
+        let settings = Settings { keyring: Keyring::of_cluster(&self.secret).expect("a key"), ..Settings::default() };
+        Service::new(Gateway::new(client.clone(), DataPath::new(client, data), settings), Default::default())
+    }
+}

@@ -1,0 +1,190 @@
+//! Disks. Segments are in memory, where a power cut loses or tears their unsynced pages. All other files, such as
+//! RocksDB's, are real; they share the disk's latency and errors only for the Raft log and the health probe.
+
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_storage_base::runtime::{self, FileSystem};
+use cairn_storage_chunk::{SegmentDir, SegmentFile, Space};
+use parking_lot::Mutex;
+
+use super::network::Speed;
+use super::scheduler::{self, HostId};
+use super::segments::SimDisk;
+
+const CAPACITY: u64 = 64 << 30;
+
+/// A change to a segment file.
+pub enum Change<'a> {
+    Write(u64, &'a [u8]),
+    Sync,
+    Erase(Range<u64>),
+}
+
+/// Called after each change, with the segment's number.
+pub static OBSERVER: OnceLock<fn(&'static Disk, u64, Change<'_>)> = OnceLock::new();
+static DISKS: Mutex<Vec<&'static Disk>> = Mutex::new(Vec::new());
+
+pub struct Disk {
+    pub number: usize,
+    pub host: HostId,
+    pub path: PathBuf,
+    speed: Speed,
+    segments: Mutex<SimDisk>,
+    busy_until: Mutex<Duration>,
+    pub faults: Mutex<Faults>,
+}
+
+#[derive(Default, Clone, Copy)]
+pub struct Faults {
+    pub slow: Option<Speed>,
+    pub hung_until: Duration,
+    /// The free space that another program has left.
+    pub free: Option<u64>,
+    pub is_dead: bool,
+}
+
+/// Mounts an empty disk at `path`, in place of any other.
+pub fn mount(host: HostId, path: PathBuf, speed: Speed) -> &'static Disk {
+    let _ = std::fs::remove_dir_all(&path);
+    std::fs::create_dir(&path).expect("a directory");
+    let (mut disks, segments) = (DISKS.lock(), Mutex::new(SimDisk::new(rand::random())));
+    let (number, busy_until, faults) = (disks.len(), Mutex::default(), Mutex::default());
+    disks.push(Box::leak(Box::new(Disk { number, host, path, speed, segments, busy_until, faults })));
+    disks[number]
+}
+
+/// Returns the disk that holds `path`.
+pub fn at(path: &Path) -> io::Result<&'static Disk> {
+    let holds = |disk: &&Disk| path.iter().any(|name| name == disk.path.as_os_str());
+    DISKS.lock().iter().copied().rfind(holds).ok_or(io::ErrorKind::NotFound.into())
+}
+
+pub fn segment_dir(path: &Path) -> Arc<dyn SegmentDir> {
+    Arc::new(Directory(at(path).expect("a mounted disk")))
+}
+
+impl Disk {
+    /// Returns the segments, without latency or faults.
+    pub fn segments(&self) -> SimDisk {
+        self.segments.lock().clone()
+    }
+
+    pub fn cut_power(&self) {
+        *self.segments.lock() = self.segments().crash();
+    }
+
+    pub fn is_dead(&self) -> bool {
+        self.faults.lock().is_dead
+    }
+
+    pub fn file_system(&self) -> io::Result<(u64, FileSystem)> {
+        let free_bytes = self.faults.lock().free.unwrap_or_else(|| CAPACITY - self.segments().occupied());
+        Ok((self.number as u64, FileSystem { capacity_bytes: CAPACITY, free_bytes, free_inodes: None }))
+    }
+
+    /// Blocks the calling thread while the disk transfers `len` bytes.
+    pub fn access(&self, len: usize) -> io::Result<()> {
+        let faults = *self.faults.lock();
+        let time = faults.slow.unwrap_or(self.speed).time_for(len, &mut self.busy_until.lock());
+        runtime::block_on(scheduler::delay(time + faults.hung_until.saturating_sub(scheduler::now())));
+        if self.is_dead() { Err(io::Error::from_raw_os_error(libc::EIO)) } else { Ok(()) }
+    }
+}
+
+struct Directory(&'static Disk);
+
+impl Directory {
+    fn file(&self, number: u64, file: io::Result<Arc<dyn SegmentFile>>) -> io::Result<Arc<dyn SegmentFile>> {
+        Ok(Arc::new(File { disk: self.0, number, file: file? }))
+    }
+}
+
+impl SegmentDir for Directory {
+    fn list(&self) -> io::Result<Vec<u64>> {
+        self.0.access(0)?;
+        self.0.segments().list()
+    }
+
+    fn create(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
+        self.file(number, self.0.segments().create(number))
+    }
+
+    fn open(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
+        self.file(number, self.0.segments().open(number))
+    }
+
+    fn open_direct(&self, number: u64) -> io::Result<Arc<dyn SegmentFile>> {
+        self.file(number, self.0.segments().open_direct(number))
+    }
+
+    fn remove(&self, number: u64) -> io::Result<()> {
+        self.0.segments().remove(number).map(|()| OBSERVER.wait()(self.0, number, Change::Erase(0..u64::MAX)))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.access(0)?;
+        self.0.segments().sync()
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        Ok(Space { capacity: CAPACITY, free: self.0.file_system()?.1.free_bytes })
+    }
+}
+
+struct File {
+    disk: &'static Disk,
+    number: u64,
+    file: Arc<dyn SegmentFile>,
+}
+
+impl File {
+    fn report(&self, change: Change<'_>) {
+        OBSERVER.wait()(self.disk, self.number, change);
+    }
+}
+
+impl SegmentFile for File {
+    fn end(&self) -> io::Result<u64> {
+        self.file.end()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disk.access(buffer.len())?;
+        self.file.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, pieces: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
+        let bytes = pieces.iter().map(|piece| &**piece).collect::<Vec<_>>().concat();
+        self.disk.access(bytes.len())?;
+        self.file.write_at(pieces, offset).map(|()| self.report(Change::Write(offset, &bytes)))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.access(0)?;
+        self.file.sync().map(|()| self.report(Change::Sync))
+    }
+
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.file.allocate(offset, len)
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        self.file.truncate(len).map(|()| self.report(Change::Erase(len..u64::MAX)))
+    }
+
+    fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.file.punch(offset, len).map(|()| self.report(Change::Erase(offset..offset + len)))
+    }
+
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
+        self.file.next_data(offset)
+    }
+
+    fn next_hole(&self, offset: u64) -> Option<u64> {
+        self.file.next_hole(offset)
+    }
+}

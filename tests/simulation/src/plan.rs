@@ -1,0 +1,175 @@
+//! What a seed chooses before its run: the topology, the settings, and the kinds of faults.
+
+use std::time::Duration;
+
+use cairn_storage_base::types::Grace;
+use clap::ValueEnum;
+use rand::seq::IndexedRandom;
+use rand::{random, random_range, random_ratio};
+
+use crate::machine::network::Speed;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Fault {
+    Kill,
+    PowerCut,
+    /// An orderly shutdown
+    Stop,
+    Pause,
+    /// No connection to or from the host works
+    Isolate,
+    /// Only the host's own connections work
+    Firewall,
+    /// Only connections to the host work
+    NoOutbound,
+    /// The host cannot connect to one other
+    CutLink,
+    /// The host, a gateway and maybe others are cut off together
+    Split,
+    SlowLink,
+    LoseMessages,
+    DelayMessages,
+    ClockStep,
+    SlowDisk,
+    HungDisk,
+    FullDisk,
+    DeadDisk,
+    BitRot,
+    LostSegment,
+}
+
+impl Fault {
+    pub fn destroys_data(self) -> bool {
+        matches!(self, Self::DeadDisk | Self::BitRot | Self::LostSegment)
+    }
+
+    pub fn needs_disk(self) -> bool {
+        self.destroys_data() || matches!(self, Self::SlowDisk | Self::HungDisk | Self::FullDisk)
+    }
+
+    /// Whether requests must succeed while one node has this fault.
+    pub fn is_tolerated(self) -> bool {
+        !matches!(self, Self::Split | Self::LoseMessages | Self::DelayMessages)
+    }
+}
+
+// Choices that replace those of the seed.
+#[derive(clap::Args)]
+pub struct Overrides {
+    /// Inject only these kinds of faults
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// The number of nodes at the start
+    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=7))]
+    nodes: Option<u8>,
+    /// The number of rounds of faults and recovery
+    #[arg(long)]
+    rounds: Option<usize>,
+    /// The garbage collector's grace time, such as 24h
+    #[arg(long, value_parser = humantime::parse_duration)]
+    grace: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub seed: u64,
+    pub nodes: usize,
+    pub disks_per_node: usize,
+    pub groups: u32,
+    pub failures: usize,
+    pub redundancy: &'static str,
+    /// Whether the first node runs one of the gateways in its own process.
+    pub has_server: bool,
+    pub has_read_cache: bool,
+    /// Whether Raft logs are so short that a lagging replica needs a snapshot.
+    pub has_short_logs: bool,
+    pub has_commands: bool,
+    /// Whether the whole cluster is once without power for days.
+    pub has_outage: bool,
+    pub grace: Duration,
+    /// The grace time once all data is deleted. Most seeds shorten it, to leave more time for faults.
+    pub final_grace: Duration,
+    pub out_after: Duration,
+    pub link: Speed,
+    pub disk: Speed,
+    /// The mean pause between two requests of a client.
+    pub think_time: Duration,
+    pub rounds: usize,
+    pub faults: Vec<Fault>,
+}
+
+pub fn pick<T: Clone>(choices: &[T]) -> T {
+    choices.choose(&mut rand::rng()).expect("a choice").clone()
+}
+
+pub fn speed(latency_us: u64, kib_per_second: u64) -> Speed {
+    Speed { latency: Duration::from_micros(latency_us), bytes_per_second: kib_per_second << 10 }
+}
+
+impl Plan {
+    pub fn draw(seed: u64, overrides: Overrides) -> Self {
+        let nodes = overrides.nodes.map_or(pick(&[3, 3, 3, 4, 4, 5, 6, 7]), usize::from);
+        // With few kinds, each one meets the others often.
+        let kinds = (0..pick(&[2, 4, 8, 30])).map(|_| pick(Fault::value_variants()));
+        let kinds = kinds.chain(random_ratio(1, 3).then_some(Fault::Split)).collect();
+        let kinds = if overrides.faults.is_empty() { kinds } else { overrides.faults };
+        let grace = overrides.grace.unwrap_or(Duration::from_secs(if random_ratio(1, 50) { 3600 } else { 30 }));
+        Self {
+            seed,
+            nodes,
+            disks_per_node: if nodes < 6 { pick(&[1, 1, 2]) } else { 1 },
+            groups: pick(&[1, 1, 2, 3]),
+            failures: if nodes >= 5 { random_range(1..=2) } else { 1 },
+            redundancy: pick(&["copies", "2+2", "4+2"][..nodes / 2]),
+            has_server: random(),
+            has_read_cache: random(),
+            has_short_logs: random(),
+            has_commands: random_ratio(2, 3),
+            has_outage: random_ratio(1, 8),
+            grace,
+            final_grace: if overrides.grace.is_some() || random_ratio(1, 5) { grace } else { Duration::from_secs(3) },
+            out_after: Duration::from_secs(pick(&[15, 30, 600])),
+            link: pick(&[speed(100, 1_000_000), speed(1_000, 100_000), speed(15_000, 10_000)]),
+            disk: pick(&[speed(100, 1_000_000), speed(6_000, 150_000)]),
+            think_time: Duration::from_millis(pick(&[400, 1_000])),
+            rounds: overrides.rounds.unwrap_or(3),
+            faults: Fault::value_variants().iter().copied().filter(|kind| kinds.contains(kind)).collect(),
+        }
+    }
+
+    /// Returns the fixed plan that scripts rely on.
+    pub fn for_script(self) -> Self {
+        Self {
+            nodes: 4,
+            disks_per_node: 1,
+            groups: 1,
+            failures: 1,
+            redundancy: "copies",
+            has_server: false,
+            has_outage: false,
+            has_short_logs: true,
+            grace: Duration::from_secs(30),
+            final_grace: Duration::from_secs(3),
+            out_after: Duration::from_secs(600),
+            link: speed(1_000, 100_000),
+            disk: speed(1_000, 150_000),
+            think_time: Duration::from_secs(1),
+            rounds: 1,
+            faults: Vec::new(),
+            ..self
+        }
+    }
+
+    /// Returns for how long the chunks of a deleted object must stay.
+    pub fn least_grace(&self) -> Duration {
+        // A clock that jumps ahead shortens the grace time, and so does a full disk.
+        let grace = Grace(Grace::FLOOR.0.min(self.grace.as_millis() as u64));
+        let least = Duration::from_millis(grace.manifests_ms() + grace.chunks_ms());
+        if self.faults.contains(&Fault::ClockStep) { Duration::ZERO } else { least }
+    }
+
+    /// Returns the shortest chunk length that the cluster's widest scheme encodes.
+    pub fn chunk_len(&self) -> usize {
+        if self.redundancy == "4+2" { 256 << 10 } else { 128 << 10 }
+    }
+}

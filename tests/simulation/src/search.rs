@@ -1,0 +1,125 @@
+//! Runs seeds in child processes, and sums up their results.
+
+use std::collections::BTreeMap;
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::Arguments;
+use crate::machine::journal::{OUTCOME_FILE, Outcome};
+use crate::machine::segments::tempdir;
+
+/// The real time after which one of several seeds counts as deadlocked.
+const SEED_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The counters of rare paths, which `--coverage` requires.
+const RARE_PATHS: [&str; 19] = [
+    "cairn_raft_snapshots_installed_total",
+    "cairn_raft_lease_waits_total",
+    "cairn_read_cache_hits_total",
+    "cairn_reads_hedged_total",
+    "cairn_degraded_reads_total",
+    "cairn_disk_failures_total",
+    "cairn_chunk_full_total",
+    "cairn_chunks_repaired_total",
+    "cairn_chunks_moved_total",
+    "cairn_chunks_converted_total",
+    "cairn_chunks_dropped_total",
+    "cairn_garbage_hints_dropped_total",
+    "cairn_full_scans_total",
+    "cairn_scrub_corrupt_total",
+    "cairn_rpc_refused_total",
+    "deletions of live pieces checked",
+    "drained nodes removed",
+    "requests that had to succeed during a fault",
+    "statuses checked",
+];
+
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    failed: u64,
+    counters: BTreeMap<String, u64>,
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let is_search = arguments.seeds.is_some() || arguments.time.is_some();
+    let count = arguments.seeds.unwrap_or(if is_search { u64::MAX } else { 1 });
+    let seeds = Mutex::new((0..count).map(|offset| arguments.seed.wrapping_add(offset)));
+    let (totals, began) = (Mutex::new(Totals::default()), Instant::now());
+    let next_seed = || {
+        let is_late = arguments.time.is_some_and(|time| began.elapsed() >= time);
+        seeds.lock().next().filter(|_| !(is_late || (arguments.fail_fast && totals.lock().failed > 0)))
+    };
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let mut outcome = run_seed(seed, !is_search);
+            if arguments.replay && beside_cpu_hog(|| run_seed(seed, false)).digest != outcome.digest {
+                outcome.violation = Some("its replay has another digest".to_owned());
+            }
+            totals.lock().add(seed, outcome);
+        }
+    };
+    thread::scope(|scope| (0..arguments.jobs.unwrap_or_else(cpus)).for_each(|_| drop(scope.spawn(work))));
+    let totals = totals.into_inner();
+    if is_search {
+        totals.counters.iter().for_each(|(name, count)| println!("{count:14} {name}"));
+        println!("{} seeds in {:.0?}, {} failed", totals.seeds, began.elapsed(), totals.failed);
+    }
+    let is_missed = |name: &&str| arguments.coverage && totals.counters.get(*name).is_none_or(|count| *count == 0);
+    let missed = RARE_PATHS.into_iter().filter(is_missed).inspect(|name| println!("never reached: {name}")).count();
+    if totals.seeds > 0 && totals.failed == 0 && missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+impl Totals {
+    fn add(&mut self, seed: u64, Outcome { violation, digest, virtual_seconds, counters }: Outcome) {
+        match &violation {
+            Some(violation) => println!("seed {seed} FAILED: {violation} (at {virtual_seconds} s)"),
+            None => println!("seed {seed} passed: {virtual_seconds} virtual seconds, digest {digest:016x}"),
+        }
+        self.seeds += 1;
+        self.failed += u64::from(violation.is_some());
+        counters.into_iter().for_each(|(name, count)| *self.counters.entry(name).or_default() += count);
+    }
+}
+
+fn run_seed(seed: u64, prints_history: bool) -> Outcome {
+    let (directory, began) = (tempdir(), Instant::now());
+    // This path stays valid if the executable is rebuilt meanwhile.
+    let mut command = Command::new("/proc/self/exe");
+    command.args(std::env::args_os().skip(1)).args(["--child", &seed.to_string(), "--directory"]).arg(directory.path());
+    let mut child =
+        command.stdout(if prints_history { Stdio::inherit() } else { Stdio::null() }).spawn().expect("a child");
+    while !prints_history && child.try_wait().expect("a child").is_none() {
+        if began.elapsed() > SEED_TIMEOUT {
+            child.kill().expect("a child");
+        }
+        thread::park_timeout(Duration::from_millis(10));
+    }
+    let status = child.wait().expect("a child");
+    let outcome =
+        std::fs::read(directory.path().join(OUTCOME_FILE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let violation = Some(format!("no result after {:.0?}: {status}", began.elapsed()));
+    outcome.unwrap_or(Outcome { violation, ..Outcome::default() })
+}
+
+fn cpus() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+fn beside_cpu_hog<T>(work: impl FnOnce() -> T) -> T {
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Relaxed) {
+                std::hint::spin_loop()
+            }
+        });
+        let result = work();
+        is_done.store(true, Relaxed);
+        result
+    })
+}
