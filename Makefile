@@ -72,6 +72,14 @@ test-rust: $(BUILD) deps-faults deps-nextest
 test-clients: $(BUILD) deps-test
 	CAIRN_BINARY=$(BINARY_$(BUILD)) $(RUN_TESTS) --only clients
 
+# Prints the history of one simulated cluster. SIMULATE takes further options, such as "--time 30m" or "--help".
+.PHONY: simulate planted-faults
+simulate: deps-build
+	$(CARGO) run --release --locked --package cairn-simulation -- $(SEED) $(SIMULATE)
+
+planted-faults: deps-build
+	python3 tests/simulation/planted_faults.py
+
 # See docs/reference/performance.md. BENCH takes options of scripts/bench, such as "--suite full".
 .PHONY: bench bench-report bench-compare bench-limits bench-micro
 SERVERS ?= server cluster

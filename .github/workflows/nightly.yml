@@ -1,4 +1,4 @@
-# Runs every area of `make test-full` once a day. tests/areas.ini defines the areas.
+# Runs every area of `make test-full` once a day, and the simulation with fresh seeds. tests/areas.ini defines the areas.
 name: Nightly
 
 on:
@@ -63,3 +63,24 @@ jobs:
           # The runner's user owns the clone, and the scripts read it as root.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           make test-full AREA="$AREA" TEST_FLAGS=--strict
+
+  simulate:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [simulate, planted-faults]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1-bookworm
+      options: --shm-size 4g
+    timeout-minutes: 180
+    env:
+      GOAL: ${{ matrix.target }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Simulate
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          make "$GOAL" SEED="$(date +%s)" SIMULATE="--time 2h --coverage"

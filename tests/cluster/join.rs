@@ -6,7 +6,7 @@ use super::{Cluster, log};
 use crate::harness::{body, cairn, eventually, free_port};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copies_and_voters_grow_to_three_as_nodes_join() {
+async fn in_full_copies_and_voters_grow_to_three_as_nodes_join() {
     let mut cluster = Cluster::first(&[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("grows").await;

@@ -228,7 +228,7 @@ async fn pass(number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_under_leases_are_linearizable_through_faults() {
+async fn in_full_reads_under_leases_are_linearizable_through_faults() {
     if clock::at_rate(1.0).is_empty() {
         eprintln!("skipped: the clock faults, which need libfaketime");
     }

@@ -329,12 +329,12 @@ async fn the_status_is_true_in_a_drill_with_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_is_true_in_a_drill_with_erasure_coding() {
+async fn in_full_the_status_is_true_in_a_drill_with_erasure_coding() {
     seeded(CODED, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_is_true_in_a_drill_with_two_failures() {
+async fn in_full_the_status_is_true_in_a_drill_with_two_failures() {
     seeded(TWO_FAILURES, 2).await;
 }
 

@@ -15,6 +15,9 @@ use crate::machine::segments::tempdir;
 /// The real time after which one of several seeds counts as deadlocked.
 const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Nodes send each other their paths, and a message's length decides when it arrives. So all paths are padded to this.
+const PATH_LEN: usize = 64;
+
 /// The counters of rare paths, which `--coverage` requires.
 const RARE_PATHS: [&str; 19] = [
     "cairn_raft_snapshots_installed_total",
@@ -28,7 +31,7 @@ const RARE_PATHS: [&str; 19] = [
     "cairn_chunks_moved_total",
     "cairn_chunks_converted_total",
     "cairn_chunks_dropped_total",
-    "cairn_garbage_hints_dropped_total",
+    "unsynced records in a power cut",
     "cairn_full_scans_total",
     "cairn_scrub_corrupt_total",
     "cairn_rpc_refused_total",
@@ -87,10 +90,14 @@ impl Totals {
 }
 
 fn run_seed(seed: u64, prints_history: bool) -> Outcome {
-    let (directory, began) = (tempdir(), Instant::now());
+    let (temporary, began) = (tempdir(), Instant::now());
+    let parent = temporary.path().canonicalize().expect("a directory");
+    let directory =
+        parent.join("_".repeat(PATH_LEN.checked_sub(parent.as_os_str().len() + 1).expect("a short path") + 1));
+    std::fs::create_dir(&directory).expect("a directory");
     // This path stays valid if the executable is rebuilt meanwhile.
     let mut command = Command::new("/proc/self/exe");
-    command.args(std::env::args_os().skip(1)).args(["--child", &seed.to_string(), "--directory"]).arg(directory.path());
+    command.args(std::env::args_os().skip(1)).args(["--child", &seed.to_string(), "--directory"]).arg(&directory);
     let mut child =
         command.stdout(if prints_history { Stdio::inherit() } else { Stdio::null() }).spawn().expect("a child");
     while !prints_history && child.try_wait().expect("a child").is_none() {
@@ -100,8 +107,7 @@ fn run_seed(seed: u64, prints_history: bool) -> Outcome {
         thread::park_timeout(Duration::from_millis(10));
     }
     let status = child.wait().expect("a child");
-    let outcome =
-        std::fs::read(directory.path().join(OUTCOME_FILE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let outcome = std::fs::read(directory.join(OUTCOME_FILE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
     let violation = Some(format!("no result after {:.0?}: {status}", began.elapsed()));
     outcome.unwrap_or(Outcome { violation, ..Outcome::default() })
 }

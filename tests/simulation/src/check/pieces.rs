@@ -170,6 +170,11 @@ pub fn any_on(disks: &[&Disk]) -> Option<String> {
     records.find(|record| record.read().is_some()).map(|record| ledger.describe("a deleted object", &record.chunk))
 }
 
+/// Whether a host has written a piece that it has not fsynced yet.
+pub fn is_writing(host: HostId) -> bool {
+    LEDGER.lock().records.iter().any(|record| record.disk.host == host && !record.is_synced)
+}
+
 /// Cuts a disk's power, and forgets the records that did not survive.
 pub fn cut_power(disk: &Disk) {
     disk.cut_power();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Debug, Write};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
@@ -54,8 +55,15 @@ pub fn install(verbosity: u8) {
 pub fn print(verbosity: u8, text: Arguments<'_>) {
     if verbosity <= VERBOSITY.load(Relaxed) {
         let host = scheduler::host(scheduler::current().host).name.clone();
-        println!("{:9.3} {host:9} {text}", scheduler::now().as_secs_f64());
+        let line = format!("{:9.3} {host:9} {text}\n", scheduler::now().as_secs_f64());
+        if io::Write::write_all(&mut io::stdout(), without_directory(&line).as_bytes()).is_err() {
+            interpose::exit(1);
+        }
     }
+}
+
+fn without_directory(text: &str) -> String {
+    text.replace(&format!("{}/", std::env::current_dir().unwrap_or_default().display()), "")
 }
 
 /// Returns a counter, summed over all hosts and labels.
@@ -68,6 +76,7 @@ pub fn count(name: &str) {
 }
 
 pub fn finish(violation: Option<String>) -> ! {
+    let violation = violation.as_deref().map(without_directory);
     let counters = COUNTERS.lock().iter().map(|(name, count)| (name.clone(), count.load(Relaxed))).collect();
     let outcome =
         Outcome { violation, digest: scheduler::record(()), virtual_seconds: scheduler::now().as_secs(), counters };

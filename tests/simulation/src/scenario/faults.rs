@@ -31,7 +31,8 @@ pub async fn inject(cluster: &'static Cluster, fault: Fault, target: Member, dur
     if stops || matches!(fault, Fault::SlowDisk | Fault::HungDisk) {
         pieces::note_disturbance(host, duration);
     }
-    note!("{fault:?} on {} for {duration:.1?}", target.name);
+    let lasting = if fault.destroys_data() { String::new() } else { format!(" for {duration:.1?}") };
+    note!("{fault:?} on {}{lasting}", target.name);
     let involves = move |client, server| client == host || server == host;
     let disk = || {
         let disk = pick(&target.disks);

@@ -37,7 +37,7 @@ fn seconds(range: Range<f64>) -> Duration {
 }
 
 pub async fn run(plan: Plan, script: Option<scripts::Script>) {
-    note!("seed {}: {plan:?}", plan.seed);
+    note!("{plan:?}");
     disk::OBSERVER.get_or_init(|| pieces::observe);
     let cluster = Cluster::start(plan);
     let plan = &cluster.plan;
@@ -125,6 +125,13 @@ async fn beyond_tolerance(cluster: &'static Cluster) {
     for _ in 0..rand::random_range(15..45) {
         let fault = pick(&cluster.plan.faults);
         let target = pick(&if fault.needs_disk() { cluster.nodes() } else { cluster.members() });
+        if matches!(fault, Fault::Kill | Fault::PowerCut) && rand::random_ratio(1, 3) {
+            // Chance alone would almost never hit the moment between a write and its fsync.
+            let deadline = now() + Duration::from_secs(3);
+            while now() < deadline && !pieces::is_writing(target.host) {
+                sleep(Duration::from_millis(2)).await;
+            }
+        }
         if !fault.destroys_data() || std::mem::take(&mut may_destroy) {
             running.spawn(faults::inject(cluster, fault, target, seconds(0.0..pick(&[1.0, 6.0, 20.0]))));
         }

@@ -1,0 +1,67 @@
+//! Runs a few seeds and every script.
+
+use std::process::Command;
+
+/// Returns the output of a run that passes.
+fn simulate(arguments: &str) -> String {
+    let run = Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments.split(' ')).output();
+    let output = run.unwrap_or_else(|error| panic!("the simulator does not start: {error}"));
+    let [history, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    assert!(output.status.success(), "simulate {arguments}\n{history}{errors}");
+    history
+}
+
+#[test]
+fn a_seed_replays_identically_and_another_seed_differs() {
+    let digest = |seed: &str| simulate(&format!("{seed} --nodes 3 --rounds 1")).rsplit(' ').next().map(str::to_owned);
+    let first = digest("1");
+    assert_eq!(digest("1 -vv"), first);
+    assert_ne!(digest("2"), first);
+}
+
+#[test]
+fn four_nodes_recover_from_random_faults() {
+    simulate("3 --nodes 4 --rounds 2");
+}
+
+#[test]
+fn six_nodes_recover_from_random_faults() {
+    simulate("4 --nodes 6 --rounds 1");
+}
+
+#[test]
+fn a_new_node_that_restarts_before_it_saves_the_map_still_joins() {
+    simulate("1 --script new-node-restarts");
+}
+
+#[test]
+fn a_disk_that_hangs_while_it_gets_a_voter_is_reopened() {
+    simulate("1 --script new-voter-hangs");
+}
+
+#[test]
+fn a_new_disk_that_hangs_while_its_node_joins_is_registered() {
+    simulate("1 --script new-disk-hangs");
+}
+
+#[test]
+fn requests_succeed_while_a_leader_is_behind_a_firewall() {
+    simulate("1 --script leader-is-firewalled");
+}
+
+#[test]
+fn a_leader_that_is_cut_off_with_a_gateway_serves_no_stale_read() {
+    simulate("1 --script leader-is-cut-off");
+}
+
+#[test]
+fn a_voter_that_missed_the_log_catches_up_from_a_snapshot() {
+    simulate("1 --script voter-needs-snapshot");
+}
+
+mod replay {
+    #[test]
+    fn in_full_fifty_seeds_replay_identically_and_reach_the_rare_paths() {
+        super::simulate("1 --seeds 50 --replay --coverage");
+    }
+}
