@@ -1,7 +1,7 @@
 //! Pure decision functions for repair and garbage collection.
 
 use cairn_storage_api::status::Stat;
-use cairn_storage_base::types::{DiskId, UnixMillis};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, UnixMillis};
 use cairn_storage_chunk::ChunkInfo;
 
 /// The garbage collector's action for a chunk on a disk.
@@ -51,6 +51,14 @@ pub fn gc_verdict(info: &ChunkInfo, referenced: bool, now: UnixMillis, grace_ms:
         (false, Some(since)) if now.saturating_sub(since) < grace_ms => Verdict::Keep,
         (false, Some(_)) => Verdict::Drop,
     }
+}
+
+/// Returns how many assigned copies must exist before a misplaced one is deleted. Disks that are out count, so that a
+/// temporary shortage of disks never justifies a deletion.
+pub fn copies_before_release(map: &ClusterMap) -> usize {
+    let members =
+        map.disks.iter().filter(|disk| disk.weight > 0 && matches!(disk.state, DiskState::Active | DiskState::Out));
+    members.take(map.layout.wanted_copies()).count().max(1)
 }
 
 /// The state of a chunk on one of its assigned disks.

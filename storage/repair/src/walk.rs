@@ -16,6 +16,7 @@ use cairn_storage_base::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now
 use cairn_storage_base::{placement, runtime, timer};
 use cairn_storage_chunk::{ChunkStore, StoredPiece};
 
+use crate::plan::copies_before_release;
 use crate::pressure::grace;
 use crate::sweep::{MAP_PROPAGATION, StepError, mark_and_sweep, note_lost_segments};
 use crate::{WalkProgress, World};
@@ -332,7 +333,9 @@ impl DiskScan {
         }
         self.unsettled |= !misplaced.is_empty();
         for (chunk, homes) in misplaced {
-            let is_held = !missing.contains(&chunk.hash) && !unknown.contains(&chunk.hash) && !homes.is_empty();
+            let is_held = !missing.contains(&chunk.hash)
+                && !unknown.contains(&chunk.hash)
+                && homes.len() >= copies_before_release(&map);
             if !is_held || !self.hand_over(chunk, &homes, map.epoch).await {
                 self.misplaced += 1;
             }

@@ -48,7 +48,11 @@ pub async fn follow(view: Arc<View>) {
                 // A hung disk must not hold up the others, and starting a replica cannot be cancelled.
                 let placing = tokio::spawn(place_replicas(inner.clone(), disk.clone(), map.clone()));
                 let Some(placed) = disk.stop.run_until_cancelled(placing).await else { continue };
-                if let Err(why) = placed.unwrap_or_else(|error| Err(error.to_string())) {
+                let placed = placed.unwrap_or_else(|error| match error.try_into_panic() {
+                    Ok(panic) => std::panic::resume_unwind(panic),
+                    Err(cancelled) => Err(cancelled.to_string()),
+                });
+                if let Err(why) = placed {
                     tracing::warn!(
                         disk = %disk.id(), %why,
                         "failed to start or delete the replicas of a disk; will retry"

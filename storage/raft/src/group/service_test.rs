@@ -270,7 +270,7 @@ async fn leased(network: &Network) -> (Arc<Replica>, Instant) {
             }
         }
         assert!(Instant::now() < deadline, "no lease is granted");
-        tokio::time::sleep(FIRST_PAUSE).await;
+        tokio::time::sleep(BACKOFF.first).await;
     }
 }
 

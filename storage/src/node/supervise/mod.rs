@@ -203,8 +203,8 @@ async fn wait_for_return(view: &Arc<View>, path: &Path, repair: &mut Repair) -> 
             Ok(disk) => {
                 tracing::info!(disk = %disk.id(), path = %path.display(), "a disk is back");
                 inner.add_disk(disk.clone());
-                // A new disk may have been closed while its node registered.
-                if view.client.map().disk(disk.id()).is_none() {
+                // A new or moved disk may have been closed while its node registered.
+                if view.client.map().disk(disk.id()).is_none_or(|entry| entry.node != inner.node) {
                     let registration = tasks::REGISTRATION.run(view.clone(), |view| form::settle(view, None));
                     tokio::spawn(disk.stop.clone().run_until_cancelled_owned(registration));
                 }

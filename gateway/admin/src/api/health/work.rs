@@ -101,6 +101,12 @@ fn obstacle(seen: &Observation, facts: &Facts<'_>, spaces: &Spaces, rows: &Rows)
         };
         return Some((format!("Some of that waits for disks that are down: {down}."), action));
     }
+    let map = &seen.overview.map;
+    let is_short =
+        map.copies() < map.layout.wanted_copies() && seen.members().any(|disk| disk.state == DiskState::Draining);
+    if let Some(out) = disks(&|disk| is_short && disk.state == DiskState::Out) {
+        return Some((format!("The drain waits for disks that are out: {out}."), "Bring them back, or add a disk."));
+    }
     if let Some(full) = disks(&|disk| disk.accepts_chunks() && spaces.is_nearly_full(disk.id)) {
         return Some((
             format!("No more data is moved to these disks, whose remaining space is left to clients: {full}."),

@@ -4,8 +4,10 @@ use cairn_storage_api::status::{PieceInfo, RowVersion};
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::placement;
 use cairn_storage_base::shard::{shard_len, trailer_offset};
-use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Form, Row, Table};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DataLayout, DiskEntry, DiskId, Form, Row, Table};
 use cairn_storage_erasure::locate::Located;
+
+use crate::plan::copies_before_release;
 
 /// A piece on a disk.
 pub type Place = (DiskId, ChunkId);
@@ -122,10 +124,7 @@ impl Facts<'_> {
     }
 
     fn can_complete(&self, form: Form, target: &[Place]) -> bool {
-        // Disks that are out count, so that a temporary shortage of disks never justifies deleting a copy.
-        let members = self.map.disks.iter().filter(|disk| disk.accepts_chunks() || disk.state == DiskState::Out);
-        let copies = members.take(self.map.layout.wanted_copies()).count().max(1);
-        let width = if let Form::Shards(scheme) = form { scheme.width() } else { copies };
+        let width = if let Form::Shards(scheme) = form { scheme.width() } else { copies_before_release(self.map) };
         // Shards that are crowded onto too few nodes must not replace copies.
         let disks: Vec<DiskId> = target.iter().map(|(disk, _)| *disk).collect();
         let is_spread = match form {
