@@ -79,6 +79,9 @@ def planted(path: str) -> bytes:
 
 def build() -> Path:
     """Builds one simulator with all faults, incrementally, and with the dependencies of the release build."""
+    for copy in COPY.rglob("*.rs"):
+        if not (ROOT / copy.relative_to(COPY)).exists():
+            copy.unlink()
     listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
     for path in subprocess.check_output(listing, cwd=ROOT, text=True).splitlines():
         copy = COPY / path

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::Arguments;
+use crate::arguments::Arguments;
 use crate::machine::journal::{OUTCOME_FILE, Outcome};
 use crate::machine::segments::tempdir;
 
@@ -60,13 +60,15 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let work = || {
         while let Some(seed) = next_seed() {
             let mut outcome = run_seed(seed, !is_search);
-            if arguments.replay && beside_cpu_hog(|| run_seed(seed, false)).digest != outcome.digest {
-                outcome.violation = Some("its replay has another digest".to_owned());
+            if arguments.replay && outcome.violation.is_none() {
+                let replay = beside_cpu_hog(|| run_seed(seed, false));
+                let mismatch = (replay.digest != outcome.digest).then(|| "the digest differs".to_owned());
+                outcome.violation = replay.violation.or(mismatch).map(|why| format!("only in its replay: {why}"));
             }
             totals.lock().add(seed, outcome);
         }
     };
-    thread::scope(|scope| (0..arguments.jobs.unwrap_or_else(cpus)).for_each(|_| drop(scope.spawn(work))));
+    thread::scope(|scope| (0..arguments.jobs.map_or_else(cpus, usize::from)).for_each(|_| drop(scope.spawn(work))));
     let totals = totals.into_inner();
     if is_search {
         totals.counters.iter().for_each(|(name, count)| println!("{count:14} {name}"));
@@ -92,8 +94,10 @@ impl Totals {
 fn run_seed(seed: u64, prints_history: bool) -> Outcome {
     let (temporary, began) = (tempdir(), Instant::now());
     let parent = temporary.path().canonicalize().expect("a directory");
-    let directory =
-        parent.join("_".repeat(PATH_LEN.checked_sub(parent.as_os_str().len() + 1).expect("a short path") + 1));
+    let directory = parent.join("_".repeat(
+        PATH_LEN.checked_sub(parent.as_os_str().len() + 1).expect("CAIRN_TEST_MEMORY or TMPDIR is under 50 bytes long")
+            + 1,
+    ));
     std::fs::create_dir(&directory).expect("a directory");
     // This path stays valid if the executable is rebuilt meanwhile.
     let mut command = Command::new("/proc/self/exe");

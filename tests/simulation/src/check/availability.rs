@@ -10,6 +10,8 @@ use crate::machine::scheduler::{HostId, now};
 
 /// For how long requests may fail after a fault has begun or ended.
 pub const FAILOVER: Duration = Duration::from_secs(20);
+/// How long a request that must succeed may take, beyond its own stall.
+const MAX_LATENCY: Duration = Duration::from_secs(10);
 
 /// The time from which requests must succeed, and the faulty hosts, whose own gateways are exempt.
 static REQUIRED: Mutex<(Duration, Vec<HostId>)> = Mutex::new((Duration::MAX, Vec::new()));
@@ -32,18 +34,30 @@ pub fn require_now() {
 /// Sends a request. Returns `None` if it failed, and may have taken effect.
 pub async fn send(cluster: &'static Cluster, gateway: HostId, call: Call) -> Option<Response> {
     let (called, method, target) = (now(), call.method, call.target.clone());
-    let response = cluster.send(gateway, call).await;
-    let (since, faulty) = &*REQUIRED.lock();
-    let is_required = called >= *since && !faulty.contains(&gateway);
+    let (limit, is_conditional) = (MAX_LATENCY + call.stall, call.header.is_some());
+    let is_required = || {
+        let (since, faulty) = &*REQUIRED.lock();
+        called >= *since && !faulty.contains(&gateway)
+    };
+    let mut pending = Box::pin(cluster.send(gateway, call));
+    let response = match tokio::time::timeout(limit, &mut pending).await {
+        Ok(response) => response,
+        Err(_) if is_required() => fail!("availability: {method} {target} via host {gateway} has taken {limit:?}"),
+        Err(_) => pending.await,
+    };
     journal::count("requests");
-    if response.is_success() || response.status == 412 || response.elements("Code") == ["NoSuchKey"] {
-        if is_required && !faulty.is_empty() {
+    let is_absent = response.status == 404 && response.elements("Code") == ["NoSuchKey"];
+    if response.is_success()
+        || (is_absent && method == "GET")
+        || (is_conditional && (is_absent || response.status == 412))
+    {
+        if is_required() && !REQUIRED.lock().1.is_empty() {
             journal::count("requests that had to succeed during a fault");
         }
         return Some(response);
     }
     // A client does not retry a 4xx error, so no fault may cause one.
-    if is_required || (400..500).contains(&response.status) {
+    if is_required() || (400..500).contains(&response.status) {
         fail!("availability: {method} {target} via host {gateway}, from {called:.3?} to {:.3?}: {response}", now());
     }
     None

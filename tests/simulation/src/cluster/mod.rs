@@ -120,10 +120,10 @@ impl Cluster {
             match self.boot(member).await {
                 Ok(running) => {
                     self.running.lock().insert(host, running);
-                    let exit = Reply::<()>::new(move |_| {
+                    let _exit = Reply::<()>::new(move |_| {
                         let _running = self.running.lock().remove(&host);
                     });
-                    exit.send(std::future::pending().await);
+                    std::future::pending().await
                 }
                 Err(error) => {
                     note!("failed to start: {error}");

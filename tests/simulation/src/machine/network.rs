@@ -106,7 +106,10 @@ impl simulated::Network for Network {
         let close = Reply::<()>::new(move |_| {
             let _closed = LISTENERS.lock().extract_if(.., |_, (other, _)| *other == id).next();
         });
-        Box::pin(async move { close.send(std::future::pending().await) })
+        Box::pin(async move {
+            let _close = close;
+            std::future::pending().await
+        })
     }
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn simulated::Connection>>> {

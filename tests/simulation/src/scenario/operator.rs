@@ -116,7 +116,7 @@ async fn end_drain(cluster: &'static Cluster, status: &Value) -> bool {
     };
     let (id, nodes) = (&disk["node"], cluster.nodes());
     let node = nodes.iter().find(|node| identity(node.disks[0]).is_some_and(|it| *id == it.1)).expect("a member");
-    if node.has_gateway || nodes.len() <= cluster.plan.nodes.max(4) || rand::random_ratio(1, 10) {
+    if node.has_gateway || nodes.len() <= cluster.plan.nodes.max(4) || id.as_u64().is_some_and(|id| id % 4 == 0) {
         post(cluster, &format!("nodes/{id}/undrain")).await;
     } else if post(cluster, &format!("nodes/{id}/remove")).await {
         journal::count("drained nodes removed");

@@ -88,7 +88,7 @@ async fn new_disk_hangs(cluster: &'static Cluster) {
 async fn leader_is_firewalled(cluster: &'static Cluster) {
     let leader = by_role(cluster, 1).await.remove(0);
     availability::require(vec![leader.host]);
-    inject(cluster, Fault::Firewall, leader, FAILOVER + 10 * SECOND).await;
+    inject(cluster, Fault::Firewall, leader, FAILOVER + 15 * SECOND).await;
 }
 
 /// One gateway reads from a leader that has been replaced, while the other writes to its successor.
