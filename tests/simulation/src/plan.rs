@@ -1,4 +1,4 @@
-//! What a seed chooses before its run: the topology, the settings, and the kinds of faults.
+//! The choices of a seed: the topology, the settings, and the kinds of faults.
 
 use std::time::Duration;
 
