@@ -128,7 +128,8 @@ async fn in_full_damaged_bodies_records_and_logs_on_every_disk_fail_no_object() 
     }
     server.restart().await;
     assert_readable(&server.s3(), &[]).await;
-    assert_eq!(server.run(&["scrub", "start"]).await.0, 0);
+    // A disk is briefly down while the damage that the reads found is repaired.
+    eventually("all disks start a scrub", TIMEOUT, async || server.run(&["scrub", "start"]).await.0 == 0).await;
     wait_until_repaired(&server, 6.0).await;
     assert_eq!(server.s3().list(BUCKET).await, (0..OBJECTS).map(key).collect::<Vec<_>>());
 }
