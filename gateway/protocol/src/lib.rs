@@ -26,6 +26,7 @@ pub mod payload_hash;
 pub mod post;
 pub mod public_access;
 pub mod replica;
+pub mod restore;
 pub mod router;
 pub mod sealed;
 pub mod table;
