@@ -243,7 +243,7 @@ async fn a_full_disk_is_named_and_is_not_healthy() {
     let disk = small.0.join("disk");
     let server = Server::start_on(directory, vec![disk.clone()], &["--reserve", "64MiB"]).await;
     take_space(&small.0.join("stranger"), 48 << 20);
-    status_with(&server.url(), &["is degraded", &format!("({} on ", text(&disk)), "is full", "`cairn gc run`"]).await;
+    status_with(&server.url(), &["is degraded", &format!("({} on ", text(&disk)), "is full", "by other files"]).await;
     fs::remove_file(small.0.join("stranger")).expect("it is removed");
     status_with(&server.url(), &["is healthy"]).await;
 }

@@ -52,3 +52,4 @@ pub mod settings;
 pub mod site;
 pub mod status;
 pub mod trace;
+pub mod usage;

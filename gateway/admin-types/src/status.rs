@@ -76,6 +76,8 @@ bodies! {
         pub groups: Vec<Group>,
         #[serde(default)] pub refused: Vec<RefusedNode>,
         #[serde(default)] pub space: Space,
+        /// Each kind of data that can hold space. The sizes are cached briefly.
+        #[serde(default)] pub space_holders: Vec<crate::usage::SpaceHolder>,
 
         /// Lower bounds of the needed chunks that no disk can restore, that only disks which are down may restore, and that
         /// have a corrupt piece but can be repaired.

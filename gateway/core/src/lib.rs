@@ -21,6 +21,7 @@ pub mod routing;
 pub mod server_errors;
 pub mod settings;
 pub mod shares;
+pub mod space;
 pub mod storage_class;
 pub mod trace;
 pub mod traffic;

@@ -155,7 +155,7 @@ codes! {
     /// Specific to Cairn: the name of a new snapshot is taken.
     SnapshotAlreadyExists 409 "The bucket already has a snapshot with this name.";
     /// Specific to Cairn: the disks are full. The status is 503 so that clients retry.
-    StorageFull 503 "There is not enough free space for new data. Delete objects or add a disk.";
+    StorageFull 503 "There is not enough free space for new data. `cairn status` shows how to free some.";
     TooManyConfigurations 400 "A bucket can have at most 1,000 configurations of each kind, with a total size of 256 KiB.";
     TooManyParts 400 "You have attempted to add more parts than are allowed for this object. You can use the CopyObject operation to copy this object to another and then add more data to the newly copied object.";
     UnexpectedContent 400 "This request contains unsupported content.";

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytesize::ByteSize;
 use cairn_cli_common::confirm::count;
 use cairn_gateway_admin_types::status::{Backup, Conversion, EventQueue, Health, RefusedNode, Space, Status};
+use cairn_gateway_admin_types::usage::{SizeBound, SpaceHolder};
 use cairn_storage_base::types::{UnixMillis, now_ms};
 
 /// Width of a disk usage bar, in characters.
@@ -22,6 +23,7 @@ pub(crate) fn render(status: &Status) -> String {
         let (buckets, size) = (deleted.buckets, ByteSize(deleted.bytes));
         out += &format!("Deleted buckets: {buckets}, holding {size}; see `cairn bucket deleted`\n");
     }
+    out += &space_holders(&status.space_holders);
     out += &progress(status);
     for EventQueue { target, waiting, lost } in status.events.iter().filter(|queue| queue.waiting + queue.lost > 0) {
         out += &format!("\n{waiting} events are queued for {target}; {lost} were lost\n");
@@ -142,6 +144,21 @@ fn space(Space { logical_bytes, physical_bytes, unreduced_bytes }: Space) -> Str
     )
 }
 
+/// Empty for a gateway of an older release.
+fn space_holders(holders: &[SpaceHolder]) -> String {
+    let mut rows = String::new();
+    for holder in holders.iter().filter(|holder| !holder.is_empty()) {
+        let size = match (holder.bound, ByteSize(holder.bytes)) {
+            (SizeBound::Exact, size) => size.to_string(),
+            (SizeBound::AtLeast, size) => format!("at least {size}"),
+            (SizeBound::AtMost, size) => format!("at most {size}"),
+            (SizeBound::Unknown, _) => "unknown".to_owned(),
+        };
+        rows += &format!("{:<28}{size:<21}{}\n", holder.kind.label(), holder.action);
+    }
+    if rows.is_empty() { rows } else { format!("\n{:<28}{:<21}TO FREE IT\n{rows}", "SPACE HELD BY", "SIZE") }
+}
+
 fn duration(seconds: u64) -> humantime::FormattedDuration {
     humantime::format_duration(Duration::from_secs(seconds))
 }
@@ -209,6 +226,7 @@ mod tests {
             "conversion": { "to": "4+2", "retiring": ["2+2"], "pieces_left": 7 }, "rows": 512, "rows_filling": 3,
             "nodes": [{ "id": 7, "address": "a:1", "rack": "r", "up": false, "version": null }],
             "disks": [{ "id": "d2", "node": 8, "state": "draining", "up": true, "used": 5, "capacity": 10 }],
+            "space_holders": [{ "kind": "of-a-later-release", "bytes": 9, "bound": "at-least", "action": "Wait." }],
             "problems": [{ "cause": "It is down.", "action": "Start it." }],
             "refused": [{ "node": 9, "address": "b:1", "why": "it is older" }], "groups": [],
         });
@@ -216,6 +234,7 @@ mod tests {
         for part in [
             "erasure coding 4+2, and 3 copies of each short chunk\nTolerance: survives the loss of any 2 nodes\n",
             "DOWN",
+            "other data                  at least 9 B         Wait.\n",
             "[##########..........]  50%",
             "2 chunks to repair, 1 to move; 6 a minute, about 1m 30s left",
             "Converting from 2+2 to 4+2: at least 7",

@@ -122,7 +122,7 @@ const CASES: &[Case] = &[
         &["/d2 on n2", "mount it", "removed automatically"],
         &[],
     ),
-    (|it| it.reports[1].disks[0].full = true, "disk-full", &["/d2 on n2", "`cairn gc run`"], &[]),
+    (|it| it.reports[1].disks[0].full = true, "disk-full", &["/d2 on n2", "free space"], &["gc run"]),
     (|it| it.map().disks[4].state = DiskState::Removed, "directory-unused", &["/d5 on n5", "undrain"], &["empty it"]),
     (|it| _ = it.end_voters(2, false), "voter-lost", &["/d2 on n2", "groups 0, 1", "No action"], &[]),
     (|it| it.end_voters(1, true).end_voters(2, true).stall(), "broken-group", &["/d1 on n1", "report"], &["recover"]),

@@ -21,6 +21,10 @@ impl Keys {
         self.table(Table::Bucket, &[])
     }
 
+    pub fn all_parts(&self) -> KeyRange {
+        self.table(Table::Part, &[])
+    }
+
     pub fn usage(&self, bucket: BucketId) -> Key {
         self.general(Table::Usage, &[&bucket.0.to_be_bytes()])
     }

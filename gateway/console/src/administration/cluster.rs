@@ -169,12 +169,7 @@ fn advice(status: &Status, allowed: Allowed) -> Markup {
             }
         }
         @for problem in &status.problems {
-            p.notice.caution.long lang="en" {
-                (problem.cause) " "
-                @for (at, part) in problem.action.split('`').enumerate() {
-                    @if at.is_multiple_of(2) { (part) } @else { code { (part) } }
-                }
-            }
+            p.notice.caution.long lang="en" { (problem.cause) " " (with_commands(&problem.action)) }
         }
         @for warning in &status.warnings {
             p.notice.caution { (t("Warning")) ": " span lang="en" { (warning) "." } }
@@ -183,6 +178,13 @@ fn advice(status: &Status, allowed: Allowed) -> Markup {
             p.notice.bad { (tf("The node at {address} was rejected: {why}", &[("address", &refused.address), ("why", &refused.why)])) }
         }
     }
+}
+
+/// Renders a text whose commands are in backticks.
+pub(super) fn with_commands(text: &str) -> Markup {
+    html! { @for (at, part) in text.split('`').enumerate() {
+        @if at.is_multiple_of(2) { (part) } @else { code { (part) } }
+    } }
 }
 
 /// Renders the cluster totals. A total is omitted if a Raft group has not reported its part.

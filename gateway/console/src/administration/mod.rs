@@ -13,6 +13,7 @@ mod plots;
 pub(crate) mod policies;
 mod policy_cards;
 pub(crate) mod protection;
+mod space;
 mod summary;
 pub(crate) mod users;
 

@@ -10,7 +10,7 @@ use cairn_storage_base::types::now_ms;
 use maud::{Markup, html};
 
 use super::cluster::{self, Unit};
-use super::{SERVER_INFO, admit, is_allowed, plots};
+use super::{SERVER_INFO, admit, is_allowed, plots, space};
 use crate::formatting::{duration, size, time};
 use crate::language::{grouped, t, tf};
 use crate::{ConsoleRequest, HOME, Page, link, quick_start};
@@ -112,6 +112,7 @@ fn capacity(status: &Status) -> Markup {
                 p.hint { (unit.title()) " · " (cluster::address(status, disk.node)) }
             }
         } }
+        (space::holders(&status.space_holders))
     }
 }
 

@@ -129,7 +129,7 @@ pub async fn run(gateway: &Gateway, row: &'static OperationSpec, handler: Handle
         .detail("ArgumentName", EXPECTED_SOURCE_OWNER));
     }
     // A row without actions would authorize anybody.
-    match if row.is_built() { handler } else { Handler::NotBuilt } {
+    let reply = match if row.is_built() { handler } else { Handler::NotBuilt } {
         // Anonymous callers are not told which operations are implemented.
         Handler::NotBuilt if request.caller.is_anonymous() => Err(Code::AccessDenied.into()),
         Handler::NotBuilt => Err(is_not_built(row)),
@@ -145,6 +145,12 @@ pub async fn run(gateway: &Gateway, row: &'static OperationSpec, handler: Handle
             request.version = version?;
             handle(access, request).await
         }
+    };
+    match reply {
+        Err(error) if error.code == Code::StorageFull && error.message.is_none() => {
+            Err(S3Error { message: gateway.space().explain_full(&gateway.0.client).await, ..error })
+        }
+        reply => reply,
     }
 }
 

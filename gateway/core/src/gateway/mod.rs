@@ -28,6 +28,7 @@ use crate::rates::{Holder, Rates};
 use crate::server_errors::ServerErrors;
 use crate::settings::Settings;
 use crate::shares::UserLocks;
+use crate::space::SpaceCache;
 use crate::trace::Tracer;
 use crate::users::{KnownKey, Users};
 
@@ -86,6 +87,7 @@ pub(crate) struct Inner {
     tracer: Tracer,
     bucket_keys: Mutex<master_keys::BucketKeyCheck>,
     server_errors: ServerErrors,
+    space: SpaceCache,
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
     logged_out: Cache<()>,
@@ -110,6 +112,7 @@ impl Gateway {
             tracer: Tracer::default(),
             bucket_keys: Mutex::default(),
             server_errors: ServerErrors::default(),
+            space: SpaceCache::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
             logged_out: Cache::new(LOGOUTS),
             faults: std::sync::OnceLock::new(),
@@ -125,6 +128,11 @@ impl Gateway {
     #[inline]
     pub fn server_errors(&self) -> &ServerErrors {
         &self.0.server_errors
+    }
+
+    /// The recent findings about the use of the disks' space.
+    pub fn space(&self) -> &SpaceCache {
+        &self.0.space
     }
 
     /// Enables fault injection. Call it before serving.

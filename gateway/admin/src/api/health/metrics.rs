@@ -23,7 +23,7 @@ pub fn export_metrics(gateway: Gateway, client: Client) -> BoxFuture<'static, ()
         let mut problems = BTreeMap::new();
         tokio::time::sleep(FIRST_DELAY).await;
         loop {
-            let status = super::report(&gateway, &client, replication::METRICS_PROBE_AGE).await.ok();
+            let status = super::report(&gateway, &client, replication::METRICS_PROBE_AGE, None).await.ok();
             publish(status.as_ref(), &mut problems);
             if let Some(status) = status {
                 replication::publish(&status.replication, &gateway.settings().replication);

@@ -23,6 +23,7 @@ use cairn_gateway_admin_types::deleted_buckets::DeletedTotals;
 use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQueue, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::space::Measurement;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
 use cairn_storage_api::client::{Client, backup};
@@ -33,7 +34,7 @@ use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
 use cairn_storage_base::supervisor;
 use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use tokio::time::timeout;
 
 use self::evidence::Examined;
@@ -72,6 +73,8 @@ pub(super) struct Observation {
     replication: Vec<ReplicationQueue>,
     backup: Option<Backup>,
     deleted_buckets: Option<DeletedTotals>,
+    /// `None` in the periodic report for the metrics, which must cause no scans.
+    space: Option<Measurement>,
 }
 
 /// Returns the cluster's health report.
@@ -80,13 +83,20 @@ pub(super) struct Observation {
 /// No storage node responds.
 #[inline(never)]
 pub fn status(gateway: &Gateway, pass: Pass) -> BoxFuture<'_, Result<Status, S3Error>> {
-    Box::pin(report(gateway, gateway.client(pass), Duration::ZERO))
+    let client = gateway.client(pass);
+    Box::pin(report(gateway, client, Duration::ZERO, Some(gateway.space().measurement(client))))
 }
 
 /// `probe_age` is how old the last check of a replication target may be.
-async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Result<Status, S3Error> {
-    let (observation, shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
+async fn report(
+    gateway: &Gateway,
+    client: &Client,
+    probe_age: Duration,
+    space: Option<BoxFuture<'static, Measurement>>,
+) -> Result<Status, S3Error> {
+    let (observation, space, shortages, deleted_buckets, events, (replication, _), backup, has_unchecked_keys) = tokio::join!(
         observe(client),
+        OptionFuture::from(space),
         memory::shortages(client),
         async { timeout(GROUP_TIMEOUT, deleted_buckets::totals(client)).await.ok().flatten() },
         events::waiting(client),
@@ -103,6 +113,7 @@ async fn report(gateway: &Gateway, client: &Client, probe_age: Duration) -> Resu
     let own_problem = gateway.master_key_problem().or(clock_problem);
     let mut observation = Observation {
         own_problem,
+        space,
         shortages,
         deleted_buckets,
         events,
@@ -182,6 +193,7 @@ impl Observation {
             replication: Vec::new(),
             backup: None,
             deleted_buckets: None,
+            space: None,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! cluster is never degraded without a stated cause.
 
 use cairn_gateway_admin_types::status::{self as shown, Condition, Health, Space, Status};
+use cairn_gateway_core::space::Analysis;
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
 use cairn_storage_api::cluster::space::Spaces;
 use cairn_storage_api::cluster::tolerance::{Evidence, Reached};
@@ -85,6 +86,8 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     }
     memory::add_problems(&mut findings, &seen.shortages);
     add_replication_problems(&mut findings, seen);
+    let analysis = Analysis::new(facts, seen.level, seen.backup.is_some_and(|backup| backup.running));
+    add_space_problems(&mut findings, seen, &analysis);
     if findings.has("data-unavailable") {
         // The usual advice includes replacing the disks.
         reached.shortfall = Some("Too many disks are down to read all data.".to_owned());
@@ -128,6 +131,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         groups: members::groups(seen),
         refused: members::refused(seen),
         space: space(seen),
+        space_holders: seen.space.map(|space| analysis.holders(&space)).unwrap_or_default(),
         lost_chunks: seen.examined.lost,
         unreadable_chunks: seen.examined.unreachable,
         corrupt_chunks: seen.examined.corrupt,
@@ -145,6 +149,17 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         deleted_buckets: seen.deleted_buckets,
         backup: seen.backup,
     }
+}
+
+/// Adds the obstacles to freeing space. The advice concerns all disks, so only the first that lacks space gets it.
+fn add_space_problems(findings: &mut Findings, seen: &Observation, analysis: &Analysis<'_>) {
+    let full = findings.0.iter_mut().filter(|(_, problem)| matches!(problem.kind, "disk-full" | "disk-nearly-full"));
+    if let Some((_, problem)) = full.min_by_key(|(health, _)| std::cmp::Reverse(*health))
+        && let Some(advice) = seen.space.and_then(|space| analysis.advice(&space))
+    {
+        problem.action = format!("{} {advice}", problem.action);
+    }
+    findings.0.extend(analysis.problems().into_iter().map(|problem| (Health::Healthy, problem)));
 }
 
 fn backup_warnings(seen: &Observation) -> Vec<String> {

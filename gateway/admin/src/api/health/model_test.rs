@@ -1,8 +1,10 @@
 use std::sync::Arc;
 
 use cairn_gateway_admin_types::status::{Condition, Conversion};
+use cairn_gateway_admin_types::usage::{SizeBound, SpaceKind};
 use cairn_storage_api::cluster::report::{DiskReport, LaggingVoter};
 use cairn_storage_api::cluster::space::DiskSpace;
+use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_api::status::{DiskNews, NodeNews};
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, GroupEntry, NodeId, ReplicaId};
@@ -235,6 +237,27 @@ fn work_has_its_time_left_or_the_reason_why_it_is_stuck() {
 }
 
 #[test]
+fn a_drain_that_would_leave_too_few_copies_waits_for_the_disks_that_are_out() {
+    let waiting = |out: &[usize], state: DiskState| {
+        let status = after(|seen| {
+            let map = Arc::make_mut(&mut seen.overview.map);
+            map.layout = DataLayout::default();
+            map.disks[4..].iter_mut().for_each(|disk| disk.state = DiskState::Removed);
+            map.disks[0].state = state;
+            out.iter().for_each(|at| map.disks[*at].state = DiskState::Out);
+            stop(seen, out);
+            seen.overview.nodes[0].disks[0].misplaced = 7;
+        });
+        status.problems.into_iter().find(|problem| problem.kind == "work-blocked")
+    };
+    let problem = waiting(&[3], DiskState::Draining).unwrap();
+    assert!(problem.cause.contains(&format!("The drain waits for disks that are out: {} ", disk(3))), "{problem:?}");
+    assert_eq!(problem.action, "Bring them back, or add a disk.");
+    assert_eq!(waiting(&[], DiskState::Draining), None);
+    assert_eq!(waiting(&[2, 3], DiskState::Active), None);
+}
+
+#[test]
 fn only_pieces_of_another_form_are_called_a_conversion() {
     let misplaced = |converting| {
         let status = after(|seen| {
@@ -256,6 +279,91 @@ fn full_disks_are_reported_by_their_effect_on_writes() {
     assert_eq!(filled(1, 3 * GIB), (Health::Healthy, Condition::NearlyFull));
     assert_eq!(filled(1, GIB), (Health::Degraded, Condition::NearlyFull));
     assert_eq!(filled(6, GIB), (Health::Degraded, Condition::WritesFail));
+}
+
+/// Returns the status at cluster level 6 when disk 5 is full of chunks, and disks 0 to 4 vote in a group of buckets.
+fn when_full(usage: SpaceUsage, change: impl FnOnce(&mut Observation)) -> Status {
+    after(|seen| {
+        let groups = &mut Arc::make_mut(&mut seen.overview.map).groups;
+        groups.push(GroupEntry::new(GroupId(1), groups[0].replicas.clone()));
+        seen.statistics.insert(GroupId(1), GroupStatistics::default());
+        set_free(seen, 5, GIB);
+        disk_space(seen, 5).chunk_bytes = 99 * GIB;
+        (seen.level, seen.space) = (Level::V6, Some(Measurement { usage, ..Measurement::default() }));
+        change(seen);
+    })
+}
+
+fn disk_space(seen: &mut Observation, at: usize) -> &mut DiskSpace {
+    seen.reports[0].disks[at].space.as_mut().unwrap()
+}
+
+#[track_caller]
+fn assert_reports(status: &Status, kind: &str, text: &str) {
+    let mut problems = status.problems.iter().filter(|problem| problem.kind == kind);
+    assert!(problems.any(|it| it.cause.contains(text) || it.action.contains(text)), "{:?}", status.problems);
+}
+
+fn held_by(status: &Status, kind: SpaceKind) -> (u64, SizeBound) {
+    status.space_holders.iter().find(|holder| holder.kind == kind).map(|holder| (holder.bytes, holder.bound)).unwrap()
+}
+
+#[test]
+fn a_full_disk_names_the_largest_holders_and_other_files_only_if_they_are_on_it() {
+    let [all_versions, history, uploads] = [GIB, 30 * GIB, 60 * GIB].map(Measured::exact);
+    let usage = SpaceUsage { all_versions, history, uploads, ..SpaceUsage::default() };
+    for (chunks, holders) in [
+        (99, "unfinished uploads and history. Abort"),
+        (70, "unfinished uploads, history and other files. Abort"),
+        (40, "other files, unfinished uploads and history. Remove"),
+        (1, "other files. Remove"),
+    ] {
+        let status = when_full(usage, |seen| disk_space(seen, 5).chunk_bytes = chunks * GIB);
+        assert_reports(&status, "disk-full", &format!("mostly held by {holders}"));
+    }
+    let shared = when_full(usage, |seen| {
+        for at in 0..5 {
+            let space = disk_space(seen, at);
+            (space.file_system, space.chunk_bytes, space.metadata_bytes) = (0, 7 * GIB, GIB);
+        }
+    });
+    assert_eq!(held_by(&shared, SpaceKind::OtherFiles), (10 * GIB, SizeBound::AtMost));
+}
+
+#[test]
+fn sizes_that_were_not_fully_measured_are_bounds_or_unknown() {
+    let (all_versions, old_versions) = (Measured::exact(90 * GIB), Measured { bytes: GIB, is_partial: true });
+    let usage = SpaceUsage { all_versions, old_versions, garbage: Measured::UNKNOWN, ..SpaceUsage::default() };
+    let status = when_full(usage, |seen| seen.level = Level::V5);
+    assert_eq!(
+        [SpaceKind::Objects, SpaceKind::OldVersions, SpaceKind::Garbage].map(|kind| held_by(&status, kind)),
+        [(89 * GIB, SizeBound::AtMost), (GIB, SizeBound::AtLeast), (0, SizeBound::Unknown)]
+    );
+    assert_reports(&status, "disk-full", "may be held by objects, old versions or garbage.");
+    assert_reports(&status, "disk-full", "`cairn upgrade finish`");
+    assert_eq!(held_by(&when_full(usage + SpaceUsage::UNKNOWN, |_| {}), SpaceKind::Objects), (0, SizeBound::Unknown));
+}
+
+#[test]
+fn a_backup_or_a_late_voter_blocks_collection_when_space_is_needed() {
+    let usage = SpaceUsage { garbage: Measured::exact(90 * GIB), ..SpaceUsage::default() };
+    let lag = LaggingVoter { group: GroupId(1), replica: ReplicaId(1), entries: 9, seconds: 5 };
+    let check = |block: &dyn Fn(&mut Observation), cause: &str, advice: &str| {
+        let status = when_full(usage, block);
+        assert_reports(&status, "collection-blocked", cause);
+        assert_reports(&status, "disk-full", advice);
+        let with_space = when_full(usage, |seen| {
+            block(seen);
+            set_free(seen, 5, 50 * GIB);
+        });
+        assert!(!kinds(&with_space).contains(&"collection-blocked"));
+    };
+    check(&|seen| seen.backup = Some(Backup { running: true, ..Backup::default() }), "backup", "A running backup");
+    check(&|seen| stop(seen, &[2]), &disk(2).to_string(), "not freed early");
+    check(&|seen| seen.reports[0].lagging.push(lag), &disk(1).to_string(), "not freed early");
+    let status = when_full(usage, |_| {});
+    assert!(!kinds(&status).contains(&"collection-blocked"));
+    assert_reports(&status, "disk-full", "`cairn gc run --now`");
 }
 
 #[test]

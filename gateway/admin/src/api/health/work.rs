@@ -110,7 +110,7 @@ fn obstacle(seen: &Observation, facts: &Facts<'_>, spaces: &Spaces, rows: &Rows)
     if let Some(full) = disks(&|disk| disk.accepts_chunks() && spaces.is_nearly_full(disk.id)) {
         return Some((
             format!("No more data is moved to these disks, whose remaining space is left to clients: {full}."),
-            "If the work stops, add a disk, free space on their file systems, or delete objects.",
+            "If the work stops, add a disk, or free space.",
         ));
     }
     (rows.vacant > 0 && cairn_storage_balance::plan(&seen.overview.map, &[]).is_none()).then(|| {

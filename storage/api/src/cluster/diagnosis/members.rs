@@ -98,14 +98,13 @@ pub(super) fn disks(facts: &Facts<'_>, may_remove: bool) -> Vec<Problem> {
             problems.push(Problem::new(
                 "disk-full",
                 format!("Disk {} is full, and takes no new data.", facts.describe(disk.id)),
-                "Add a disk, free space on its file system, or delete objects. `cairn gc status` shows when deleted \
-                 space returns, and `cairn gc run` collects what is due.",
+                "Add a disk, or free space.",
             ));
         } else if facts.report(disk.id).and_then(|report| report.space).is_some_and(|space| space.is_nearly_full()) {
             problems.push(Problem::new(
                 "disk-nearly-full",
                 format!("Disk {} is nearly full, so its remaining space is left to clients.", facts.describe(disk.id)),
-                "Add a disk, free space on its file system, or delete objects.",
+                "Add a disk, or free space.",
             ));
         }
     }

@@ -6,10 +6,11 @@
 mod groups;
 mod members;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use cairn_storage_base::supervisor::TaskProblem;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupId, NodeId, ReplicaId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupId, NodeId, ROOT_GROUP, ReplicaId};
 use serde::Serialize;
 
 use super::controller::{self, Observed, Standing};
@@ -113,10 +114,7 @@ impl<'a> Facts<'a> {
 
     /// The failures that the cluster survives now. Voters that have stopped or lag do not count.
     pub fn tolerance_given(&self, evidence: &Evidence) -> Reached {
-        let runs = |group, replica| {
-            self.standing(group, replica) == Standing::Runs
-                && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
-        };
+        let runs = |group, replica| self.keeps_up(group, replica);
         let spaces = Spaces::new(self.overview, self.reports);
         tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence, &spaces)
     }
@@ -129,6 +127,21 @@ impl<'a> Facts<'a> {
         let mut members = self.map().disks.iter().filter(|disk| disk.state != DiskState::Removed);
         reports.any(|disk| disk.work.stranded_rows > 0) && members.any(|disk| !self.is_up(disk.id))
             || has_chunks && tolerance::has_unreadable_range(self.map(), |disk| self.is_up(disk))
+    }
+
+    /// Returns the disks with a voter that is down, has stopped or lags, in any group that holds buckets.
+    pub fn late_voters(&self) -> Vec<DiskId> {
+        let mut disks = BTreeSet::new();
+        for group in self.map().groups.iter().filter(|group| group.id != ROOT_GROUP) {
+            let late = group.replicas.iter().filter(|(id, disk)| !self.is_up(*disk) || !self.keeps_up(group.id, *id));
+            disks.extend(late.map(|(_, disk)| *disk));
+        }
+        disks.into_iter().collect()
+    }
+
+    fn keeps_up(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.standing(group, replica) == Standing::Runs
+            && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
     }
 
     fn lagging(&self) -> impl Iterator<Item = &'a LaggingVoter> {

@@ -1,0 +1,48 @@
+//! The table of the kinds of data that hold the disks' space.
+
+use cairn_gateway_admin_types::usage::{SizeBound, SpaceHolder, SpaceKind};
+use maud::{Markup, html};
+
+use super::cluster::with_commands;
+use crate::formatting::size;
+use crate::language::{t, tf};
+
+pub(super) fn holders(holders: &[SpaceHolder]) -> Markup {
+    html! {
+        h2.part { (t("Space in use")) }
+        p.hint { (t("Marked chunks and other files are measured on the disks, the rest before redundancy, deduplication and compression.")) }
+        table id="space" {
+            thead { tr { th { (t("Held by")) } th.number { (t("Size")) } } }
+            tbody { @for holder in holders.iter().filter(|holder| !holder.is_empty()) {
+                tr {
+                    td { (name(holder.kind)) div.hint lang="en" { (with_commands(&holder.action)) } }
+                    td.number { (amount(holder)) }
+                }
+            } }
+        }
+    }
+}
+
+fn name(kind: SpaceKind) -> &'static str {
+    match kind {
+        SpaceKind::Objects => t("Objects"),
+        SpaceKind::OldVersions => t("Earlier versions"),
+        SpaceKind::History => t("History"),
+        SpaceKind::DeletedBuckets => t("Deleted buckets"),
+        SpaceKind::Uploads => t("Unfinished uploads"),
+        SpaceKind::Garbage => t("Garbage"),
+        SpaceKind::MarkedChunks => t("Chunks marked for deletion"),
+        SpaceKind::OtherFiles => t("Other files"),
+        SpaceKind::Unknown => t("unknown"),
+    }
+}
+
+fn amount(holder: &SpaceHolder) -> String {
+    let amount = size(holder.bytes);
+    match holder.bound {
+        SizeBound::Exact => amount,
+        SizeBound::AtLeast => tf("at least {amount}", &[("amount", &amount)]),
+        SizeBound::AtMost => tf("at most {amount}", &[("amount", &amount)]),
+        SizeBound::Unknown => t("unknown").to_owned(),
+    }
+}
