@@ -6,7 +6,7 @@ use cairn_cli_admin::check::{Explain, Scrub};
 use cairn_cli_admin::cluster::{Clock, Member, Quota};
 use cairn_cli_admin::declare::{Apply, Export};
 use cairn_cli_admin::fault::Fault;
-use cairn_cli_admin::gc::Gc;
+use cairn_cli_admin::gc::GcCommand;
 use cairn_cli_admin::grants::{Grant, Grants, Revoke};
 use cairn_cli_admin::identities::{Group, Key, Policy, User};
 use cairn_cli_admin::redundancy::Confirmation;
@@ -147,7 +147,7 @@ pub enum Command {
     Scrub(Scrub),
     /// Run or monitor garbage collection, which reclaims the space of deleted data.
     #[command(subcommand)]
-    Gc(Gc),
+    Gc(GcCommand),
     /// Verify and mend replicated buckets, and manage a second site.
     #[command(subcommand)]
     Replication(Replication),
@@ -325,7 +325,7 @@ pub enum Config {
     /// verifies that before it deletes the old one. It needs all disks of the new form, and survives restarts.
     ///
     /// Deleted data keeps its space for `gc-grace` (24h), or for `gc-pressure-grace` (1h, the minimum) once a disk's
-    /// usage reaches `gc-pressure` (90%). Lower that threshold if the reserve is near a tenth of a disk. A `gc-grace`
+    /// usage reaches `gc-pressure` (90%) of the space outside its reserve. A `gc-grace`
     /// below an hour can lose data, and is only for tests.
     Set {
         /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,

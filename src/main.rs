@@ -38,7 +38,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_cli_admin::{check, cluster, declare, fault, gc, grants, history, identities, storage_rules, trace, upgrade};
+use cairn_cli_admin::{check, cluster, declare, fault, grants, history, identities, storage_rules, trace, upgrade};
 use cairn_cli_common::error::format_error_chain;
 use cairn_cli_common::{errln, outln, shutdown};
 use cairn_cli_tools::{bench, import};
@@ -126,7 +126,7 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         }
         Command::Trace(command) => erase(trace::run(command)),
         Command::Scrub(scrub) => erase(check::scrub(scrub)),
-        Command::Gc(command) => erase(gc::gc(command)),
+        Command::Gc(command) => erase(command.run()),
         Command::Replication(command) => erase(cairn_cli_admin::replication::replication(command)),
         Command::Upgrade(command) => erase(upgrade::run(command)),
         Command::Config(config) => erase(config::run(config)),

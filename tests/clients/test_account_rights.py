@@ -325,6 +325,10 @@ ROOTS_ROUTES = [
     "POST keys/none/verify",
     "PUT keys/none",
     "POST upgrade/finish",
+    "GET gc/early",
+    "GET gc/early/size",
+    "POST gc/early/groups",
+    "POST gc/early/disks",
 ]
 
 

@@ -28,6 +28,8 @@ OPERATIONS = {
     for method, operation in methods.items()
 }
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
+# The base point of Curve25519.
+PUBLIC_KEY = base64.b64encode(bytes([9]) + bytes(31)).decode()
 # These need the internal bodies of `cairn restore`, or an interrupted fork. Only their errors are checked here.
 REFUSED = {"restore_key", "begin_restore", "restore_step", "abandon_restore", "abort_fork"}
 
@@ -152,8 +154,7 @@ def call_chunks_and_backup(api, disk):
     api("fsck_objects", body=[f"{group}-{chunk}"])
     for operation in ["gc_groups", "gc_disks", "gc", "start_scrub", "scrub"]:
         api(operation)
-    # The base point of Curve25519.
-    session = api("begin_backup", body={"public_key": base64.b64encode(bytes([9]) + bytes(31)).decode()})
+    session = api("begin_backup", body={"public_key": PUBLIC_KEY})
     api("renew_backup", session["id"])
     api("backup_frame", session["id"], session["groups"][0]["group"], 0, source=session["groups"][0]["source"])
     api("restore_chunk", group, chunk, body=api("backup_chunk", group, chunk, len=placement["size"]))
@@ -197,6 +198,8 @@ def call_with_target(directory, target):
         call_chunks_and_backup(api, disk)
         call_history(api, s3)
         call_replication(api, s3, target)
+        for operation in ["early_gc_size", "early_gc_groups", "early_gc_disks", "early_gc"]:
+            api(operation)
         api("drain", "disks", disk)
         api("undrain", "disks", disk)
         api("remove", "disks", disk, force="", **{"accept-data-loss": ""})

@@ -33,7 +33,7 @@ keywords! {
 }
 
 keywords! {
-    /// The state of the last requested scan.
+    /// The state of the last requested scan or sweep.
     Run { Never = "never", Waiting = "waiting", Running = "running", Done = "done", Failed = "failed" }
 }
 
@@ -183,6 +183,37 @@ bodies! {
         pub more: bool,
         /// False if a group did not respond.
         pub complete: bool,
+    }
+
+    pub struct EarlyCollection {
+        /// The reasons why some group cannot collect now, each with its remedy.
+        pub blockers: Vec<String>,
+        /// The groups that responded. Any other is named in `blockers`.
+        pub groups: Vec<GroupCollection>,
+        pub disks: Vec<DiskSweep>,
+    }
+
+    pub struct GroupCollection {
+        pub group: u32,
+        /// Rises every few seconds during a collection, provided that every voter keeps up with the log.
+        pub round: u64,
+        /// Whether a requested collection has yet to finish.
+        pub collecting: bool,
+        /// The chunk lists of deleted objects.
+        pub garbage_manifests: u64,
+    }
+
+    pub struct DiskSweep {
+        pub disk: String,
+        /// Null if the disk was not reached.
+        pub sweep: Option<Run>,
+    }
+
+    pub struct DeletedSize {
+        /// Before redundancy, deduplication and compression.
+        pub bytes: u64,
+        /// Whether some objects were not counted.
+        pub partial: bool,
     }
 
     pub struct Scrubs {

@@ -110,6 +110,14 @@ routes! {
     gc_groups() => chunks::Collected = POST "admin/v1/gc/groups", "CollectGarbage";
     /// Make each disk scan its chunks for garbage.
     gc_disks() => chunks::Garbage = POST "admin/v1/gc/disks", "CollectGarbage";
+    /// Show the state of early collection, which ignores the grace time. Needs cluster level 6.
+    early_gc() => chunks::EarlyCollection = GET "admin/v1/gc/early";
+    /// Measure the deleted objects that await collection.
+    early_gc_size() => chunks::DeletedSize = GET "admin/v1/gc/early/size";
+    /// Make each group collect the objects that were deleted so far, as soon as that is safe.
+    early_gc_groups() => chunks::EarlyCollection = POST "admin/v1/gc/early/groups";
+    /// Make each disk delete the garbage that its scans have found, as soon as that is safe.
+    early_gc_disks() => chunks::EarlyCollection = POST "admin/v1/gc/early/disks";
     /// Show each disk's scrub.
     scrub() => chunks::Scrubs = GET "admin/v1/scrub", "ServerInfo";
     /// Start a new round of the scrub on each disk.

@@ -7,8 +7,8 @@ use crate::request::Request;
 /// Returns the `admin:` action that a request below `/_cairn/` needs.
 ///
 /// `None` means that only root may make the request. That applies to removing a node or a disk, overriding a safety
-/// check with `force`, rotating the master key, finishing an upgrade, injecting faults, and any route that is not
-/// listed here.
+/// check with `force`, rotating the master key, finishing an upgrade, collecting garbage early, injecting faults, and
+/// any route that is not listed here.
 ///
 /// An action has MinIO's name if MinIO has the same operation.
 pub fn admin_action(request: &Request) -> Option<&'static str> {

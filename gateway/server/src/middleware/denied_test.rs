@@ -228,7 +228,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
         "site site/buckets/annas \
          users users/ben groups groups/g policies policies/p keys/K status explain access clock config quota/annas \
          user-quota/ben gc scrub upgrade backup backup/sessions/1/groups/1/frames/0 backup/chunks/1/00 storage-rules/annas replication \
-         unknown",
+         gc/early gc/early/size unknown",
     ),
     (
         "POST",
@@ -237,7 +237,7 @@ const ADMIN_ROUTES: [(&str, &str); 5] = [
          groups/g/disable groups/g/enable nodes/1/drain nodes/1/undrain nodes/1/remove disks/1/drain disks/1/undrain \
          disks/1/remove clock/reset config/gc-grace quota/annas user-quota/ben gc/groups gc/disks scrub/start \
          fsck/objects fsck/groups/1 fsck/disks/1 upgrade/finish keys/K/verify config/history-window \
-         replication/verify/annas replication/resync/annas \
+         gc/early/groups gc/early/disks replication/verify/annas replication/resync/annas \
          backup/sessions backup/sessions/1/renew restore/key restore/buckets/b restore/buckets/b/steps unknown",
     ),
     (

@@ -8,6 +8,7 @@ mod clock;
 mod ranges;
 pub mod undelete;
 pub mod upgrade;
+pub mod usage;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::meta::{
     Answer, Command, Envelope, Outcome, Query, Rejection, TypedCommand, TypedQuery, UnexpectedResponse, queries,
 };
 use crate::status::{
-    DamagedCopy, DiskCondition, LevelReport, Listed, MetadataCheck, Overview, ScrubStatus, Stat, WalkStatus,
+    DamagedCopy, DiskCondition, LevelReport, Listed, MetadataCheck, Overview, Requested, ScrubStatus, Stat, WalkStatus,
 };
 
 /// Why a call to a Raft group failed. Whether a command took effect is then unknown; it is safe to resend the same
@@ -162,6 +163,12 @@ pub trait RepairService: DiskService {
 
     /// Returns the disk's garbage collection status, after requesting a scan if `start`.
     fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>>;
+
+    /// Returns the state of the last requested [early sweep](crate::meta::garbage), after requesting one if `start`.
+    /// Needs cluster level 6.
+    fn early_sweep(&self, _start: bool) -> BoxFuture<'_, Result<Requested, DiskError>> {
+        std::future::ready(Err(DiskError::Refused("the disk does not support early sweeps".to_owned()))).boxed()
+    }
 
     /// Reads all of a chunk and verifies it. A corrupt copy is kept, and counts as absent until the next put replaces
     /// it.

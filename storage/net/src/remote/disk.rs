@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
-use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::status::{
+    DamagedCopy, DiskCondition, Listed, MetadataCheck, Requested, ScrubStatus, Stat, WalkStatus,
+};
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -122,6 +124,10 @@ impl RepairService for RemoteDisk {
 
     fn walk(&self, start: bool) -> BoxFuture<'_, Result<WalkStatus, DiskError>> {
         self.post_message(path::walk(self.id), start).boxed()
+    }
+
+    fn early_sweep(&self, start: bool) -> BoxFuture<'_, Result<Requested, DiskError>> {
+        self.post_message(path::early_sweep(self.id), start).boxed()
     }
 
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {

@@ -111,6 +111,11 @@ pub(super) async fn walk(State(state): Shared, Path(disk): Path<String>, body: B
     encode_response(&with_disk_timeout(disk.walk(start)).await?)
 }
 
+pub(super) async fn early_sweep(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Reply {
+    let (disk, start) = (find(&state, &disk)?, decode(&body)?);
+    encode_response(&with_disk_timeout(disk.early_sweep(start)).await?)
+}
+
 pub(super) async fn verify(State(state): Shared, Path(disk): Path<String>, body: Bytes) -> Result<StatusCode, Refusal> {
     let (disk, id) = (find(&state, &disk)?, decode(&body)?);
     with_disk_timeout(disk.verify(id)).await?;

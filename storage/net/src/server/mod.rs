@@ -201,6 +201,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         .route("/v1/disks/{disk}/list", post(chunks::list))
         .route("/v1/disks/{disk}/scrub", post(chunks::scrub))
         .route("/v1/disks/{disk}/walk", post(chunks::walk))
+        .route("/v1/disks/{disk}/early-sweep", post(chunks::early_sweep))
         .route("/v1/disks/{disk}/hold", post(chunks::hold))
         .route("/v1/disks/{disk}/pieces/{operation}", post(ranges::call))
         .layer(axum::middleware::from_fn_with_state(state.clone(), admission::disk));

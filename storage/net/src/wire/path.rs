@@ -98,6 +98,12 @@ pub fn walk(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/walk")
 }
 
+/// POST: takes whether to request an early sweep, and returns a [`cairn_storage_api::status::Requested`]. Cluster
+/// level 6.
+pub fn early_sweep(disk: DiskId) -> String {
+    format!("/v1/disks/{disk}/early-sweep")
+}
+
 /// POST: takes a chunk id. Succeeds with an empty body if the chunk exists and is intact.
 pub fn verify(disk: DiskId) -> String {
     format!("/v1/disks/{disk}/verify")

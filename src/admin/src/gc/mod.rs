@@ -1,12 +1,14 @@
 //! `cairn gc`: shows the state of garbage collection, or runs it immediately.
 
+mod early;
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{json::show, outln, terminal::print};
-use cairn_gateway_admin_types::chunks::{DiskGarbage, Garbage, Run};
+use cairn_gateway_admin_types::chunks::{Collected, DiskGarbage, Garbage, Run};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
@@ -16,20 +18,56 @@ use serde::Serialize;
 const POLL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
-pub enum Gc {
-    /// Collect all garbage whose grace time has passed, and wait until done. Does not shorten the grace time.
+pub enum GcCommand {
+    /// Collect all garbage whose grace time has passed, and wait until done.
     ///
     /// Scans all disks at full speed, and so also finds garbage that a disk missed while it was down. Exits with 1 if a
-    /// metadata group or a disk did not finish. To free space as early as is safe, set `gc-pressure` to 0% for an hour.
+    /// metadata group or a disk did not finish.
     ///
     /// Objects of up to 16 KiB need no run: their space returns once enough of them are deleted. On a file system that
-    /// cannot punch holes, space returns only when a whole segment file of 1 GiB is unused.
-    Run(Endpoint),
+    /// cannot punch holes, space returns only when a whole segment file of up to 1 GiB is unused.
+    Run {
+        /// Free all deleted data, regardless of the grace time. Shows the amount and asks first.
+        ///
+        /// Takes about a minute longer. Needs root's keys, cluster level 6, every metadata voter, and no running backup.
+        /// History, open uploads and downloads in progress keep their data.
+        #[arg(long)]
+        now: bool,
+        /// Do not ask for confirmation.
+        #[arg(long, requires = "now")]
+        yes: bool,
+        #[command(flatten)]
+        endpoint: Endpoint,
+    },
     /// Show the effective grace time and the garbage that is waiting for it to pass.
     Status(Endpoint),
 }
 
-/// Runs `cairn gc ...`.
+impl GcCommand {
+    /// Runs `cairn gc ...`.
+    ///
+    /// # Errors
+    /// As for [`gc`]. A run with `--now` also fails if it is blocked or not confirmed.
+    #[inline(never)]
+    pub fn run(self) -> BoxFuture<'static, Result<()>> {
+        match self {
+            Self::Run { now: true, yes, endpoint } => Box::pin(early::run(endpoint, yes)),
+            Self::Run { endpoint, .. } => gc(Gc::Run(endpoint)),
+            Self::Status(endpoint) => gc(Gc::Status(endpoint)),
+        }
+    }
+}
+
+/// The commands that respect the grace time.
+#[derive(Debug, Subcommand)]
+pub enum Gc {
+    /// Collect all garbage whose grace time has passed.
+    Run(Endpoint),
+    /// Show the state of garbage collection.
+    Status(Endpoint),
+}
+
+/// Runs `cairn gc ...` without `--now`.
 ///
 /// # Errors
 /// The admin API request fails, or a group or disk does not finish its part of a run.
@@ -64,15 +102,7 @@ struct Finished {
 /// and then on the disks.
 async fn run(endpoint: &Endpoint) -> Result<Finished> {
     let live = ProgressBar::new_spinner();
-    let mut taken = 0;
-    let groups = loop {
-        let step = endpoint.call_long(routes::gc_groups()).await?;
-        taken += step.taken;
-        live.set_message(format!("Metadata: {taken} references to deleted data removed"));
-        if !step.more {
-            break step;
-        }
-    };
+    let groups = collect_due(endpoint, &live).await?;
     let first = endpoint.call_long(routes::gc_disks()).await?;
     let mut status = first.clone();
     while status.disks.iter().any(|disk| matches!(disk.run, Some(Run::Waiting | Run::Running))) {
@@ -89,6 +119,19 @@ async fn run(endpoint: &Endpoint) -> Result<Finished> {
         && first.disks.iter().all(|disk| disk.reached)
         && status.disks.iter().all(|disk| disk.run == Some(Run::Done));
     Ok(Finished { freed_bytes: freed_between(&first, &status), status, complete })
+}
+
+/// Repeats the groups' collection step until nothing more is due, and returns the last response.
+async fn collect_due(endpoint: &Endpoint, live: &ProgressBar) -> Result<Collected> {
+    let mut taken = 0;
+    loop {
+        let step = endpoint.call_long(routes::gc_groups()).await?;
+        taken += step.taken;
+        live.set_message(format!("Metadata: {taken} references to deleted data removed"));
+        if !step.more {
+            return Ok(step);
+        }
+    }
 }
 
 /// Returns the bytes freed between two status responses, counting only the disks that appear in both.
