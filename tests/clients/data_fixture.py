@@ -17,9 +17,10 @@ import tempfile
 
 from conftest import BINARY, Keys, Process, Service
 from ports import free_port
+from slow_transfers import slow_download
 from tools import eventually
 
-LEVELS = [1, 2, 3, 4, 5]
+LEVELS = [1, 2, 3, 4, 5, 6]
 # Long enough to be erasure-coded, and no multiple of a page.
 CODED_LEN = 140_001
 ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")
@@ -218,6 +219,43 @@ def fill_quota(store):
         s3.put_object(Bucket="limited", Key=f"new/{number:02}", Body=b"")
 
 
+def fill_rounds(store):
+    """From level 6: rounds above 0 for all later commits, and a deleted object that a download has held."""
+    s3, content = store.s3(), bytes(32 << 20)
+    s3.create_bucket(Bucket="collected")
+    s3.put_object(Bucket="collected", Key="held", Body=content)
+    s3.put_object(Bucket="collected", Key="freed", Body=body("freed", 20_000))
+    with slow_download(s3, "collected", "held", content):
+        for key in ("held", "freed"):
+            s3.delete_object(Bucket="collected", Key=key)
+        report = json.loads(store.cairn("gc", "run", "--now", "--yes", "--json"))
+    assert report["freed_bytes"] > 0 and report["remaining"]["bytes"] == len(content), report
+
+
+def fill_shared_copies(store):
+    """From level 6: a copy and a copied part, which share the chunks of a deleted multipart object."""
+    s3 = store.s3()
+    s3.create_bucket(Bucket="copies")
+
+    def begin(key):
+        at = {"Bucket": "copies", "Key": key}
+        return at | {"UploadId": s3.create_multipart_upload(**at)["UploadId"]}
+
+    def complete(upload):
+        parts = [{"PartNumber": part["PartNumber"], "ETag": part["ETag"]} for part in s3.list_parts(**upload)["Parts"]]
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+
+    source, target = begin("source"), begin("part")
+    for number, part in enumerate([FIRST_PART, body("last part", 20_000)], 1):
+        s3.upload_part(**source, PartNumber=number, Body=part)
+    complete(source)
+    s3.copy_object(Bucket="copies", Key="whole", CopySource="copies/source")
+    first = f"bytes=0-{len(FIRST_PART) - 1}"
+    s3.upload_part_copy(**target, PartNumber=1, CopySource="copies/source", CopySourceRange=first)
+    complete(target)
+    s3.delete_object(Bucket="copies", Key="source")
+
+
 def text(name):
     """Compressible, and long enough for several frames and content-defined chunks."""
     return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
@@ -239,12 +277,14 @@ def write(archive):
         directory = pathlib.Path(name)
         store = Store(directory)
         try:
+            fill_rounds(store)
             (directory / "ids.json").write_text(json.dumps(fill(store)))
             fill_history(store)
             fill_replication(store)
             fill_audit(store)
             fill_deleted_bucket(store)
             fill_quota(store)
+            fill_shared_copies(store)
             fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:

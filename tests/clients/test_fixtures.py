@@ -119,6 +119,8 @@ def check_shared_bodies(store):
 
 
 def check(store, ids, level):
+    if level >= 6:
+        assert contents(store.s3(), "copies") == {"part": FIRST_PART, "whole": FIRST_PART + body("last part", 20_000)}
     if level >= 4:
         check_history(store)
         check_replicas(store.s3())
@@ -229,7 +231,7 @@ def test_the_unfinished_work_of_level_4_continues(unpacked):
     assert refusal(s3.list_objects_v2, Bucket="unfinished") == "NoSuchBucket"
 
 
-@pytest.mark.parametrize("level", [4, pytest.param(5, marks=pytest.mark.full)])
+@pytest.mark.parametrize("level", [4, *(pytest.param(level, marks=pytest.mark.full) for level in LEVELS[4:])])
 def test_the_backup_in_a_fixture_restores(tmp_path, level):
     with tarfile.open(FIXTURES / f"level-{level}.tar.gz") as tar:
         tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
@@ -239,5 +241,7 @@ def test_the_backup_in_a_fixture_restores(tmp_path, level):
         if level >= 5:
             check_undelete(store)
             check_shared_bodies(store)
+        # The gateway must commit with the round that the restored group has.
+        store.s3().put_object(Bucket="plain", Key="new", Body=body("new"))
     finally:
         store.process.kill()

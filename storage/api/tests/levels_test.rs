@@ -1,4 +1,4 @@
-//! Pins the encoding of the messages of cluster levels 4 and 5. A difference is a format change, which needs a new level.
+//! Pins the encoding of the messages of cluster levels 4 to 6. A difference is a format change, which needs a new level.
 #![cfg(test)]
 
 use std::fmt::{Debug, Write};
@@ -9,7 +9,7 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Attributes, Label};
 use cairn_storage_api::meta::{Command, RootCommand};
 use cairn_storage_base::types::{Compression, Level};
-use cairn_storage_testing::{level4, level5, samples};
+use cairn_storage_testing::{level4, level5, level6, samples};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -45,7 +45,21 @@ fn the_messages_of_level_5_keep_their_bytes() {
 }
 
 #[test]
+fn the_messages_of_level_6_keep_their_bytes() {
+    let mut found = String::new();
+    list(&mut found, "command", &level6::commands());
+    list(&mut found, "result", &level6::results());
+    list(&mut found, "query", &level6::queries());
+    list(&mut found, "answer", &level6::answers());
+    let pinned = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/level6.hex")).unwrap();
+    assert!(found == pinned, "the encodings differ from level6.hex; they are now:\n{found}");
+}
+
+#[test]
 fn the_new_commands_need_their_level() {
+    for command in level6::commands() {
+        assert_eq!(command.level(), Level::V6, "{command:?}");
+    }
     for command in level5::commands() {
         assert_eq!(command.level(), Level::V5, "{command:?}");
     }
@@ -94,4 +108,23 @@ fn a_compressed_chunk_or_a_default_rule_raises_the_level_of_an_older_command() {
         raised += 1;
     }
     assert!(raised >= 3, "only {raised} samples carry chunks or a map");
+}
+
+#[test]
+fn a_round_raises_the_level_of_an_older_command() {
+    let mut raised = 0;
+    for mut command in samples::commands() {
+        let body = match &mut command {
+            Command::PutObject { body, .. } | Command::PutPart { body, .. } | Command::AppendObject { body, .. } => {
+                body
+            }
+            Command::PutAnnotated(put) => &mut put.annotations[0].1.body,
+            _ => continue,
+        };
+        let NewBody::Chunks { round, .. } = body else { continue };
+        *round = 1;
+        assert_eq!(command.level(), Level::V6, "{command:?}");
+        raised += 1;
+    }
+    assert!(raised >= 2, "only {raised} samples carry chunks");
 }

@@ -20,7 +20,7 @@ use cairn_storage_base::types::{
 use cairn_storage_testing::holds;
 use cairn_storage_testing::inputs::edit;
 use cairn_storage_testing::samples::{self, BUCKET, CLUSTER, DISK, MANIFEST, OWNER, UPLOAD};
-use cairn_storage_testing::{level4, level5};
+use cairn_storage_testing::{level4, level5, level6};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use crate::wire::auth::SignedBody;
@@ -288,11 +288,12 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     ];
     seeds.extend(map_updates().iter().map(|update| seed(21, update)));
     seeds.extend(samples::envelopes().iter().map(|envelope| seed(10, envelope)));
-    seeds.extend(
-        samples::results().iter().chain(&level4::results()).chain(&level5::results()).map(|result| seed(11, result)),
-    );
-    seeds.extend(queries().iter().chain(&level4::queries()).chain(&level5::queries()).map(|query| seed(12, query)));
-    seeds.extend(answers().iter().chain(&level4::answers()).chain(&level5::answers()).map(|answer| seed(13, answer)));
+    let results = [samples::results(), level4::results(), level5::results(), level6::results()];
+    seeds.extend(results.iter().flatten().map(|result| seed(11, result)));
+    let queries = [queries(), level4::queries(), level5::queries(), level6::queries()];
+    seeds.extend(queries.iter().flatten().map(|query| seed(12, query)));
+    let answers = [answers(), level4::answers(), level5::answers(), level6::answers()];
+    seeds.extend(answers.iter().flatten().map(|answer| seed(13, answer)));
     seeds
 }
 

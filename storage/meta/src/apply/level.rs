@@ -91,4 +91,13 @@ mod tests {
             assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
         }
     }
+
+    #[test]
+    fn a_group_at_level_5_rejects_the_commands_of_level_6() {
+        let mut rig = Rig::with_bucket();
+        rig.run(Command::SetLevel { level: Level::V5 }).unwrap();
+        for command in cairn_storage_testing::level6::commands() {
+            assert_eq!(rig.run(command.clone()), Err(Rejection::LevelTooLow), "{command:?}");
+        }
+    }
 }

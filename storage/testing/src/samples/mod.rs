@@ -3,6 +3,7 @@
 
 pub mod level4;
 pub mod level5;
+pub mod level6;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::command::{
@@ -194,6 +195,7 @@ pub fn commands() -> Vec<Command> {
         acknowledged: vec![1],
         homes: vec![u32::MAX],
         oldest_touch_age_ms: 300,
+        round: 0,
     };
     let target = DeleteTarget {
         key: key.clone(),
@@ -395,7 +397,8 @@ pub fn envelopes() -> Vec<Envelope> {
     let operation = OperationId { issued_ms: 1_700_000_000_000, random: u64::MAX };
     let envelope =
         |command| Envelope { operation, command, judged: vec![(BucketId(1), 300)], author: Some(Box::new(author())) };
-    commands().into_iter().chain(level4::commands()).chain(level5::commands()).map(envelope).collect()
+    let levels = [commands(), level4::commands(), level5::commands(), level6::commands()];
+    levels.into_iter().flatten().map(envelope).collect()
 }
 
 pub fn author() -> Author {

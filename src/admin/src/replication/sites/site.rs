@@ -98,7 +98,9 @@ impl Site {
         self.state = read(&self.client, &self.salt).await.map_err(|error| {
             let hint = match code_of(&error) {
                 Some("AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch") => ", which needs its root keys",
-                Some("MethodNotAllowed" | "InvalidBucketName" | "NoSuchBucket") => ", which must be Cairn at level 5",
+                Some("MethodNotAllowed" | "InvalidBucketName" | "NoSuchBucket") => {
+                    ", which must be Cairn at level 5 or above"
+                }
                 _ => "",
             };
             error.context(format!("failed to read the site {}{hint}", self.endpoint.endpoint))

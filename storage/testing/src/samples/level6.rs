@@ -1,0 +1,97 @@
+//! A sample of each command, result, query and answer that cluster level 6 added. `storage/api/tests/levels_test.rs`
+//! pins their encodings.
+
+use cairn_storage_api::meta::command::{
+    CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, StorePart, WriteCondition,
+};
+use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState, Rounds};
+use cairn_storage_api::meta::record::{ChunkEntry, PartDigests, Shareable};
+use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
+use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
+use cairn_storage_base::types::ManifestId;
+
+use super::level4::VERSION;
+use super::{BUCKET, DISK, ETAG, MANIFEST, MD5, OWNER, UPLOAD, attributes, checksum};
+
+const DIGESTS: PartDigests = PartDigests { md5: MD5, crc64: Some([6; 8]) };
+
+fn chunks(round: u64) -> NewBody {
+    NewBody::Chunks {
+        id: MANIFEST,
+        chunks: vec![ChunkEntry::new([8; 32], 9)],
+        disks: vec![DISK],
+        acknowledged: vec![1],
+        homes: vec![3],
+        oldest_touch_age_ms: 300,
+        round,
+    }
+}
+
+fn put(body: NewBody) -> PutAnnotated {
+    let object = NewContent { size: 9, etag: ETAG, checksum: Some(checksum()), attributes: attributes(), body };
+    let (key, condition) = ("k".to_owned(), WriteCondition::Absent);
+    PutAnnotated { bucket: BUCKET, key, condition, owner: OWNER, object, read: None, annotations: Vec::new() }
+}
+
+fn shared() -> SharedChunks {
+    SharedChunks { bucket: BUCKET, key: "s".to_owned(), version: VERSION, manifest: ManifestId([9; 16]), range: 1..10 }
+}
+
+pub fn commands() -> Vec<Command> {
+    vec![
+        Command::Garbage(GarbageCommand::RequestRounds),
+        Command::Garbage(GarbageCommand::NextRound { current: 7 }),
+        Command::Garbage(GarbageCommand::RequestCollection),
+        Command::Garbage(GarbageCommand::Collect { before_ms: 5, limit: 1000 }),
+        Command::Garbage(GarbageCommand::Hold { manifests: vec![MANIFEST] }),
+        Command::Garbage(GarbageCommand::ExpectSweep),
+        Command::PutAnnotated(Box::new(put(chunks(7)))),
+        Command::CopyChunks(Box::new(CopyChunks { source: shared(), id: MANIFEST, put: put(NewBody::Empty) })),
+        Command::StorePart(Box::new(StorePart {
+            bucket: BUCKET,
+            key: "k".to_owned(),
+            upload: UPLOAD,
+            number: 2,
+            id: MANIFEST,
+            size: 27,
+            digests: DIGESTS,
+            checksum: Some(checksum()),
+            head: chunks(0),
+            shared: Some(shared()),
+            tail: chunks(1),
+        })),
+    ]
+}
+
+pub fn results() -> Vec<Result<Outcome, Rejection>> {
+    vec![Ok(Outcome::Round(7))]
+}
+
+pub fn queries() -> Vec<Query> {
+    vec![
+        Query::Garbage(GarbageQuery::State { manifests: vec![MANIFEST] }),
+        Query::Garbage(GarbageQuery::Due { before_ms: 5, limit: 1000 }),
+        Query::SpaceUsage,
+        Query::Shareable { manifest: MANIFEST, range: 1..10 },
+    ]
+}
+
+pub fn answers() -> Vec<Answer> {
+    let rounds =
+        Rounds { current: 7, log_index: 8, wanted: 9, swept_by: 10, began_ms: [1, 2, 3, 4, 5], requested_ms: Some(6) };
+    let garbage = GarbageState { rounds, deleted_manifests: 2, is_held_for_backup: true, deleted: vec![MANIFEST] };
+    let usage = SpaceUsage {
+        all_versions: Measured::exact(5),
+        old_versions: Measured::exact(4),
+        history: Measured::exact(3),
+        deleted_buckets: Measured::exact(2),
+        uploads: Measured::exact(1),
+        garbage: Measured::UNKNOWN,
+    };
+    let shareable = Shareable { range: 1..10, chunks: 2, part: Some((DIGESTS, Some(checksum()))) };
+    vec![
+        Answer::Garbage(Box::new(garbage)),
+        Answer::SpaceUsage(Box::new(usage)),
+        Answer::Shareable(Some(Box::new(shareable))),
+    ]
+}
