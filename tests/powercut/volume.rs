@@ -39,6 +39,8 @@ struct File {
     durable: Image,
     /// Pages that were changed since the last sync.
     dirty: BTreeSet<u64>,
+    /// The preallocated bytes at the start of the file, which `stat` counts although they have no pages.
+    allocated: u64,
 }
 
 #[derive(Clone, Default)]
@@ -108,7 +110,8 @@ impl Volume {
         let Inode { mode, content } = self.inode(inode)?;
         Ok(match content {
             Content::File(file) => {
-                Attributes { len: file.now.len, pages: file.now.pages.len() as u64, mode: *mode, is_directory: false }
+                let pages = (file.now.pages.len() as u64).max(file.allocated.min(file.now.len).div_ceil(PAGE));
+                Attributes { len: file.now.len, pages, mode: *mode, is_directory: false }
             }
             Content::Directory(_) => Attributes { len: 0, pages: 0, mode: *mode, is_directory: true },
         })
@@ -207,6 +210,7 @@ impl Volume {
     pub fn allocate(&mut self, inode: u64, len: u64) -> Result<(), FsError> {
         let file = self.file_mut(inode)?;
         file.now.len = file.now.len.max(len);
+        file.allocated = file.allocated.max(len);
         Ok(())
     }
 

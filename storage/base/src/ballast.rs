@@ -3,12 +3,14 @@
 //!
 //! A program that fills the disk also takes whatever the ballast frees, so the space is released in parts. The first
 //! quarter goes when the disk fills up, the next half as deletes need it, and the last quarter only at a start.
+//!
+//! Where preallocation is missing or reserves nothing, as on ZFS, the file is filled with random bytes, which neither
+//! compression nor deduplication can shrink.
 
-use std::fs::{self, OpenOptions};
-use std::io;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::FallocateFlags;
 
@@ -21,6 +23,9 @@ const TRIAL_FILE: &str = "ballast.trial";
 const MIN_INODES: u64 = 32;
 /// The maximum ballast size in bytes, however large the reserve.
 const MAX_LEN: u64 = 64 << 20;
+/// The most random bytes that one call writes, so that a slow disk delays neither a start nor a measurement for long.
+const MAX_WRITE_LEN: u64 = 8 << 20;
+const WRITE_BUFFER_LEN: usize = 256 << 10;
 
 /// RocksDB options with which a database opens in little space: it neither flushes its log nor preallocates files.
 pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow_fallocate=false";
@@ -30,8 +35,6 @@ pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow
 pub struct Ballast {
     path: PathBuf,
     reserve: u64,
-    /// Set if the file system cannot preallocate space.
-    is_unsupported: AtomicBool,
 }
 
 impl Ballast {
@@ -39,19 +42,19 @@ impl Ballast {
     pub fn new(directory: &Path, reserve: u64) -> Self {
         remove(&directory.join(TRIAL_FILE));
         let path = directory.join(FILE);
-        let is_usable = |file: fs::Metadata| file.len() <= len(reserve) && file.blocks() * 512 >= file.len();
+        let is_usable = |file: fs::Metadata| file.len() <= len(reserve) && !is_sparse(&file);
         if !fs::metadata(&path).is_ok_and(is_usable) {
             // The file is too long or is sparse.
             remove(&path);
         }
-        Self { path, reserve, is_unsupported: AtomicBool::new(false) }
+        Self { path, reserve }
     }
 
     /// Shrinks or grows the ballast file, given the file system's `free` bytes. Returns the usable free space, which
     /// does not depend on the file's size, so that released space does not look like new space. Blocks the thread.
     pub fn keep(&self, free: u64) -> u64 {
         let len = len(self.reserve);
-        if len == 0 || self.is_unsupported.load(Ordering::Relaxed) {
+        if len == 0 {
             return free;
         }
         let held = held(&self.path).min(len);
@@ -60,18 +63,9 @@ impl Ballast {
             shrink(&self.path, len / 4 * 3);
         } else if held < len && free >= len / 2 + len / 8 {
             let wanted = len.min(held + (free - len / 2));
-            match allocate_file(&self.path, wanted) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                    tracing::warn!(path = %self.path.display(), "no ballast file: the file system cannot preallocate space");
-                    remove(&self.path);
-                    self.is_unsupported.store(true, Ordering::Relaxed);
-                    return free;
-                }
-                Err(error) => {
-                    tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
-                    shrink(&self.path, held);
-                }
+            if let Err(error) = grow(&self.path, wanted, preallocate) {
+                tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");
+                shrink(&self.path, held);
             }
         }
         free.saturating_sub(len - held)
@@ -146,14 +140,44 @@ pub fn can_allocate(directory: &Path, len: u64) -> bool {
         return false;
     }
     let path = directory.join(TRIAL_FILE);
-    let made = allocate_file(&path, len);
+    let result = grow(&path, len, preallocate);
     remove(&path);
-    made.map_or_else(|error| error.kind() == io::ErrorKind::Unsupported, |()| true)
+    result.is_ok()
 }
 
-fn allocate_file(path: &Path, len: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(durable::PRIVATE).open(path)?;
-    Ok(rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len)?)
+/// Grows the file to `len` bytes that occupy space, or by at most [`MAX_WRITE_LEN`] if they must be written.
+fn grow(path: &Path, len: u64, preallocate: fn(&File, u64) -> io::Result<()>) -> io::Result<()> {
+    // Appending leaves no hole if a part of the file is released meanwhile.
+    let mut file = OpenOptions::new().append(true).create(true).mode(durable::PRIVATE).open(path)?;
+    let held = file.metadata()?.len();
+    match preallocate(&file, len) {
+        Ok(()) => {
+            let grown = file.metadata()?;
+            if grown.len() >= len && !is_sparse(&grown) {
+                return Ok(());
+            }
+            file.set_len(held.min(grown.len()))?;
+        }
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+        Err(error) => return Err(error),
+    }
+    let mut buffer = vec![0u8; WRITE_BUFFER_LEN];
+    let mut remaining = len.saturating_sub(held).min(MAX_WRITE_LEN) as usize;
+    while remaining > 0 {
+        let bytes = &mut buffer[..remaining.min(WRITE_BUFFER_LEN)];
+        rand::fill(&mut *bytes);
+        file.write_all(bytes)?;
+        remaining -= bytes.len();
+    }
+    durable::sync_data(&file)
+}
+
+fn preallocate(file: &File, len: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len)?)
+}
+
+fn is_sparse(file: &fs::Metadata) -> bool {
+    file.blocks().saturating_mul(512) < file.len()
 }
 
 fn remove(path: &Path) {
@@ -201,6 +225,24 @@ mod tests {
         release_for_deletes(path, RESERVE, LEN);
         assert_eq!((left_for_deletes(path, RESERVE), size()), (0, LEN / 4));
         assert_eq!((ballast.keep(LEN), size()), (LEN / 4, LEN / 4 * 3));
+    }
+
+    #[test]
+    fn random_bytes_replace_a_preallocation_that_reserves_nothing() {
+        let mocks: [fn(&File, u64) -> io::Result<()>; 3] =
+            [File::set_len, |_, _| Ok(()), |_, _| Err(io::ErrorKind::Unsupported.into())];
+        for mock in mocks {
+            let directory = tempfile::tempdir().unwrap();
+            let (path, wanted) = (directory.path().join(FILE), MAX_WRITE_LEN + 5000);
+            for expected in [MAX_WRITE_LEN, wanted] {
+                grow(&path, wanted, mock).unwrap();
+                let grown = file(directory.path()).unwrap();
+                assert!(grown.len() == expected && grown.blocks() * 512 >= expected);
+            }
+            let bytes = fs::read(&path).unwrap();
+            let distinct: std::collections::BTreeSet<_> = bytes.chunks(4096).collect();
+            assert_eq!(distinct.len(), bytes.len().div_ceil(4096), "no block repeats");
+        }
     }
 
     #[test]

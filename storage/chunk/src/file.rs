@@ -14,6 +14,7 @@ use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::cold::ColdReader;
+use crate::holes;
 
 /// Writes of at least this many bytes use direct I/O, because the kernel's copy would cost more than waiting for the
 /// disk. Shorter writes are buffered and share an fsync.
@@ -128,12 +129,6 @@ impl RealFile {
 /// The name of a segment's file.
 pub fn segment_name(number: u64) -> String {
     format!("{number:016x}.segment")
-}
-
-/// Whether the file system of `empty`, an empty file that is open for writing, can punch holes.
-pub fn can_punch(empty: &File) -> bool {
-    let punched = rustix::fs::fallocate(empty, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, 1);
-    !punched.is_err_and(|error| io::Error::from(error).kind() == io::ErrorKind::Unsupported)
 }
 
 impl RealDir {
@@ -252,8 +247,7 @@ impl SegmentFile for RealFile {
     }
 
     fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        Ok(rustix::fs::fallocate(&self.file, flags, offset, len)?)
+        holes::punch(&self.file, offset, len)
     }
 
     fn next_hole(&self, offset: u64) -> Option<u64> {

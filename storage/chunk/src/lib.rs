@@ -48,6 +48,7 @@
 extern crate self as cairn_storage_chunk;
 
 mod batch;
+mod candidates;
 mod cold;
 mod commit;
 mod copies;
@@ -59,6 +60,7 @@ mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod holes;
 mod hot;
 mod index;
 mod maintenance;
@@ -104,7 +106,8 @@ pub type Clock = Arc<dyn Fn() -> UnixMillis + Send + Sync>;
 pub struct Options {
     /// The disk's name in logs and metrics.
     pub label: String,
-    /// The size in bytes at which a segment is sealed and the next one begins.
+    /// The size in bytes at which a segment is sealed and the next one begins. A small volume that cannot punch holes
+    /// gets shorter segments.
     pub segment_len: u64,
     /// The free space, in bytes, that puts must leave for the index and for deletes.
     pub reserve_bytes: u64,

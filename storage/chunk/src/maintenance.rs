@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use cairn_storage_base::supervisor;
 use crate::error::ChunkError;
 use crate::file::{SegmentFile, Space, segment_name};
 use crate::format::FIRST_RECORD;
+use crate::holes;
 use crate::index::{Changes, Freed, Location};
 use crate::scan::{read_segment_header, scan};
 use crate::segments::Loss;
@@ -29,8 +31,8 @@ const BATCH: usize = 256;
 /// segments take less than three minutes.
 const CHECKS: usize = 128;
 
-/// Runs the maintenance loop until the stop signal.
-pub fn run(shared: &Shared) {
+/// Runs the maintenance loop until the stop signal. `untested` is the store's directory if [`test_holes`] is still due.
+pub fn run(shared: &Shared, mut untested: Option<PathBuf>) {
     let mut checkpoint = *shared.committed.lock();
     let mut noted = Instant::now();
     // Reclaim the space that the previous process left pending.
@@ -57,12 +59,22 @@ pub fn run(shared: &Shared) {
         check_disk(shared);
         if noted.elapsed() >= CHECKPOINT {
             noted = Instant::now();
+            untested.take_if(|root| shared.room.above_reserve() > 0 && test_holes(shared, root));
             next_check = check_segments(shared, next_check, CHECKS);
             if let Err(error) = note_checkpoint(shared, &mut checkpoint) {
                 shared.fail("failed to checkpoint the chunk index", &error);
             }
         }
     }
+}
+
+/// Records whether holes take effect in `directory`. Returns `false` if the test could not run, as on a full disk.
+pub fn test_holes(shared: &Shared, directory: &Path) -> bool {
+    let result = holes::can_punch(directory);
+    if result == Some(false) {
+        shared.note_no_holes();
+    }
+    result.is_some()
 }
 
 /// Checks the files of the active segment and of up to `limit` segments from `from` on. Returns the segment number at

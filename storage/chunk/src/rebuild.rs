@@ -13,7 +13,8 @@ use cairn_storage_base::durable;
 
 use crate::Options;
 use crate::error::ChunkError;
-use crate::file::{RealDir, SegmentDir, can_punch};
+use crate::file::{RealDir, SegmentDir};
+use crate::holes::can_punch;
 use crate::index::Index;
 use crate::recover::{Payloads, Report, StoreDir, recover};
 use crate::segments::Segments;
@@ -69,7 +70,7 @@ pub fn replace_index(
         remove_dir(leftover)?;
     }
     // Without hole punching, the torn records of earlier crashes remain in any segment.
-    let payloads = if can_punch(&store.lock) { Payloads::Doubtful } else { Payloads::All };
+    let payloads = if can_punch(&store.root) == Some(true) { Payloads::Doubtful } else { Payloads::All };
     let index = Index::open(&new, options)?;
     let report = recover(&index, segments, options, payloads)?.0;
     index.flush()?;

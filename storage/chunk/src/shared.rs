@@ -19,6 +19,8 @@ use crate::segments::Segments;
 
 /// A disk with this much free space above its reserve cannot use that space up in two seconds of writing.
 const FAR_FROM_FULL_BYTES: u64 = 16 << 30;
+/// Without holes, one live chunk keeps its whole segment, so a volume is divided into at least this many.
+const MIN_SEGMENTS_WITHOUT_HOLES: u64 = 128;
 
 pub struct Shared {
     pub index: Index,
@@ -45,7 +47,11 @@ impl Shared {
         Self {
             index,
             segments,
-            room: FreeSpace { capacity: AtomicU64::new(0), free: AtomicU64::new(0), reserve: options.reserve_bytes },
+            room: FreeSpace {
+                capacity: AtomicU64::new(0),
+                free: AtomicU64::new(0),
+                reserve: AtomicU64::new(options.reserve_bytes),
+            },
             metrics: Metrics::new(&options.label),
             options,
             committed: Mutex::new(committed),
@@ -79,6 +85,14 @@ impl Shared {
         }
     }
 
+    /// Returns the size in bytes at which a segment is sealed.
+    pub fn segment_len(&self) -> u64 {
+        match self.room.now().capacity / MIN_SEGMENTS_WITHOUT_HOLES {
+            share if share > 0 && !self.can_punch.load(Ordering::Relaxed) => self.options.segment_len.min(share),
+            _ => self.options.segment_len,
+        }
+    }
+
     pub fn has_failed(&self) -> bool {
         self.failure.get().is_some()
     }
@@ -105,7 +119,7 @@ impl Shared {
 pub struct FreeSpace {
     capacity: AtomicU64,
     free: AtomicU64,
-    reserve: u64,
+    pub reserve: AtomicU64,
 }
 
 impl FreeSpace {
@@ -118,7 +132,7 @@ impl FreeSpace {
     /// Deducts `len` bytes from the free space. Returns `false`, and deducts nothing, if less than the reserve would
     /// remain.
     pub fn take(&self, len: u64) -> bool {
-        let take = |free: u64| free.checked_sub(len).filter(|left| *left >= self.reserve);
+        let take = |free: u64| free.checked_sub(len).filter(|left| *left >= self.reserve.load(Ordering::Relaxed));
         self.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
@@ -129,7 +143,12 @@ impl FreeSpace {
 
     /// Whether the free space above the reserve would last for more than two seconds of writing.
     pub fn is_far_from_full(&self) -> bool {
-        self.free.load(Ordering::Relaxed).saturating_sub(self.reserve) >= FAR_FROM_FULL_BYTES
+        self.above_reserve() >= FAR_FROM_FULL_BYTES
+    }
+
+    /// Returns the bytes that puts may still use.
+    pub fn above_reserve(&self) -> u64 {
+        self.free.load(Ordering::Relaxed).saturating_sub(self.reserve.load(Ordering::Relaxed))
     }
 
     pub fn now(&self) -> Space {

@@ -20,7 +20,6 @@ use crate::commit::{self, Op, Put};
 use crate::copies::{Copies, Copy};
 use crate::damage::{Damage, LostSegments};
 use crate::error::ChunkError;
-use crate::file::can_punch;
 use crate::hot::HotReads;
 use crate::index::{Entry, Index, Location};
 use crate::read::Verified;
@@ -124,11 +123,8 @@ impl ChunkStore {
         }
         let committed = Location { segment: next, offset: 0 };
         let readers = Arc::new(Semaphore::new(options.readers));
-        let has_holes = can_punch(&home.lock);
         let shared = Arc::new(Shared::new(index, segments, options, committed, home.lock));
-        if !has_holes {
-            shared.note_no_holes();
-        }
+        let untested = Some(home.root).filter(|root| !maintenance::test_holes(&shared, root));
         maintenance::check_segments(&shared, 0, usize::MAX);
         maintenance::check_disk(&shared);
 
@@ -139,7 +135,7 @@ impl ChunkStore {
         let threads = Threads {
             writer: spawn(tasks::CHUNK_WRITE, &shared, move || writer.run(job_queue))?,
             committer: spawn(tasks::CHUNK_COMMIT, &shared, move || commit::run(&for_commit, op_queue))?,
-            keeper: spawn(tasks::CHUNK_KEEP, &shared, move || maintenance::run(&for_keeper))?,
+            keeper: spawn(tasks::CHUNK_KEEP, &shared, move || maintenance::run(&for_keeper, untested))?,
         };
         let (reads, threads) = (Arc::new(Semaphore::new(READS)), Mutex::new(Some(threads)));
         Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), threads }))
@@ -311,6 +307,11 @@ impl ChunkStore {
         Usage { capacity: space.capacity, free: space.free, chunks: total.chunks, bytes: total.bytes }
     }
 
+    /// Changes the free space that puts must leave, which starts as [`Options::reserve_bytes`].
+    pub fn set_reserve(&self, bytes: u64) {
+        self.shared.room.reserve.store(bytes, Ordering::Relaxed);
+    }
+
     /// Whether the disk has failed. A failed store accepts no more writes.
     pub fn failed(&self) -> bool {
         self.shared.has_failed()
@@ -435,7 +436,7 @@ fn spawn(
     body: impl FnOnce() + Send + 'static,
 ) -> Result<Thread, ChunkError> {
     let shared = shared.clone();
-    task.spawn_thread(shared.options.label.clone(), body, move |panicked| shared.fail("internal error", &panicked))
+    task.start_thread(shared.options.label.clone(), body, move |panicked| shared.fail("internal error", &panicked))
         .map_err(ChunkError::io("failed to start a thread"))
 }
 

@@ -154,7 +154,7 @@ impl Writer {
         }
         let shared = self.shared.clone();
         // A record larger than the segment size gets a segment of its own.
-        let most = shared.options.segment_len.max(FIRST_RECORD + size);
+        let most = shared.segment_len().max(FIRST_RECORD + size);
         if self.active.as_ref().is_some_and(|active| active.offset + size > most || !is_intact(&shared, active.number))
         {
             self.seal();
@@ -178,9 +178,9 @@ impl Writer {
         active.offset += size;
         if active.offset > active.allocated {
             // Only an optimization. If it fails, the write reports the real problem.
-            let ahead = ALLOCATE.min(shared.options.segment_len).max(size);
+            let ahead = ALLOCATE.min(shared.segment_len()).max(size);
             // Near the reserve, preallocated space would count as used, and clients would be refused early.
-            if shared.room.now().free.saturating_sub(shared.options.reserve_bytes) >= 8 * ahead {
+            if shared.room.above_reserve() >= 8 * ahead {
                 let _ = active.file.allocate(location.offset, ahead);
             }
             active.allocated = location.offset + ahead;
