@@ -472,6 +472,7 @@ fn limits(settings: &Settings) -> Limits {
 }
 
 async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<NodeOptions> {
+    let defaults = NodeOptions::default();
     let mut options = NodeOptions {
         directories,
         rpc: settings.rpc.to_string(),
@@ -493,11 +494,12 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         secret: credentials::cluster_secret()?,
         root: credentials::root()?.map(|root| root.credentials),
         master_keys: settings.master_keys.load().await?,
-        reserve_bytes: settings.reserve,
+        reserve_bytes: settings.reserve.unwrap_or(defaults.reserve_bytes),
+        scales_default_reserve: settings.reserve.is_none(),
         metadata_directories: settings.metadata_directories.clone(),
         cache_bytes: memory::limit(Part::BlockCache) + memory::limit(Part::WriteBuffers),
         write_buffer_bytes: memory::limit(Part::WriteBuffers),
-        ..NodeOptions::default()
+        ..defaults
     };
     options.raft.queued_bytes = memory::scaled(options.raft.queued_bytes, 4 << 20);
     options.raft.leases = settings.reads.leases;

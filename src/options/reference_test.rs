@@ -182,6 +182,8 @@ fn passing_a_default_from_the_configuration_reference_changes_nothing() {
         let layout = cairn_storage::types::DataLayout::default();
         settings.failures.get_or_insert(layout.failures);
         settings.redundancy.get_or_insert(layout.redundancy);
+        // The node supplies this one, and lowers it on small disks.
+        settings.reserve.get_or_insert(cairn_storage::node::NodeOptions::default().reserve_bytes);
         // `Settings` has no `PartialEq`, and the `Debug` output of the last two omits fields.
         (format!("{settings:?}"), settings.directory, settings.console_options)
     };

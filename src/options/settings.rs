@@ -117,8 +117,8 @@ pub struct Settings {
     /// Maximum size of a chunk, in bytes.
     pub chunk_size: usize,
     pub memory: MemorySettings,
-    /// Free space to keep on each disk, in bytes.
-    pub reserve: u64,
+    /// Free space to keep on each disk, in bytes. By default it depends on the size of the disk.
+    pub reserve: Option<u64>,
     pub metadata_directories: Vec<PathBuf>,
     /// Maximum bytes per second that this node copies for repair and rebalancing.
     pub repair_rate: u64,
@@ -335,7 +335,7 @@ impl SettingArgs {
                 connections: self.connections,
             },
             metadata_directories: self.metadata_dir.unwrap_or_default(),
-            reserve: self.reserve.map_or(1 << 30, |size| size.as_u64()),
+            reserve: self.reserve.map(|size| size.as_u64()),
             repair_rate: self.repair_rate.map_or(256 << 20, |size| size.as_u64()),
             lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
             gc_grace: self.gc_grace.map(Into::into),

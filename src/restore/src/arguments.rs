@@ -79,7 +79,7 @@ pub struct Restore {
     #[arg(long, env = "CAIRN_FAILURES", value_name = "N", help_heading = NEW_CLUSTER)]
     pub(crate) failures: Option<u8>,
 
-    /// Free space to leave on each disk [default: 1GiB]
+    /// Free space to leave on each disk [default: 1GiB, less on disks under 10GiB]
     #[arg(long, env = "CAIRN_RESERVE", value_name = "SIZE", help_heading = NEW_CLUSTER)]
     pub(crate) reserve: Option<ByteSize>,
 

@@ -197,8 +197,7 @@ impl Observed for Inner {
     }
 
     fn is_full(&self, disk: DiskId) -> bool {
-        let free = self.open_disk(disk).map(|own| own.writable_bytes()).or_else(|| self.peers.lock().free(disk));
-        free.is_some_and(|free| free < self.options.reserve_bytes)
+        self.capacity_and_free(disk).is_some_and(|(capacity, free)| free < self.options.reserve().of(capacity))
     }
 
     fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {

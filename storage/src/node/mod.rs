@@ -21,6 +21,7 @@ mod reachability;
 mod recover;
 mod replace;
 mod report;
+mod reserve;
 mod restoring;
 mod root_leader;
 mod space;

@@ -12,6 +12,8 @@ use cairn_storage_net::wire::Protocol;
 use cairn_storage_raft as raft;
 use cairn_storage_repair as repair;
 
+use super::reserve::{self, Reserve};
+
 /// The settings of a storage node. The defaults are those of the `cairn` command line.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
@@ -58,6 +60,8 @@ pub struct NodeOptions {
     pub segment_len: u64,
     /// The bytes to keep free on each disk; see [`chunk::Options::reserve_bytes`].
     pub reserve_bytes: u64,
+    /// Whether volumes under 10 GiB get a smaller reserve. Applies only while `reserve_bytes` has its default value.
+    pub scales_default_reserve: bool,
     /// The memory budget in bytes that all RocksDB instances of the process share for cached blocks and write buffers.
     pub cache_bytes: usize,
     /// The part of `cache_bytes` that write buffers may use before they are flushed.
@@ -71,7 +75,7 @@ pub struct NodeOptions {
 
 impl Default for NodeOptions {
     fn default() -> Self {
-        let chunk::Options { segment_len, reserve_bytes, .. } = chunk::Options::default();
+        let chunk::Options { segment_len, .. } = chunk::Options::default();
         Self {
             directories: Vec::new(),
             metadata_directories: Vec::new(),
@@ -92,7 +96,8 @@ impl Default for NodeOptions {
             master_keys: Keyring::default(),
             metadata_groups: 4,
             segment_len,
-            reserve_bytes,
+            reserve_bytes: reserve::DEFAULT_BYTES,
+            scales_default_reserve: true,
             cache_bytes: 256 << 20,
             write_buffer_bytes: 128 << 20,
             is_restoring: false,
@@ -141,6 +146,13 @@ impl NodeOptions {
         }
         // Load the certificates now, so that a bad file is reported before any directory is changed.
         self.certificates.as_ref().map_or(Ok(()), |files| files.load().map(drop))
+    }
+
+    pub(super) fn reserve(&self) -> Reserve {
+        match self.reserve_bytes {
+            reserve::DEFAULT_BYTES if self.scales_default_reserve => Reserve::Scaled,
+            bytes => Reserve::Fixed(bytes),
+        }
     }
 
     /// The layout that a new cluster is asked to have, without its placement tables.

@@ -119,11 +119,11 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
             Some(why) => DiskFailure::of_system(why),
             None => FailureKind::Hung.because("the disk does not respond"),
         });
-        let space = disk.space(inner.options.reserve_bytes);
+        let space = disk.space();
         let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
         let metadata = disk.metadata_report();
         // The admission of writes must not lag behind what the status says.
-        inner.replicas.set_space_level(disk.id(), SpaceLevel::of(disk.writable_bytes(), inner.options.reserve_bytes));
+        inner.replicas.set_space_level(disk.id(), SpaceLevel::of(disk.writable_bytes(), space.reserve));
         disks.push(DiskReport {
             full: space.is_full() || metadata.as_ref().is_some_and(|metadata| metadata.space.is_full()),
             metadata,

@@ -87,6 +87,7 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
         master_keys: new.master_keys.clone(),
         metadata_groups: last,
         reserve_bytes: arguments.reserve.map_or(defaults.reserve_bytes, |size| size.as_u64()),
+        scales_default_reserve: arguments.reserve.is_none(),
         is_restoring: true,
         ..defaults
     };

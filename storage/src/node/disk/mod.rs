@@ -18,7 +18,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairService};
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
-use cairn_storage_api::status::{DamagedCopy, DiskCondition, Listed, MetadataCheck, ScrubStatus, Stat, WalkStatus};
+use cairn_storage_api::status::{
+    DamagedCopy, DiskCondition, Listed, MetadataCheck, Requested, ScrubStatus, Stat, WalkStatus,
+};
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::probe::Probe;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
@@ -41,6 +43,7 @@ use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
 use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, failure_of};
 use super::options::NodeOptions;
+use super::reserve::Reserve;
 
 /// Maximum number of concurrent chunk index lookups per disk.
 const MAX_INDEX_LOOKUPS: usize = 16;
@@ -51,7 +54,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Memory {
     cache: Arc<DatabaseCache>,
-    reserve: u64,
+    reserve: Reserve,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// The device number of each directory that was opened.
     file_systems: Arc<Mutex<HashMap<PathBuf, u64>>>,
@@ -70,7 +73,7 @@ impl Memory {
             }
             Err(error) => tracing::warn!(%error, "failed to resize RocksDB's thread pools"),
         }
-        Self { cache, reserve: options.reserve_bytes, map: Arc::default(), file_systems: Arc::default() }
+        Self { cache, reserve: options.reserve(), map: Arc::default(), file_systems: Arc::default() }
     }
 
     /// Opens a disk's metadata database. Blocks the thread.
@@ -78,11 +81,15 @@ impl Memory {
     /// # Errors
     /// See [`OpenError`].
     pub fn open_db(&self, disk: DiskId, path: &Path) -> Result<Arc<DiskDb>, OpenError> {
+        self.open_db_with_reserve(disk, path, self.reserve.at(path))
+    }
+
+    fn open_db_with_reserve(&self, disk: DiskId, path: &Path, reserve: u64) -> Result<Arc<DiskDb>, OpenError> {
         let options = DiskDbOptions {
             cache: &self.cache.blocks,
             write_buffers: &self.cache.write_buffers,
             column_families: meta::column_families(&self.cache.blocks),
-            reserve: self.reserve,
+            reserve,
         };
         DiskDb::open(disk, path, options)
     }
@@ -134,6 +141,9 @@ pub struct LocalDisk {
     pub metadata_path: PathBuf,
     /// `None` if the metadata is in the data directory.
     pub metadata_volume: Option<Arc<MetadataVolume>>,
+    reserve: Reserve,
+    /// The data directory's reserve when the disk was opened, which determines the size of its ballast file.
+    pub initial_reserve: u64,
     pub scrub: Arc<Scrub>,
     pub walk: Arc<WalkProgress>,
     pub ranges: Arc<RangeProgress>,
@@ -175,25 +185,28 @@ impl LocalDisk {
             directory.begin_anew().map_err(failure_of)?;
         }
         let identity = &directory.identity;
+        let reserve = options.reserve().at(&directory.path);
+        let metadata_reserve = metadata.reserve(options.reserve());
         let chunk_options = chunk::Options {
             label: identity.disk.to_string(),
             segment_len: options.segment_len,
-            reserve_bytes: options.reserve_bytes,
-            ballast: Some(Arc::new(Ballast::new(&directory.path, options.reserve_bytes))),
+            reserve_bytes: reserve,
+            ballast: Some(Arc::new(Ballast::new(&directory.path, reserve))),
             block_cache: Some(memory.cache.blocks.clone()),
             write_buffer_manager: Some(memory.cache.write_buffers.clone()),
             ..chunk::Options::default()
         };
         // If this fails, opening the database reports the cause.
-        let _ = ballast::release_if_short(&directory.path, options.reserve_bytes);
-        let _ = ballast::release_if_short(&metadata.path(), options.reserve_bytes);
-        let db = memory.open_db(identity.disk, &metadata.database()).map_err(|error| match error.is_loss() {
+        let _ = ballast::release_if_short(&directory.path, reserve);
+        let _ = ballast::release_if_short(&metadata.path(), metadata_reserve);
+        let db = memory.open_db_with_reserve(identity.disk, &metadata.database(), metadata_reserve);
+        let db = db.map_err(|error| match error.is_loss() {
             true => FailureKind::MetadataLost.because(error),
             false => DiskFailure::of_system(error),
         })?;
         let file_system = memory.file_system(&directory.path).map_err(failure_of)?;
         let (metadata_path, index) = (metadata.path(), metadata.index());
-        let volume = MetadataVolume::open(metadata, identity.disk, options.reserve_bytes).map_err(failure_of)?;
+        let volume = MetadataVolume::open(metadata, identity.disk, metadata_reserve).map_err(failure_of)?;
         let store =
             ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| match &error {
                 ChunkError::Index(why) if is_corruption(why) => FailureKind::IndexDamaged.because(error),
@@ -220,6 +233,8 @@ impl LocalDisk {
             db,
             metadata_path,
             metadata_volume: volume.map(Arc::new),
+            reserve: options.reserve(),
+            initial_reserve: reserve,
             down: AtomicBool::new(false),
             stop,
             metadata_bytes,
@@ -477,6 +492,16 @@ impl RepairService for LocalDisk {
         std::future::ready(answer).boxed()
     }
 
+    fn early_sweep(&self, start: bool) -> BoxFuture<'_, Result<Requested, DiskError>> {
+        let state = self.serving().map(|_| {
+            if start {
+                self.walk.request_early_sweep();
+            }
+            self.walk.early_sweep()
+        });
+        std::future::ready(state).boxed()
+    }
+
     fn verify(&self, id: ChunkId) -> BoxFuture<'_, Result<(), DiskError>> {
         async move { self.serving()?.inspect(id).await }.boxed()
     }
@@ -486,6 +511,8 @@ impl RepairService for LocalDisk {
             self.check_epoch(epoch)?;
             // Wait for `release` calls that started under the previous cluster map.
             drop(self.release_lock.write().await);
+            // This copy takes over the protection from garbage collection that the caller's copy has.
+            self.serving()?.touch(vec![id]).await?;
             self.serving()?.verify(id).await
         }
         .boxed()

@@ -274,12 +274,17 @@ impl Inner {
         self.local.read().get(&id).cloned()
     }
 
+    /// Returns the capacity and the writable bytes of any node's disk, if they are known.
+    pub fn capacity_and_free(&self, id: DiskId) -> Option<(u64, u64)> {
+        let own = self.open_disk(id).map(|disk| (disk.store.usage().capacity, disk.writable_bytes()));
+        own.or_else(|| self.peers.lock().capacity_and_free(id))
+    }
+
     /// Whether background work may store `len` more bytes on a disk.
     fn has_space(&self, id: DiskId, len: u32, purpose: Purpose) -> bool {
-        let own = self.open_disk(id).map(|disk| (disk.store.usage().capacity, disk.writable_bytes()));
-        // If the free space is unknown, let the disk decide. Other nodes are assumed to use the same reserve.
-        own.or_else(|| self.peers.lock().capacity_and_free(id)).is_none_or(|(capacity, free)| {
-            free >= purpose.limit(capacity, self.options.reserve_bytes).saturating_add(len.into())
+        // If the free space is unknown, let the disk decide.
+        self.capacity_and_free(id).is_none_or(|(capacity, free)| {
+            free >= purpose.limit(capacity, self.options.reserve().of(capacity)).saturating_add(len.into())
         })
     }
 
@@ -420,6 +425,10 @@ impl World for View {
         self.inner.has_space(id, len, Purpose::Repair)
     }
 
+    fn reserve(&self, capacity: u64) -> u64 {
+        self.inner.options.reserve().of(capacity)
+    }
+
     fn has_space_for_move(&self, id: DiskId, len: u32) -> bool {
         self.inner.has_space(id, len, Purpose::Move)
     }
@@ -441,6 +450,10 @@ impl World for View {
 
     fn leads(&self, group: GroupId) -> bool {
         self.inner.leads(group)
+    }
+
+    fn is_stored_by_all_voters(&self, group: GroupId, index: u64) -> bool {
+        self.inner.replicas.is_stored_by_all_voters(group, index)
     }
 
     fn pressure(&self) -> &Mutex<Pressure> {

@@ -14,6 +14,7 @@ use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 
 use super::{MetadataDir, link};
+use crate::node::reserve::Reserve;
 
 /// How often a directory in use counts a further opening. A snapshot of its volume would otherwise pass as current until
 /// the next start, and undo votes and acknowledged writes.
@@ -33,6 +34,22 @@ pub struct MetadataVolume {
     free_gauge: Gauge,
 }
 
+impl MetadataDir {
+    /// Returns the bytes to keep free for this directory, given its share of the volume. Blocks the thread.
+    pub fn reserve(&self, rule: Reserve) -> u64 {
+        // Opening the directory reports any error.
+        rule.of(directory::capacity(&self.path()).unwrap_or(0) / self.sharers().unwrap_or(1))
+    }
+
+    fn sharers(&self) -> io::Result<u64> {
+        if self.link.is_none() {
+            return Ok(1);
+        }
+        let path = self.path();
+        Ok(link::list(path.parent().unwrap_or(&path))?.len().max(1) as u64)
+    }
+}
+
 impl MetadataVolume {
     /// Takes the directory into use; `None` if it is not a separate one. The caller must have its database open, whose
     /// lock keeps other processes out.
@@ -42,7 +59,7 @@ impl MetadataVolume {
         }
         directory.count_opening()?;
         let path = directory.path();
-        let sharers = link::list(path.parent().unwrap_or(&path))?.len().max(1) as u64;
+        let sharers = directory.sharers()?;
         let (file_system, capacity) = (runtime::device(&path)?, directory::capacity(&path).unwrap_or(0));
         gauge!("cairn_metadata_directory_capacity_bytes", "disk" => disk.to_string()).set(capacity as f64);
         let volume = Self {
@@ -110,6 +127,11 @@ impl MetadataVolume {
     /// Returns this disk's part of the free bytes. Does not block.
     pub fn free_share(&self) -> u64 {
         self.space().free / self.sharers
+    }
+
+    /// Returns this disk's part of the reserve. Does not block.
+    pub fn reserve_share(&self) -> u64 {
+        self.fixed.reserve / self.sharers
     }
 
     /// Whether less than the reserve is free. Does not block.

@@ -23,10 +23,9 @@ impl ClusterSpace {
     /// Whether the heartbeats show that space may decide where data goes.
     pub fn is_tight(inner: &Inner, overview: &Overview) -> bool {
         let mut disks = overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks);
-        // Other nodes are assumed to use the same reserve.
-        let reserve = inner.options.reserve_bytes;
         !overview.map.layout.shares.is_empty()
             || disks.any(|disk| {
+                let reserve = inner.options.reserve().of(disk.capacity);
                 disk.up
                     && DiskSpace { capacity: disk.capacity, free: disk.free, reserve, ..DiskSpace::default() }
                         .is_nearly_full()

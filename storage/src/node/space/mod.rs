@@ -41,18 +41,19 @@ pub async fn watch(inner: Arc<Inner>) {
     let mut others = HashMap::new();
     let mut tasks: HashMap<DiskId, SpaceTask> = HashMap::new();
     loop {
-        let reserve = inner.options.reserve_bytes;
         if Instant::now() >= peers_refresh_due {
             peers_refresh_due = Instant::now() + timer::until_next(SLOW_POLL_INTERVAL);
             let news = inner.peers.lock().news();
             let up = news.into_iter().filter(|node| node.up).flat_map(|node| node.disks);
-            // Other nodes are assumed to use the same reserve.
-            others = up.map(|disk| (disk.id, SpaceLevel::of(disk.free, reserve))).collect();
+            let reserve = inner.options.reserve();
+            others = up.map(|disk| (disk.id, SpaceLevel::of(disk.free, reserve.of(disk.capacity)))).collect();
         }
         let mut rooms = others.clone();
         let (mut any_starved, mut is_far) = (false, true);
         for disk in inner.local_disks() {
-            let (room, free) = (SpaceLevel::of(disk.writable_bytes(), reserve), disk.free_for_metadata());
+            disk.store.set_reserve(disk.reserve());
+            let room = SpaceLevel::of(disk.writable_bytes(), disk.reserve());
+            let (free, reserve) = (disk.free_for_metadata(), disk.metadata_reserve());
             rooms.insert(disk.id(), room);
             is_far &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE;
             any_starved |= room == SpaceLevel::Starved;

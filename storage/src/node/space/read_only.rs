@@ -22,6 +22,7 @@ use cairn_storage_base::{ballast, runtime, timer};
 
 use crate::node::disk::LocalDisk;
 use crate::node::inner::Inner;
+use crate::node::metadata_dir::MetadataVolume;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(9);
@@ -42,16 +43,16 @@ pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Opt
     disk.stop.cancel();
     inner.read_only.write().insert(disk.id(), disk.clone());
     inner.remove_disk(disk, FailureKind::Full.because(format!("it is full and serves only reads: {why}")));
-    let trouble = wait_for_space(disk, inner.options.reserve_bytes).await;
+    let trouble = wait_for_space(disk).await;
     inner.read_only.write().remove(&disk.id());
     trouble
 }
 
-async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFailure> {
+async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
     loop {
         let polled = disk.clone();
         let poll = runtime::spawn_blocking(move || match polled.check() {
-            Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled, reserve)),
+            Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled)),
             Err(trouble) => Err(trouble),
         });
         match tokio::time::timeout(POLL_TIMEOUT, poll).await {
@@ -68,11 +69,13 @@ async fn wait_for_space(disk: &Arc<LocalDisk>, reserve: u64) -> Option<DiskFailu
 
 /// Whether the disk has enough free space to be reopened. Until it does, it stays open, because closing it would end
 /// the reads. Blocks the thread.
-fn can_reopen(disk: &LocalDisk, reserve: u64) -> bool {
+fn can_reopen(disk: &LocalDisk) -> bool {
     // Stop background work; otherwise RocksDB resumes by itself, using the files whose writes failed.
     disk.db.database().cancel_all_background_work(false);
-    let needed = ballast::space_to_reopen(reserve).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD);
-    make_space(&disk.metadata_path, reserve, needed)
+    let reserve = disk.initial_reserve;
+    let metadata_reserve = disk.metadata_volume.as_deref().map_or(reserve, MetadataVolume::reserve_share);
+    let needed = ballast::space_to_reopen(metadata_reserve).max(disk.db.unflushed_bytes() + OPEN_OVERHEAD);
+    make_space(&disk.metadata_path, metadata_reserve, needed)
         && (disk.metadata_volume.is_none()
             || make_space(disk.path(), reserve, ballast::space_to_reopen(reserve).max(OPEN_OVERHEAD)))
 }

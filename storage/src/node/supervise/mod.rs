@@ -119,7 +119,9 @@ fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
     });
     let state = (view.clone(), disk.store.clone(), disk.scrub.clone());
     let scrub = tasks::SCRUB.run(state, move |(view, store, scrub)| repair::scrub_disk(view, id, store, scrub));
-    for task in [placement, scrub] {
+    let state = (view.clone(), disk.store.clone(), disk.walk.clone());
+    let sweep = tasks::EARLY_SWEEP.run(state, move |(view, store, walk)| repair::sweep_early(view, id, store, walk));
+    for task in [placement, scrub, sweep] {
         tokio::spawn(disk.stop.clone().run_until_cancelled_owned(task));
     }
 }
@@ -263,8 +265,8 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
             .map_err(|error| Absent::NotThere(DiskFailure::of_system(format!("it cannot be reopened: {error}"))))?;
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(failure_of(error)))?;
-        check_free_space(&path, shared.options.reserve_bytes)?;
-        check_free_space(&metadata.path(), shared.options.reserve_bytes)?;
+        check_free_space(&path, shared.options.reserve().at(&path))?;
+        check_free_space(&metadata.path(), metadata.reserve(shared.options.reserve()))?;
         let directory = directory::reclaim(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
         let disk = directory.identity.disk;
         pending.run(&shared, disk, &path, &metadata);
