@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::{Command, RootCommand, queries};
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{DiskState, Grace, PressureChange, ROOT_GROUP};
+use cairn_storage_base::types::{DiskState, Grace, Pressure, PressureChange, ROOT_GROUP};
 
 use crate::World;
 
@@ -54,7 +54,7 @@ async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
     let overview = world.client().overview().await?;
     let takes_chunks = |disk| overview.map.disk(disk).is_some_and(|entry| entry.state == DiskState::Active);
     let active = (overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks))
-        .any(|disk| takes_chunks(disk.id) && pressure.is_caused_by(disk.capacity, disk.free));
+        .any(|disk| takes_chunks(disk.id) && causes(pressure, disk.capacity, disk.free, world.reserve(disk.capacity)));
     if active != pressure.active {
         let change = RootCommand::ChangePressure(PressureChange::Active(active));
         drop(world.client().submit(ROOT_GROUP, Command::Root(change)).await?);
@@ -66,4 +66,25 @@ async fn refresh(world: &dyn World) -> Result<(), ServiceError> {
         );
     }
     Ok(())
+}
+
+/// Whether a disk starts or prolongs pressure. As in `df`, usage is a share of the space outside the reserve. Otherwise a
+/// disk with a large reserve would refuse writes before it reached the threshold.
+fn causes(pressure: Pressure, capacity: u64, free: u64, reserve: u64) -> bool {
+    capacity > 0 && pressure.is_caused_by(capacity.saturating_sub(reserve).max(1), free.saturating_sub(reserve))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pressure_starts_before_the_reserve_is_reached() {
+        let idle = Pressure::default();
+        assert_eq!([1101, 1100].map(|free| causes(idle, 2000, free, 1000)), [false, true]);
+        let active = Pressure { active: true, ..idle };
+        assert_eq!([1151, 1150].map(|free| causes(active, 2000, free, 1000)), [false, true]);
+        assert!(causes(idle, 500, 500, 1000), "the reserve exceeds the disk");
+        assert!(!causes(idle, 0, 0, 1000), "the capacity is unknown");
+    }
 }
