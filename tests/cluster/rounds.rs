@@ -367,8 +367,12 @@ impl Testbed {
 
 /// The bucket of the small objects.
 const FILLED: &str = "filled";
+/// A little less than the time for which a write to full disks waits for garbage collection.
+const SPACE_WAIT: Duration = Duration::from_secs(45);
 
-/// Writes small objects concurrently until every writer gets `StorageFull`. Returns how many were stored.
+/// Writes small objects concurrently until every writer is refused for lack of space. Returns how many were stored.
+///
+/// While the other clients keep creating garbage, the refusal is `SlowDown` after a wait, instead of `StorageFull`.
 async fn fill(s3: &S3) -> usize {
     let writers = (0..16).map(|writer| {
         let s3 = s3.clone();
@@ -378,12 +382,15 @@ async fn fill(s3: &S3) -> usize {
                 assert!(Instant::now() < deadline, "no write was accepted or rejected after {stored} objects");
                 assert!(stored < 10_000, "more than fits was taken: {stored}");
                 let path = format!("/{FILLED}/{writer}/{stored}");
+                let sent = Instant::now();
                 if let Ok(answer) = s3.send("PUT", &path, "", body(stored, SMALL)).await {
                     if answer.status().is_success() {
                         (stored, deadline) = (stored + 1, Instant::now() + WAIT_TIMEOUT);
                         continue;
                     }
-                    if answer.text().await.is_ok_and(|text| text.contains("<Code>StorageFull</Code>")) {
+                    let text = answer.text().await.unwrap_or_default();
+                    let has_waited = text.contains("<Code>SlowDown</Code>") && sent.elapsed() >= SPACE_WAIT;
+                    if has_waited || text.contains("<Code>StorageFull</Code>") {
                         return stored;
                     }
                 }
