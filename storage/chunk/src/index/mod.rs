@@ -16,8 +16,10 @@
 //!
 //! Keys are big-endian, values little-endian. Values are format version 1.
 
+mod queue;
 mod work;
 
+use std::ops::Bound;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -26,9 +28,10 @@ use cairn_storage_base::ballast;
 use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::memory;
-use cairn_storage_base::types::{ChunkId, UnixMillis};
+use cairn_storage_base::types::{ChunkId, GroupId, UnixMillis};
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
+use self::queue::{Change, QueueCache};
 pub use self::work::{WorkItem, Worklist};
 use crate::error::ChunkError;
 use crate::format::{decode_checksums, record_len, u32_at, u64_at};
@@ -84,7 +87,12 @@ pub struct Freed {
 
 /// A set of index changes that is written atomically.
 #[derive(Default)]
-pub struct Changes(WriteBatch);
+pub struct Changes {
+    batch: WriteBatch,
+    /// The batch's changes to the queues, for their caches.
+    freed: Vec<Change<Location, Freed>>,
+    work: [Vec<Change<ChunkId, u64>>; 3],
+}
 
 pub struct Index {
     db: DB,
@@ -93,6 +101,9 @@ pub struct Index {
     has_worklists: AtomicBool,
     /// For each worklist, how many writes have added to it since the index was opened.
     additions: [AtomicU64; 3],
+    freed: QueueCache<Location, Freed>,
+    /// For each worklist, the stamps of its first pieces.
+    work: [QueueCache<ChunkId, u64>; 3],
     #[cfg(test)]
     synced: crate::sim::SyncedLog,
 }
@@ -143,6 +154,8 @@ impl Index {
         Ok(Self {
             has_worklists,
             additions: Default::default(),
+            freed: QueueCache::new(Location::default()),
+            work: Worklist::ALL.map(|_| QueueCache::new(ChunkId { group: GroupId(0), hash: [0; 32] })),
             db,
             damage: OnceLock::new(),
             #[cfg(test)]
@@ -178,34 +191,19 @@ impl Index {
 
     /// Lists up to `limit` chunks in id order, starting after the id `after`.
     pub fn list(&self, after: Option<&ChunkId>, limit: usize) -> Result<Vec<(ChunkId, Entry)>, ChunkError> {
-        let from = match after {
-            // The first key that is greater than the chunk's.
-            Some(id) => chunk_key(id).into_iter().chain([0]).collect(),
-            None => vec![CHUNK],
-        };
-        let mut out = Vec::new();
-        for item in self.db.iterator(IteratorMode::From(&from, Direction::Forward)).take(limit) {
-            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
-            if key.first() != Some(&CHUNK) {
-                break;
-            }
-            let id = ChunkId::from_bytes(&key[1..]).ok_or_else(|| malformed("key"))?;
-            out.push((id, Entry::decode(&value).ok_or_else(|| malformed("entry"))?));
-        }
-        Ok(out)
+        let from = after.map_or_else(|| vec![CHUNK], |id| successor(chunk_key(id).to_vec()));
+        self.between(&from, vec![CHUNK + 1], limit, "entry", decode_chunk)
     }
 
     /// Lists up to `limit` unused segment records that wait for hole punching, starting at `from`.
     pub fn freed(&self, from: Location, limit: usize) -> Result<Vec<Freed>, ChunkError> {
-        let mut out = Vec::new();
-        for item in self.db.iterator(IteratorMode::From(&freed_key(from), Direction::Forward)).take(limit) {
-            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
-            if key.first() != Some(&FREED) {
-                break;
-            }
-            out.push(decode_freed(&key, &value).ok_or_else(|| malformed("freed record"))?);
-        }
-        Ok(out)
+        let items = self.freed.read(Bound::Included(from), limit, |start, limit| {
+            let from = seek_key(&[FREED], start.map(|location| freed_key(location).to_vec()));
+            self.between(&from, vec![FREED + 1], limit, "freed record", |key, value| {
+                decode_freed(key, value).map(|freed| (freed.location, freed))
+            })
+        })?;
+        Ok(items.into_iter().map(|(_, freed)| freed).collect())
     }
 
     /// Whether the segment record at this location is unused and waits for hole punching.
@@ -215,19 +213,30 @@ impl Index {
 
     /// Returns the number and total size of the indexed chunks in each segment.
     pub fn live(&self) -> Result<Vec<(u64, Live)>, ChunkError> {
-        let mut out = Vec::new();
-        for item in self.db.iterator(IteratorMode::From(&[LIVE], Direction::Forward)) {
-            let (key, value) = item?;
-            if key.first() != Some(&LIVE) {
-                break;
-            }
-            let decode = || {
-                let segment = u64::from_be_bytes(key[1..].try_into().ok()?);
-                Some((segment, Live { chunks: u64_at(&value, 0)?, bytes: u64_at(&value, 8)? }))
-            };
-            out.push(decode().ok_or_else(|| malformed("segment statistics record"))?);
-        }
-        Ok(out)
+        self.between(&[LIVE], vec![LIVE + 1], usize::MAX, "segment statistics record", |key, value| {
+            let segment = u64::from_be_bytes(key.get(1..)?.try_into().ok()?);
+            Some((segment, Live { chunks: u64_at(value, 0)?, bytes: u64_at(value, 8)? }))
+        })
+    }
+
+    /// Decodes up to `limit` records with keys in `from..until`; `kind` names them in errors. The upper bound keeps
+    /// RocksDB from stepping over the tombstones beyond it.
+    fn between<T>(
+        &self,
+        from: &[u8],
+        until: Vec<u8>,
+        limit: usize,
+        kind: &str,
+        decode: impl Fn(&[u8], &[u8]) -> Option<T>,
+    ) -> Result<Vec<T>, ChunkError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(until);
+        let items = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options).take(limit);
+        let decoded = items.map(|item| {
+            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
+            decode(&key, &value).ok_or_else(|| malformed(kind))
+        });
+        decoded.collect()
     }
 
     /// Returns the offset from which an earlier recovery failed to read the segment, if any. The segment must be
@@ -252,7 +261,7 @@ impl Index {
         value[..8].copy_from_slice(&position.segment.to_le_bytes());
         value[8..].copy_from_slice(&position.offset.to_le_bytes());
         let mut changes = Changes::default();
-        changes.0.put(CHECKPOINT, value);
+        changes.batch.put(CHECKPOINT, value);
         self.write(changes, true)
     }
 
@@ -260,7 +269,9 @@ impl Index {
     pub fn write(&self, changes: Changes, sync: bool) -> Result<(), ChunkError> {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
-        self.db.write_opt(changes.0, &options)?;
+        self.db.write_opt(changes.batch, &options)?;
+        self.freed.update(&changes.freed);
+        self.work.iter().zip(&changes.work).for_each(|(cache, changes)| cache.update(changes));
         #[cfg(test)]
         self.synced.note(sync);
         Ok(())
@@ -280,11 +291,11 @@ impl Index {
 
 impl Changes {
     pub fn put(&mut self, id: &ChunkId, entry: &Entry) {
-        self.0.put(chunk_key(id), entry.encode());
+        self.batch.put(chunk_key(id), entry.encode());
     }
 
     pub fn remove(&mut self, id: &ChunkId) {
-        self.0.delete(chunk_key(id));
+        self.batch.delete(chunk_key(id));
     }
 
     /// Queues the unused segment record at `location` for hole punching.
@@ -292,40 +303,42 @@ impl Changes {
         let mut value = [0; 8 + ChunkId::LEN];
         value[..8].copy_from_slice(&record_len(len).to_le_bytes());
         value[8..].copy_from_slice(&id.to_bytes());
-        self.0.put(freed_key(location), value);
+        self.batch.put(freed_key(location), value);
+        self.freed.push((location, Some(Freed { location, len: record_len(len), id: *id })));
     }
 
     /// Removes the segment record at `location` from the queue for hole punching.
     pub fn forget_freed(&mut self, location: Location) {
-        self.0.delete(freed_key(location));
+        self.batch.delete(freed_key(location));
+        self.freed.push((location, None));
     }
 
     pub fn set_live(&mut self, segment: u64, live: Live) {
         let mut value = [0; 16];
         value[..8].copy_from_slice(&live.chunks.to_le_bytes());
         value[8..].copy_from_slice(&live.bytes.to_le_bytes());
-        self.0.put(segment_key(LIVE, segment), value);
+        self.batch.put(segment_key(LIVE, segment), value);
     }
 
     /// Records that recovery failed to read some of the segment from `offset` on.
     pub fn set_unread(&mut self, segment: u64, offset: u64) {
-        self.0.put(segment_key(UNREAD, segment), offset.to_le_bytes());
+        self.batch.put(segment_key(UNREAD, segment), offset.to_le_bytes());
     }
 
     /// Records that recovery has now read the whole segment.
     pub fn forget_unread(&mut self, segment: u64) {
-        self.0.delete(segment_key(UNREAD, segment));
+        self.batch.delete(segment_key(UNREAD, segment));
     }
 
     /// Removes the statistics, the length and the unread offset of a segment that was deleted.
     pub fn forget_segment(&mut self, segment: u64) {
-        self.0.delete(segment_key(LIVE, segment));
-        self.0.delete(segment_key(LENGTH, segment));
+        self.batch.delete(segment_key(LIVE, segment));
+        self.batch.delete(segment_key(LENGTH, segment));
         self.forget_unread(segment);
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.batch.len()
     }
 }
 
@@ -369,6 +382,25 @@ fn chunk_key(id: &ChunkId) -> [u8; 1 + ChunkId::LEN] {
     key
 }
 
+fn decode_chunk(key: &[u8], value: &[u8]) -> Option<(ChunkId, Entry)> {
+    Some((ChunkId::from_bytes(key.get(1..)?)?, Entry::decode(value)?))
+}
+
+/// Returns the first key that is greater than `key`.
+fn successor(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(0);
+    key
+}
+
+/// Returns the key at which a scan from `start` begins, among the keys with `prefix`.
+fn seek_key(prefix: &[u8], start: Bound<Vec<u8>>) -> Vec<u8> {
+    match start {
+        Bound::Included(key) => key,
+        Bound::Excluded(key) => successor(key),
+        Bound::Unbounded => prefix.to_vec(),
+    }
+}
+
 fn freed_key(location: Location) -> [u8; 17] {
     let mut key = [FREED; 17];
     key[1..9].copy_from_slice(&location.segment.to_be_bytes());
@@ -395,8 +427,6 @@ fn malformed(what: &str) -> ChunkError {
 
 #[cfg(test)]
 mod tests {
-    use cairn_storage_base::types::GroupId;
-
     use super::*;
 
     #[test]

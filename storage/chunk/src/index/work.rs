@@ -1,12 +1,11 @@
 //! The index keys of worklists, notes and segment lengths, which need cluster level 3.
 
-use std::ops::RangeInclusive;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::atomic::Ordering;
 
 use cairn_storage_base::types::ChunkId;
-use rocksdb::{Direction, IteratorMode, ReadOptions};
 
-use super::{Changes, Entry, Index, LENGTH, chunk_key, malformed, segment_key};
+use super::{Changes, Entry, Index, LENGTH, chunk_key, decode_chunk, seek_key, segment_key, successor};
 use crate::error::ChunkError;
 use crate::format::u64_at;
 
@@ -57,7 +56,7 @@ impl Index {
         if !self.has_worklists() {
             let mut changes = Changes::default();
             lengths.into_iter().for_each(|(segment, len)| changes.set_length(segment, len));
-            changes.0.put(note_key(ENABLED), b"");
+            changes.batch.put(note_key(ENABLED), b"");
             self.write(changes, true)?;
             self.has_worklists.store(true, Ordering::Release);
         }
@@ -80,7 +79,7 @@ impl Index {
 
     /// Returns each segment whose length is saved, with that length.
     pub fn lengths(&self) -> Result<Vec<(u64, u64)>, ChunkError> {
-        self.between(&[LENGTH], vec![LENGTH + 1], usize::MAX, |key, value| {
+        self.between(&[LENGTH], vec![LENGTH + 1], usize::MAX, "segment length", |key, value| {
             Some((u64::from_be_bytes(key.get(1..)?.try_into().ok()?), u64_at(value, 0)?))
         })
     }
@@ -91,7 +90,7 @@ impl Index {
 
     pub fn set_note(&self, name: &str, value: &[u8]) -> Result<(), ChunkError> {
         let mut changes = Changes::default();
-        changes.0.put(note_key(name), value);
+        changes.batch.put(note_key(name), value);
         self.write(changes, true)
     }
 
@@ -101,55 +100,33 @@ impl Index {
     }
 
     pub fn work(&self, list: Worklist, after: Option<ChunkId>, limit: usize) -> Result<Vec<WorkItem>, ChunkError> {
-        let from = after.map_or_else(|| vec![WORK, list as u8], |id| successor(work_key(list, &id)));
-        self.between(&from, vec![WORK, list as u8 + 1], limit, |key, value| {
-            Some(WorkItem { list, id: ChunkId::from_bytes(key.get(2..)?)?, stamp: u64_at(value, 0)? })
-        })
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let items = self.work[list as usize].read(start, limit, |start, limit| {
+            let from = seek_key(&[WORK, list as u8], start.map(|id| work_key(list, &id)));
+            self.between(&from, vec![WORK, list as u8 + 1], limit, "worklist item", |key, value| {
+                Some((ChunkId::from_bytes(key.get(2..)?)?, u64_at(value, 0)?))
+            })
+        })?;
+        Ok(items.into_iter().map(|(id, stamp)| WorkItem { list, id, stamp }).collect())
     }
 
     pub fn list_span(&self, span: &RangeInclusive<ChunkId>, limit: usize) -> Result<Vec<(ChunkId, Entry)>, ChunkError> {
-        self.between(&chunk_key(span.start()), successor(chunk_key(span.end()).to_vec()), limit, |key, value| {
-            Some((ChunkId::from_bytes(key.get(1..)?)?, Entry::decode(value)?))
-        })
+        self.between(&chunk_key(span.start()), successor(chunk_key(span.end()).to_vec()), limit, "entry", decode_chunk)
     }
-
-    /// Decodes up to `limit` entries with keys in `from..until`. The upper bound keeps RocksDB from stepping over the
-    /// deleted keys beyond it.
-    fn between<T>(
-        &self,
-        from: &[u8],
-        until: Vec<u8>,
-        limit: usize,
-        decode: impl Fn(&[u8], &[u8]) -> Option<T>,
-    ) -> Result<Vec<T>, ChunkError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(until);
-        let items = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options).take(limit);
-        let decoded = items.map(|item| {
-            let (key, value) = item.inspect_err(|error| self.note_damage(error))?;
-            decode(&key, &value).ok_or_else(|| malformed("entry"))
-        });
-        decoded.collect()
-    }
-}
-
-/// Returns the first key that is greater than `key`.
-fn successor(mut key: Vec<u8>) -> Vec<u8> {
-    key.push(0);
-    key
 }
 
 impl Changes {
     /// Records that a segment's file has at least `len` durable bytes.
     pub fn set_length(&mut self, segment: u64, len: u64) {
-        self.0.put(segment_key(LENGTH, segment), len.to_le_bytes());
+        self.batch.put(segment_key(LENGTH, segment), len.to_le_bytes());
     }
 
     /// Puts a piece on a list with this stamp, or removes it with `None`.
     pub fn set_work(&mut self, list: Worklist, id: &ChunkId, stamp: Option<u64>) {
         match stamp {
-            Some(stamp) => self.0.put(work_key(list, id), stamp.to_le_bytes()),
-            None => self.0.delete(work_key(list, id)),
+            Some(stamp) => self.batch.put(work_key(list, id), stamp.to_le_bytes()),
+            None => self.batch.delete(work_key(list, id)),
         }
+        self.work[list as usize].push((*id, stamp));
     }
 }
