@@ -122,7 +122,7 @@ impl StateMachine {
         let results = self
             .blocking(move |store| {
                 let entries: Vec<_> = entries.iter().map(|(index, proposal)| (*index, &**proposal.batch())).collect();
-                match store.apply(&entries, &marker) {
+                match disk.count_tombstones(|| store.apply(&entries, &marker)) {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
                     Err(StoreError::Disk(why)) if is_alone && disk.note_read_error(&why) => {
                         tracing::error!(disk = %disk.disk(), %why, "rejecting commands that need damaged metadata");

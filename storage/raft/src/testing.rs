@@ -34,7 +34,7 @@ pub(crate) struct Toy {
     group: GroupId,
 }
 
-const TOY: &str = "toy";
+pub(crate) const TOY: &str = "toy";
 
 impl Toy {
     fn key(&self, kind: u8, rest: &[u8]) -> Vec<u8> {

@@ -1,6 +1,14 @@
-//! Flushes memtables whose tombstones slow down listings. RocksDB compacts a table file that is dense with tombstones,
-//! but those in a memtable stay until it fills up, and every listing of their range steps over each of them.
+//! Bounds the time that scans of the state machines spend on tombstones, so that a queue needs no cursor of its own.
+//!
+//! A scan steps over every tombstone in its range until a compaction removes it. All queries and applies count these
+//! steps, and the count triggers two remedies once they cost less than the steps did:
+//!
+//! - A flush, after which RocksDB compacts a table file that is dense with tombstones, if its column family asks for it.
+//! - A compaction of the whole column family by `DiskDb::reclaim`, which also removes the sparse tombstones.
+//!
+//! The cost of a scan therefore depends on the live data and the current load, but not on the database's age.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -8,29 +16,54 @@ use rocksdb::perf::{PerfContext, PerfMetric};
 
 use super::DiskDb;
 
-/// Fewer tombstones cost a listing little, and would not cause a compaction of their table file.
+/// Fewer tombstones would not cause a compaction of their table file.
 const MIN_TOMBSTONES: u64 = 2048;
-/// A flush is due when listings have skipped this many tombstones in all, so that one listing rarely causes a compaction.
+/// A flush is due when long scans have skipped this many tombstones in all, so that one scan rarely causes a compaction.
 const SKIPS_PER_FLUSH: u64 = 100_000;
+/// The fixed cost of a compaction with its flush and fsyncs, in skipped tombstones.
+const SKIPS_PER_COMPACTION: u64 = 500_000;
+/// How many bytes a compaction may rewrite per skipped tombstone. It is low because RocksDB does not count by column
+/// family, so each skip is credited to all of them.
+const BYTES_PER_SKIP: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Tombstones {
-    /// How many tombstones listings have skipped since the last flush.
+    /// How many tombstones were skipped since the last flush, by calls that skipped at least [`MIN_TOMBSTONES`].
     skipped: AtomicU64,
+    /// How many tombstones were skipped since the database was opened.
+    total: AtomicU64,
+    /// For each column family, the part of `total` that has already paid for compactions.
+    spent: Mutex<BTreeMap<String, u64>>,
     flushing: Mutex<()>,
 }
 
 impl DiskDb {
-    /// Runs a listing on this thread, and counts the tombstones that it skips.
-    pub(crate) fn count_tombstones<T>(&self, list: impl FnOnce() -> T) -> T {
-        let mut counters = PerfContext::default();
-        counters.reset();
-        let result = list();
-        let skipped = counters.metric(PerfMetric::InternalDeleteSkippedCount);
+    /// Runs a query or an apply on this thread, and counts the tombstones that it skips.
+    pub(crate) fn count_tombstones<T>(&self, read: impl FnOnce() -> T) -> T {
+        let counters = PerfContext::default();
+        let before = counters.metric(PerfMetric::InternalDeleteSkippedCount);
+        let result = read();
+        let skipped = counters.metric(PerfMetric::InternalDeleteSkippedCount).saturating_sub(before);
+        if skipped > 0 {
+            self.tombstones.total.fetch_add(skipped, Ordering::Relaxed);
+        }
         if skipped >= MIN_TOMBSTONES {
             self.tombstones.skipped.fetch_add(skipped, Ordering::Relaxed);
         }
         result
+    }
+
+    /// Returns whether enough tombstones were skipped to pay for compacting a column family with `table_bytes` of table
+    /// files. If so, its count starts again.
+    pub(crate) fn take_compaction_credit(&self, name: &str, table_bytes: u64) -> bool {
+        let total = self.tombstones.total.load(Ordering::Relaxed);
+        let mut spent = self.tombstones.spent.lock();
+        let credit = total.saturating_sub(spent.get(name).copied().unwrap_or(0));
+        let is_enough = credit >= SKIPS_PER_COMPACTION + table_bytes / BYTES_PER_SKIP;
+        if is_enough {
+            spent.insert(name.to_owned(), total);
+        }
+        is_enough
     }
 
     pub(crate) fn has_tombstones_to_flush(&self) -> bool {
@@ -57,22 +90,78 @@ impl DiskDb {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
     use std::time::{Duration, Instant};
 
+    use cairn_storage_api::client::MetaService;
+    use cairn_storage_api::meta::Query;
     use rocksdb::{Cache, IteratorMode, WriteBufferManager};
 
     use super::*;
-    use crate::DiskDbOptions;
-    use crate::testing::disk;
+    use crate::testing::{GROUP, Process, TOY, disk, settings};
+    use crate::{DiskDbOptions, Urgency};
+
+    fn open(path: &Path) -> Arc<DiskDb> {
+        let cache = Cache::new_lru_cache(4 << 20);
+        let write_buffers = WriteBufferManager::new_write_buffer_manager(64 << 20, false);
+        let column_families = cairn_storage_meta::column_families(&cache);
+        let options = DiskDbOptions { cache: &cache, write_buffers: &write_buffers, column_families, reserve: 1 << 20 };
+        DiskDb::open(disk(1), path, options).unwrap()
+    }
+
+    #[test]
+    fn a_queue_in_any_column_family_costs_the_same_after_little_and_much_churn() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path());
+        let names = db.names.iter().filter(|name| !DiskDb::is_raft_family(name));
+        let families: Vec<_> = names.map(|name| db.family(name).unwrap()).collect();
+        let skipped_during = |items: std::ops::Range<u64>| {
+            let mut counters = PerfContext::default();
+            counters.reset();
+            for item in items {
+                let key = item.reverse_bits().to_be_bytes();
+                for family in &families {
+                    db.db.put_cf(family, key, b"").unwrap();
+                    assert_eq!(db.count_tombstones(|| db.db.iterator_cf(family, IteratorMode::Start).count()), 1);
+                    db.db.delete_cf(family, key).unwrap();
+                }
+                if item % 100 == 99 {
+                    db.reclaim(Urgency::Busy);
+                }
+            }
+            counters.metric(PerfMetric::InternalDeleteSkippedCount)
+        };
+        let [early, _, late] = [0..400, 400..1600, 1600..2000].map(skipped_during);
+        assert!(early > 0 && late <= early, "{early} tombstones were skipped at first, and {late} later");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn queries_other_than_listings_count_their_tombstones() {
+        let process = Process::formed(&[1], settings()).await;
+        let db = &process.dbs[&1];
+        // The toy's scan has no upper bound, so it reaches these keys.
+        (0..10).for_each(|key| db.db.delete_cf(&db.family(TOY).unwrap(), [0xff, key]).unwrap());
+        MetaService::query(&process.replicas, GROUP, Query::Statistics).await.unwrap();
+        assert_eq!(db.tombstones.total.load(Ordering::Relaxed), 10);
+    }
+
+    #[test]
+    fn a_larger_column_family_needs_more_skips_for_each_compaction() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path());
+        let take = || [("small", 0), ("large", 1 << 30)].map(|(name, bytes)| db.take_compaction_credit(name, bytes));
+        db.tombstones.total.fetch_add(SKIPS_PER_COMPACTION, Ordering::Relaxed);
+        assert_eq!([take(), take()], [[true, false], [false, false]]);
+        db.tombstones.total.fetch_add((1 << 30) / BYTES_PER_SKIP, Ordering::Relaxed);
+        assert_eq!([take(), take()], [[true, true], [false, false]]);
+    }
 
     #[test]
     fn tombstones_that_listings_keep_skipping_are_compacted_away() {
         const DELETED: u64 = 5000;
-        let (dir, cache) = (tempfile::tempdir().unwrap(), Cache::new_lru_cache(4 << 20));
-        let write_buffers = WriteBufferManager::new_write_buffer_manager(64 << 20, false);
-        let column_families = cairn_storage_meta::column_families(&cache);
-        let options = DiskDbOptions { cache: &cache, write_buffers: &write_buffers, column_families, reserve: 1 << 20 };
-        let db = DiskDb::open(disk(1), dir.path(), options).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path());
         let family = db.family("meta_current").unwrap();
         (0..=DELETED).for_each(|key| db.db.put_cf(&family, key.to_be_bytes(), b"").unwrap());
         (0..DELETED).for_each(|key| db.db.delete_cf(&family, key.to_be_bytes()).unwrap());
@@ -80,6 +169,7 @@ mod tests {
         // overlaps no other to the last level, and compacts it there when a newer snapshot is released.
         db.db.put_cf(&db.family("meta_general").unwrap(), b"marker", b"").unwrap();
         let list = || {
+            PerfContext::default().reset();
             let snapshot = db.db.snapshot();
             assert_eq!(db.count_tombstones(|| snapshot.iterator_cf(&family, IteratorMode::Start).count()), 1);
             PerfContext::default().metric(PerfMetric::InternalDeleteSkippedCount)

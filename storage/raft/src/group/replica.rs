@@ -183,7 +183,8 @@ impl Replica {
     /// Serves a query from the current state: inline if the data is in memory, otherwise on the blocking pool. Each
     /// disk has a limited share of that pool, so that a hung disk cannot starve the others.
     pub(crate) async fn query(&self, query: Query) -> Result<Answer, RequestFailure> {
-        let in_memory = catch_unwind(AssertUnwindSafe(|| self.store.query_in_memory(&query)));
+        let in_memory =
+            self.disk.count_tombstones(|| catch_unwind(AssertUnwindSafe(|| self.store.query_in_memory(&query))));
         let answer = match in_memory {
             Ok(Ok(Some(answer))) => Ok(answer),
             Ok(Ok(None)) => {
@@ -191,12 +192,7 @@ impl Replica {
                 let permit = readers.acquire_owned().await.map_err(|_| RequestFailure::Unavailable)?;
                 let disk = self.disk.clone();
                 let read = move || {
-                    let answer = match query {
-                        Query::List { .. } | Query::Versions { .. } | Query::Uploads { .. } => {
-                            disk.count_tombstones(|| store.query(&query))
-                        }
-                        _ => store.query(&query),
-                    };
+                    let answer = disk.count_tombstones(|| store.query(&query));
                     drop(permit);
                     answer
                 };

@@ -17,6 +17,8 @@ use crate::disk_db::{DiskDb, LOG, largest_compaction};
 
 /// The minimum bytes of deleted metadata worth compacting away on a disk that has enough free space.
 const MIN_GAIN: u64 = 4 << 20;
+/// Fewer tombstones in a column family do not slow its scans down.
+const MIN_DELETIONS: u64 = 64;
 /// The maximum bytes of live blobs that one compaction pass moves to new files.
 const MAX_MOVED: u64 = 1 << 30;
 /// An upper estimate of what a table file needs for a record besides its key and value, in bytes.
@@ -84,7 +86,8 @@ impl Pass<'_> {
         if self.db.writer().has_failed() {
             return Reclaimed::Done;
         }
-        let mut due: Vec<_> = self.db.names.iter().copied().filter(|name| self.is_compaction_due(name)).collect();
+        let is_due = |name: &&str| self.may_slow_scans(name) || self.is_compaction_due(name);
+        let mut due: Vec<_> = self.db.names.iter().copied().filter(is_due).collect();
         let mut result = Reclaimed::Done;
         if self.urgency == Urgency::Short || (self.urgency == Urgency::Idle && !due.is_empty()) {
             // A write-ahead log is deleted only when every column family in it is flushed.
@@ -125,6 +128,13 @@ impl Pass<'_> {
         files.into_iter().filter(move |file| file.column_family_name == name)
     }
 
+    /// Whether skipped tombstones have cost more than a compaction of this column family would, and may be its own.
+    fn may_slow_scans(&self, name: &str) -> bool {
+        !DiskDb::is_raft_family(name)
+            && self.db.take_compaction_credit(name, self.table_bytes(name))
+            && self.entries_and_deletions(name).1 >= MIN_DELETIONS
+    }
+
     fn is_compaction_due(&self, name: &str) -> bool {
         let blobs = self.db.size(name, "rocksdb.live-blob-file-size");
         let tables = self.table_bytes(name) + self.memtable_bytes(name);
@@ -139,6 +149,12 @@ impl Pass<'_> {
         if name == LOG {
             return self.live_bytes(name, tables - tables / 4).is_some();
         }
+        let (entries, deletions) = self.entries_and_deletions(name);
+        self.urgency.is_worthwhile(deletions, entries.saturating_sub(deletions))
+    }
+
+    /// Counts all entries of a column family, and the tombstones among them.
+    fn entries_and_deletions(&self, name: &str) -> (u64, u64) {
         let in_memory = |kind: &str| {
             self.db.size(name, &format!("rocksdb.num-{kind}-active-mem-table"))
                 + self.db.size(name, &format!("rocksdb.num-{kind}-imm-mem-tables"))
@@ -148,7 +164,7 @@ impl Pass<'_> {
             entries += table.num_entries;
             deletions += table.num_deletions;
         }
-        self.urgency.is_worthwhile(deletions, entries.saturating_sub(deletions))
+        (entries, deletions)
     }
 
     /// Returns the size in bytes of a column family's live records; `None` if it exceeds `limit` or a read fails.
