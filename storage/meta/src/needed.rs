@@ -40,7 +40,9 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
         budget -= manifests.len();
         referrers.push((manifests, has_more));
     }
-    subtract_deleted_holders(view, &mut holders)?;
+    if !holders.is_empty() {
+        subtract_deleted_holders(view, &mut holders)?;
+    }
     let is_needed = |(manifests, has_more): (Vec<ManifestId>, bool)| {
         has_more || manifests.iter().any(|id| holders.contains_key(id))
     };
@@ -52,10 +54,8 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
 fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u64>) -> Result<(), MetaError> {
     let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
     let range = view.keys.garbage_before(state.garbage_from_ms, UnixMillis::MAX);
-    let mut iter = view.iter(&range)?;
-    iter.seek_for_prev(&range.to);
     let mut budget = BUDGET;
-    while let Some(key) = iter.key().filter(|key| *key >= range.from.as_slice() && budget > 0 && !holders.is_empty()) {
+    view.scan_back(&range, |key, _| {
         budget -= 1;
         let (_, id) = timed(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
         let header: ManifestHeader = view.expect(&view.keys.manifest(ManifestId(id)))?;
@@ -71,10 +71,8 @@ fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u
                 Ok(())
             })?;
         }
-        iter.prev();
-    }
-    iter.status()?;
-    Ok(())
+        Ok(budget > 0 && !holders.is_empty())
+    })
 }
 
 #[cfg(test)]

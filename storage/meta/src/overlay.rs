@@ -142,7 +142,7 @@ impl<'a> Overlay<'a> {
 
     /// Returns the first `limit` keys and values in `range`, including buffered writes.
     pub(crate) fn scan(&self, range: &KeyRange, limit: usize) -> Result<Vec<Pair>, MetaError> {
-        if range.from >= range.to {
+        if range.from >= range.to || limit == 0 {
             return Ok(Vec::new());
         }
         let mut options = ReadOptions::default();
@@ -154,10 +154,10 @@ impl<'a> Overlay<'a> {
 
         let mut out = Vec::new();
         while out.len() < limit {
-            match (stored.item(), pending.peek()) {
+            let is_consumed = match (stored.item(), pending.peek()) {
                 (Some((key, value)), next) if next.is_none_or(|(over, _)| key < over.bytes.as_slice()) => {
                     out.push((key.to_vec(), value.to_vec()));
-                    stored.next();
+                    true
                 }
                 (under, Some((over, value))) => {
                     let hides = under.is_some_and(|(key, _)| key == over.bytes.as_slice());
@@ -165,11 +165,13 @@ impl<'a> Overlay<'a> {
                         out.push((over.bytes.clone(), value.encoded()?));
                     }
                     pending.next();
-                    if hides {
-                        stored.next();
-                    }
+                    hides
                 }
                 (_, None) => break,
+            };
+            // Advancing past the last result would step over all tombstones behind it.
+            if is_consumed && out.len() < limit {
+                stored.next();
             }
         }
         stored.status()?;
