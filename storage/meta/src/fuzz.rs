@@ -103,7 +103,7 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
         [vec![kind], stored::encode(value).unwrap_or_default()].concat()
     }
     let place = PagePlace { offset: 1 << 33, entry: 256 };
-    let header = |kind| ManifestHeader { holders: 2, size: 1 << 40, kind };
+    let header = |kind| ManifestHeader { holders: 2, size: 1 << 40, kind, digests: None };
     let entry = PartEntry { number: 300, size: 6, body: Body::Manifest(MANIFEST), checksum: Some(samples::checksum()) };
     // As release 0.1.0 wrote it: no generation, no settings.
     let map_v1 = {

@@ -9,7 +9,8 @@ use cairn_storage_base::types::{
 };
 
 use super::command::{
-    DeleteTarget, Deletion, NamedPart, NewBody, PutAnnotated, ResealedSecret, SetAnnotation, WriteCondition,
+    CopyChunks, DeleteTarget, Deletion, NamedPart, NewBody, PutAnnotated, ResealedSecret, SetAnnotation, StorePart,
+    WriteCondition,
 };
 use super::history::{Copied, CopyKey, HistoryCommand, HistoryOutcome, Point, Snapshot, SnapshotKind};
 use super::lineage::Arrival;
@@ -85,6 +86,12 @@ request!(Command, Outcome; SetAnnotation, |set| Command::SetAnnotation(Box::new(
 });
 request!(Command, Outcome; PutAnnotated, |put| Command::PutAnnotated(Box::new(put)), Some, Box<VersionRecord> {
     Outcome::Version(record) => record
+});
+request!(Command, Outcome; CopyChunks, |copy| Command::CopyChunks(Box::new(copy)), Some, Box<VersionRecord> {
+    Outcome::Version(record) => record
+});
+request!(Command, Outcome; StorePart, |part| Command::StorePart(Box::new(part)), Some, Box<PartRecord> {
+    Outcome::Part(record) => record
 });
 request!(Command, Outcome; RootCommand, Command::Root, Some, Outcome { outcome => outcome });
 request!(Command, Outcome; HistoryCommand, history, Some, Outcome { outcome => outcome });

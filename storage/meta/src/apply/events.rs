@@ -148,6 +148,9 @@ impl Applier<'_> {
             (Command::PutAnnotated(copy), Outcome::Version(record)) => {
                 Some((copy.bucket, vec![Change::of(&copy.key, EventKind::Copy, record)]))
             }
+            (Command::CopyChunks(copy), Outcome::Version(record)) => {
+                Some((copy.put.bucket, vec![Change::of(&copy.put.key, EventKind::Copy, record)]))
+            }
             (Command::SetAnnotation(set), Outcome::Version(record)) => {
                 let content = set.content.as_ref().map(|content| (content.size, content.etag));
                 let kind = if content.is_some() { EventKind::PutAnnotation } else { EventKind::DeleteAnnotation };

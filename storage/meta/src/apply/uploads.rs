@@ -234,7 +234,7 @@ impl Applier<'_> {
             self.overlay.put(self.keys.page(id, place), &PartPage(page.to_vec()))?;
         }
         let count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
-        self.write_manifest(id, &ManifestHeader { holders: 1, size, kind: ManifestKind::Parts { count, index } })
+        self.write_manifest(id, &ManifestHeader::new(size, ManifestKind::Parts { count, index }))
     }
 
     /// Removes an upload's records. Its parts must already be deleted or owned by a manifest.

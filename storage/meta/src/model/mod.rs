@@ -1,6 +1,7 @@
 //! An in-memory reference model of the bucket and object commands, which tests compare the state machine with. It
 //! tracks only which bytes are where, without manifests or reference counts.
 
+mod copies;
 mod history;
 mod quota;
 mod undelete;
@@ -420,6 +421,8 @@ impl Model {
                 self.level = self.level.max(Some(level));
                 Ok(Outcome::Done)
             }
+            Command::CopyChunks(command) => self.copy_chunks(place, *command),
+            Command::StorePart(command) => self.store_part(place, *command),
             Command::History(command) => self.history_command(place, *command),
             other => panic!("{other:?}"),
         }

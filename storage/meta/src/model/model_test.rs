@@ -11,6 +11,8 @@ use crate::check::check;
 use crate::store::GroupStore;
 use crate::testing::{START_MS, chunks, create_bucket, dump, etag, fresh_store};
 
+#[path = "copies_test.rs"]
+mod copies_tests;
 #[path = "history_test.rs"]
 mod history_tests;
 #[path = "quota_test.rs"]

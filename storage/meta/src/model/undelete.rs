@@ -31,6 +31,7 @@ impl Model {
             | Command::AppendObject { bucket, .. }
             | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
             | Command::RenameObject { bucket, .. } => (*bucket, vec![false]),
+            Command::CopyChunks(copy) => (copy.put.bucket, vec![false]),
             Command::History(command) => {
                 let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return };
                 (*bucket, keys.iter().map(|key| key.source.is_none()).collect())

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) mod backup;
 mod fields;
+pub(crate) mod garbage;
 mod group;
 pub(crate) mod history;
 pub(crate) mod replication;
@@ -18,8 +19,8 @@ use cairn_storage_api::meta::lifecycle::Bookmark;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::meta::record::{
     AccessKey, AttributesV1, Body, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
-    CompletedUpload, DirectoryEntry, Event, EventQueue, Feed, NamedDetails, NamedPolicy, OidcProvider, PartRecord,
-    Role, Share, UploadRecord, Usage, UserRecord, UserRights, Versioning,
+    CompletedUpload, DirectoryEntry, Event, EventQueue, Feed, NamedDetails, NamedPolicy, OidcProvider, PartDigests,
+    PartRecord, Role, Share, UploadRecord, Usage, UserRecord, UserRights, Versioning,
 };
 use cairn_storage_base::types::{
     ClusterMap, ClusterMapV1, DiskId, Level, ManifestId, Pressure, UnixMillis, UploadId, UserId, VersionId,
@@ -36,6 +37,11 @@ pub(crate) trait Stored: Sized {
     /// The format version that this release writes.
     const VERSION: u8 = 1;
 
+    /// The format version of this value, for a type whose newer format needs a cluster level.
+    fn format_version(&self) -> u8 {
+        Self::VERSION
+    }
+
     /// Appends the encoded form, without the version byte.
     fn write(&self, out: Vec<u8>) -> postcard::Result<Vec<u8>>;
 
@@ -51,7 +57,7 @@ pub(crate) fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, MetaError> {
 /// Encodes a value for the database, as [`encode`] does, reusing the allocation of `out` and discarding its contents.
 pub(crate) fn encode_reusing<T: Stored>(value: &T, mut out: Vec<u8>) -> Result<Vec<u8>, MetaError> {
     out.clear();
-    out.push(T::VERSION);
+    out.push(value.format_version());
     // Fails only for types that postcard cannot encode, and no stored type is one of them.
     value.write(out).map_err(|_| MetaError::corrupt(T::TYPE_NAME, &[]))
 }
@@ -91,7 +97,6 @@ pub(crate) use stored;
 stored! {
     Pointer, "generation pointer";
     Marker, "applied marker";
-    ManifestHeader, "manifest";
     ChunkPage, "page of chunks";
     PartPage, "page of parts";
     Kept, "operation result";
@@ -412,6 +417,39 @@ pub(crate) struct ManifestHeader {
     /// The size of the body that the manifest describes, in bytes.
     pub size: u64,
     pub kind: ManifestKind,
+    /// Set by `Command::StorePart`. Only such a header has format version 2, which needs cluster level 6.
+    #[serde(skip)]
+    pub digests: Option<PartDigests>,
+}
+
+impl ManifestHeader {
+    /// Returns the header of a manifest with one holder.
+    pub(crate) fn new(size: u64, kind: ManifestKind) -> Self {
+        Self { holders: 1, size, kind, digests: None }
+    }
+}
+
+impl Stored for ManifestHeader {
+    const TYPE_NAME: &'static str = "manifest";
+
+    fn format_version(&self) -> u8 {
+        if self.digests.is_some() { 2 } else { 1 }
+    }
+
+    fn write(&self, out: Vec<u8>) -> postcard::Result<Vec<u8>> {
+        match &self.digests {
+            None => postcard::to_extend(self, out),
+            Some(digests) => postcard::to_extend(&(self, digests), out),
+        }
+    }
+
+    fn read(version: u8, bytes: &[u8]) -> Option<Self> {
+        match version {
+            1 => exact(bytes),
+            2 => exact(bytes).map(|(header, digests): (Self, _)| Self { digests: Some(digests), ..header }),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -60,11 +60,8 @@ fn forms() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         form(&Marker(Bytes::from_static(b"m")), "9eb95a95390c9310"),
         form(&StoredBucket::Kept { record: bucket(), epoch: 300, versioning: Versioning::Enabled }, "e3b9a22243d36ffc"),
         form(&StoredBucket::Purged, "07ebe7a47eaab849"),
-        form(&ManifestHeader { holders: 2, size: 300, kind: ManifestKind::Chunks }, "47ae467874b11b17"),
-        form(
-            &ManifestHeader { holders: 1, size: 300, kind: ManifestKind::Parts { count: 2, index: vec![(1, place)] } },
-            "104d52f9d4fde76a",
-        ),
+        form(&ManifestHeader { holders: 2, size: 300, kind: ManifestKind::Chunks, digests: None }, "47ae467874b11b17"),
+        form(&ManifestHeader::new(300, ManifestKind::Parts { count: 2, index: vec![(1, place)] }), "104d52f9d4fde76a"),
         form(&ChunkPage(vec![ChunkEntry::new([1; 32], 8 << 20)]), "c24dd23423e1443d"),
         form(&PartPage(vec![part_entry]), "fdfde68968584298"),
         form(&UploadHandle { initiated_ms: 5 }, "741e00871976560e"),
@@ -253,4 +250,13 @@ fn truncated_or_overlong_values_are_corrupt() {
     }
     let longer = [&bytes, &b"x"[..]].concat();
     assert!(matches!(decode::<PartRecord>(&longer, b"key"), Err(MetaError::Corrupt { .. })));
+}
+
+#[test]
+fn a_manifest_with_digests_has_a_frozen_second_format() {
+    let digests = Some(PartDigests { md5: [5; 16], crc64: Some([6; 8]) });
+    let header = ManifestHeader { digests, ..ManifestHeader::new(9, ManifestKind::Chunks) };
+    let bytes = encode(&header).unwrap();
+    assert_eq!(bytes, [&[2_u8, 1, 9, 0][..], &[5; 16], &[1], &[6; 8]].concat());
+    assert_eq!([1, 2, 3].map(|version| ManifestHeader::read(version, &bytes[1..])), [None, Some(header), None]);
 }

@@ -10,6 +10,7 @@ mod lock;
 mod provider;
 mod quota;
 mod setting;
+mod sharing;
 
 use bytes::Bytes;
 use cairn_storage_base::types::{BucketId, DiskId, GroupId, ManifestId, UnixMillis, UploadId, UserId, VersionId};
@@ -31,6 +32,7 @@ pub use self::provider::{
 };
 pub use self::quota::{Amount, Quota, Share, ShareChange, Usage, growth};
 pub use self::setting::{MAX_SETTING_LEN, Setting};
+pub use self::sharing::{PartDigests, Shareable};
 use super::query::MAX_TABLE_LEN;
 
 /// An MD5 and, for a multipart object, the number of parts. S3 shows it as `md5` or `md5-count`.

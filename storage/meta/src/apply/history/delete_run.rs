@@ -42,6 +42,7 @@ fn effect(command: &Command) -> Option<(BucketId, usize, usize)> {
         | Command::SetLabel { bucket, label: Label::Tags | Label::Acl, .. }
         | Command::RenameObject { bucket, .. } => (*bucket, 0, 1),
         Command::PutAnnotated(put) => (put.bucket, 0, 1),
+        Command::CopyChunks(copy) => (copy.put.bucket, 0, 1),
         Command::SetAnnotation(set) => (set.bucket, 0, 1),
         Command::History(command) => {
             let HistoryCommand::Copy { bucket, keys, .. } = &**command else { return None };

@@ -53,6 +53,9 @@ impl Applier<'_> {
                 self.write_version(command, (*bucket, key), &Attributes::default())
             }
             Command::PutAnnotated(put) => self.write_version(command, (put.bucket, &put.key), &Attributes::default()),
+            Command::CopyChunks(copy) => {
+                self.write_version(command, (copy.put.bucket, &copy.put.key), &Attributes::default())
+            }
             Command::SetLabel { bucket, key, version, label: Label::Tags, .. } => {
                 self.change_metadata(command, ((*bucket, key), *version), Field::Tags, None)
             }
