@@ -169,6 +169,7 @@ def test_each_thing_that_happens_is_told(telling, service, s3, bucket):
         "ObjectCreated:CompleteMultipartUpload",
         lambda: s3.complete_multipart_upload(UploadId=upload, MultipartUpload=parts, **key),
     )
+    happens("ObjectCreated:Copy", lambda: s3.copy_object(CopySource=key, MetadataDirective="REPLACE", **key))
     tags = {"TagSet": [{"Key": "a", "Value": "b"}]}
     happens("ObjectTagging:Put", lambda: s3.put_object_tagging(Tagging=tags, **key))
     happens("ObjectTagging:Delete", lambda: s3.delete_object_tagging(**key))

@@ -62,6 +62,7 @@ def test_versions_and_markers_arrive_in_order_with_their_metadata(near, far, buc
         near.s3.put_object(Bucket=bucket, Key=key, Body=body)
         near.s3.delete_object(Bucket=bucket, Key=key)
     near.s3.put_object(Bucket=bucket, Key=key, Body=body, Tagging="a%20b=c%2Bd", ChecksumAlgorithm="SHA256", **headers)
+    near.s3.copy_object(Bucket=bucket, Key="copy", CopySource={"Bucket": bucket, "Key": key}, ChecksumAlgorithm="SHA1")
     near.wait_until_sent(bucket)
 
     assert history(far.s3, bucket) == history(near.s3, bucket)

@@ -128,6 +128,16 @@ def test_a_plain_copy_shares_its_sources_chunks_under_a_new_rule(site, b):
     assert [is_compressed(site, b, key) for key in ("source", "copy", "uploaded")] == [False, False, True]
 
 
+def test_a_multipart_object_is_converted_only_by_a_copy_to_another_rule(site, b):
+    b["source"] = letters(100 * KIB)
+    b.append("source", letters(100 * KIB))
+    site.root("bucket", "set", b, "--prefix", "packed", "--compression", "zstd")
+    for key in ["packed", "plain"]:
+        site.s3.copy_object(Bucket=b.name, Key=key, CopySource=f"{b}/source")
+    assert is_compressed(site, b, "packed")
+    assert [chunk["length"] for chunk in chunks(site, b, "plain")] == [100 * KIB] * 2
+
+
 def test_the_clusters_default_applies_where_a_bucket_has_no_rule(fresh):
     plain, following = Bucket.create(fresh.s3), Bucket.create(fresh.s3)
     fresh.root("bucket", "set", plain, "--dedup", "fixed", "--compression", "off")

@@ -11,6 +11,7 @@ use cairn_gateway_protocol::payload_hash::PayloadHash;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, ChecksumKind};
 use cairn_storage_base::queue::{Permits, Size};
 use cairn_storage_base::runtime;
+use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cipher::{DataKey, SEGMENT};
 use super::pool::Block;
 use crate::compression::{self, Packer};
+use crate::error::ReadError;
 use crate::multi_md5::Md5;
 
 /// Batches of body data up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little
@@ -39,6 +41,23 @@ impl HashPermits {
         Self(Permits::new(runtime::cpus()))
     }
 
+    /// Hashes a body of `len` bytes that is already stored. Drops each piece before it requests the next.
+    pub(super) async fn digest(
+        &self,
+        mut pieces: BoxStream<'static, Result<Bytes, ReadError>>,
+        len: u64,
+        mut digests: Box<Digests>,
+    ) -> Result<Hashes, S3Error> {
+        while let Some(piece) = pieces.next().await.transpose()? {
+            let job = self.run(Size::of(len), piece.len(), move |turn| {
+                digests.take(&[piece], turn);
+                digests
+            });
+            digests = job.await.flatten().map_err(job_failed)?;
+        }
+        Ok(digests.finish())
+    }
+
     /// Runs the hashing job `work` on a blocking thread once a permit is available. The job's length (`bytes`) and the
     /// size of its whole body (`size`) determine its place in the queue. A separate task waits for the permit, because
     /// otherwise a request future that is not being polled could receive the permit and hold it.
@@ -56,11 +75,18 @@ impl HashPermits {
     }
 }
 
+fn job_failed(error: JoinError) -> S3Error {
+    tracing::error!(%error, "hashing task panicked or was cancelled");
+    Code::InternalError.into()
+}
+
 /// The running hashes of a whole body.
 pub(crate) struct Digests {
     md5: Md5,
     sha256: Option<PayloadHash>,
     checksum: Option<Hasher>,
+    /// An additional CRC64NVME; see [`Self::of_part`].
+    crc64: Option<Hasher>,
     /// The requested checksum algorithm, if it is MD5 or SHA-256 and that hash is computed anyway. One computation then
     /// serves both purposes.
     shared: Option<ChecksumAlgorithm>,
@@ -72,6 +98,7 @@ pub(crate) struct Hashes {
     /// The body's SHA-256, if the payload is signed as a whole.
     pub sha256: Option<[u8; 32]>,
     pub checksum: Option<Checksum>,
+    pub crc64: Option<[u8; 8]>,
 }
 
 impl Digests {
@@ -85,8 +112,16 @@ impl Digests {
             md5: Md5::new(),
             sha256: payload_is_signed.then(PayloadHash::default),
             checksum: checksum.filter(|_| shared.is_none()).map(Hasher::new),
+            crc64: None,
             shared,
         }
+    }
+
+    /// Like [`Self::new`], but always computes the CRC64NVME. A copy of a part needs that by default, and would
+    /// otherwise read the part again.
+    pub(super) fn of_part(payload_is_signed: bool, checksum: Option<ChecksumAlgorithm>) -> Self {
+        let crc64 = (checksum != Some(ChecksumAlgorithm::Crc64Nvme)).then(|| Hasher::new(ChecksumAlgorithm::Crc64Nvme));
+        Self { crc64, ..Self::new(payload_is_signed, checksum) }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
@@ -112,7 +147,7 @@ impl Digests {
         if let Some(sha256) = &mut self.sha256 {
             sha256.update(bytes);
         }
-        if let Some(checksum) = &mut self.checksum {
+        for checksum in self.checksum.iter_mut().chain(&mut self.crc64) {
             checksum.update(bytes);
         }
     }
@@ -132,7 +167,10 @@ impl Digests {
             }
             None => self.checksum.map(Hasher::finish),
         };
-        Hashes { md5, sha256, checksum }
+        let extra = self.crc64.map(Hasher::finish);
+        let crc64 = extra.iter().chain(&checksum).find(|checksum| checksum.algorithm == ChecksumAlgorithm::Crc64Nvme);
+        let crc64 = crc64.and_then(|checksum| checksum.value[..].try_into().ok());
+        Hashes { md5, sha256, checksum, crc64 }
     }
 }
 
@@ -287,10 +325,7 @@ impl Lane {
     async fn idle(&mut self) -> Result<Box<Hashers>, S3Error> {
         match std::mem::replace(&mut self.state, State::Broken) {
             State::Idle(hashers) => Ok(hashers),
-            State::Busy(job) => job.await.flatten().map_err(|error| {
-                tracing::error!(%error, "hashing task panicked or was cancelled");
-                Code::InternalError.into()
-            }),
+            State::Busy(job) => job.await.flatten().map_err(job_failed),
             State::Broken => Err(Code::InternalError.into()),
         }
     }

@@ -73,6 +73,7 @@ pub fn check_new_labels(command: Command) -> Result<Command, S3Error> {
         | Command::CreateUploadBy { attributes, .. }
         | Command::CopyObject { attributes: Some(attributes), .. } => &attributes.labels,
         Command::PutAnnotated(put) => &put.object.attributes.labels,
+        Command::CopyChunks(copy) => &copy.put.object.attributes.labels,
         _ => return Ok(command),
     };
     check_labels_len(variable_labels_len(labels))?;

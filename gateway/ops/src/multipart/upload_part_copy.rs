@@ -1,4 +1,7 @@
 //! UploadPartCopy: copies bytes of an object into a part. The part's ETag is the MD5 of the copied bytes.
+//!
+//! Within a metadata group, the part shares the whole chunks in its range. An encrypted upload has its own data key, so
+//! it shares nothing.
 
 use cairn_gateway_core::encryption::{self, Customer};
 use cairn_gateway_core::gate::{self, Access};
@@ -15,8 +18,9 @@ use cairn_storage_base::types::now_ms;
 use super::checksum::hides_default;
 use super::part::{self, Slot};
 use super::{open_upload, upload_id};
+use crate::object::locate::Location;
 use crate::object::response::{part_number_within, write_checksum};
-use crate::object::{conditions, group, locate, range, version};
+use crate::object::{conditions, group, locate, range, sharing, version};
 
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPartCopy.html>
 pub async fn handle(access: Access, request: Request) -> Reply {
@@ -44,7 +48,13 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         range::within(span, object.record.size)?;
     }
     request.trail.source_opened(object.record.size);
+    let may_share = key.is_none() && object.key.is_none();
     let found = locate::find(&object.record, object.bytes, object.key)?;
+    // If the source is deleted before its chunks are shared, they must stay readable to be rewritten.
+    let _protection = match &found.place {
+        Location::Chunks(plan) => Some(gateway.data().protect_source(from.group, plan)),
+        Location::Nowhere | Location::Here(_) => None,
+    };
     let length = found.len();
     if length > MAX_COPY_LEN {
         return Err(S3Error::with(
@@ -55,12 +65,20 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         ));
     }
     group::check_quota(&access, length, Some((id, number))).await?;
-    let asked = RequestedChecksum::computed(upload.checksum.map_or(DEFAULT, |(algorithm, _)| algorithm));
-    let stream = found.stream(gateway.data(), from.group);
-    let stored =
-        group::data_path(&access).store_stream(opened.group, stream, length, asked, false, key.clone()).await?;
+    let algorithm = upload.checksum.map_or(DEFAULT, |(algorithm, _)| algorithm);
     let slot = Slot { access: &access, opened: &opened, upload: id, number, key };
-    let record = part::put(slot, stored).await?;
+    let record = if may_share
+        && let Some(copy) =
+            sharing::prepare((&source, &from), (&object.record, &found), (&access, opened.group), algorithm).await?
+        && let Some(record) = Box::pin(part::put_shared(&slot, &found, copy)).await?
+    {
+        record
+    } else {
+        let (data, checksum) = (group::data_path(&access), RequestedChecksum::computed(algorithm));
+        let stream = found.stream(&data, from.group);
+        let stored = data.store_stream(opened.group, stream, length, checksum, false, slot.key.clone()).await?;
+        part::put(slot, stored).await?
+    };
 
     let mut document = Document::new("CopyPartResult");
     document.time("LastModified", record.modified_ms).etag("ETag", ETag { md5: record.md5, parts: None });

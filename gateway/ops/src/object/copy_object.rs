@@ -1,6 +1,7 @@
 //! CopyObject. Within a Raft group, a copy adds a reference to the source's manifest (its list of chunks), so the cost
-//! is independent of the object's size. The bytes are copied instead if the buckets are in different groups, if the
-//! checksum or kind of encryption changes, or if the source is multipart, annotated or in a snapshot.
+//! is independent of the object's size. If the source is multipart or annotated, or the checksum changes, the copy gets
+//! its own manifest of the same chunks; see `sharing`. The bytes are rewritten if the buckets are in different groups,
+//! if the copy needs its own data key or another storage rule, or if the source is in a snapshot.
 //!
 //! A copy is always a single-part object: its ETag is the MD5 of its bytes, and it has a full-object checksum in the
 //! source's algorithm unless the request names another (API Reference, CopyObject). The copy therefore has the same
@@ -17,6 +18,7 @@ use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::{self, Access};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::storage_class;
+use cairn_gateway_data::{Since, Stored};
 use cairn_gateway_protocol::checksum::{self, RequestedChecksum};
 use cairn_gateway_protocol::copy_source::{CopySource, MAX_COPY_LEN};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -26,17 +28,17 @@ use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::xml::Document;
 use cairn_gateway_protocol::{acl, attributes, lock};
 use cairn_gateway_sse::{self as sse, Opened, Sealing};
-use cairn_storage_api::meta::command::{NewBody, NewContent, PutAnnotated, WriteCondition};
+use cairn_storage_api::meta::command::{CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, WriteCondition};
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{
     AnnotationSet, Attributes, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag, Label, VersionRecord,
 };
 use cairn_storage_api::meta::{Rejection, commands};
-use cairn_storage_base::types::{ManifestId, UserId, now_ms};
+use cairn_storage_base::types::{ManifestId, StorageRule, UserId, now_ms};
 use futures::future::Either;
 
 use super::response::{insert_expiration, write_checksum};
-use super::{conditions, group, locate, version};
+use super::{conditions, group, locate, sharing, version};
 use crate::object::annotation::copy as annotations;
 
 /// Maximum attempts when the source changes between reading it and committing the copy.
@@ -78,7 +80,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
     let asked = Sealing::new(&access, &request.headers).await?;
     let customer = Customer::of_source(&request.headers, || access.is_confidential())?;
     let customer = customer.as_ref();
-    for _ in 0..MAX_TRIES {
+    for attempt in 0..MAX_TRIES {
         let copy = Copy { request: &request, access: &access, source: &source, options: &options, customer };
         let (from, object) = copy.find_source(Wanted::Nothing).await?;
         if options.tags.is_none() {
@@ -98,12 +100,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
                  object's metadata, storage class, website redirect location or encryption attributes.",
             ));
         }
-        let same_key = match (&object.key, sealing) {
-            // Data keys and encrypted chunks are never shared between buckets.
-            (Some(key), Some(sealing)) => from.id == access.entry().id && sealing.takes(key),
-            (key, sealing) => key.is_none() && sealing.is_none(),
-        };
-        let shares = same_key
+        let shares = copy.keeps_data_key(&from, &object, sealing)
             && !source.is_view()
             && AnnotationSet::of(&object.record.attributes).is_none()
             && from.group == access.entry().group
@@ -111,7 +108,8 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
         let (result, checksum) = if shares {
             copy.share(&from, &object, sealing).await?
         } else {
-            copy.bytes(&object.record, sealing).await?
+            // Sharing fails if the source is replaced while it is hashed, so a retry rewrites the bytes.
+            Box::pin(copy.with_new_body(&object.record, sealing, attempt == 0)).await?
         };
         match result {
             Ok(Some(record)) => {
@@ -232,7 +230,16 @@ impl Copy<'_> {
         (owner, labels.into_iter().filter_map(|(label, value)| Some((label, value?))).collect())
     }
 
-    /// Copies within a Raft group by sharing the source's chunks. The command names the source version that was
+    /// Returns whether the copy's encryption, or the lack of it, allows it to use the source's stored bytes.
+    fn keeps_data_key(&self, from: &DirectoryEntry, object: &Opened, sealing: Option<&Sealing>) -> bool {
+        match (&object.key, sealing) {
+            // Data keys and encrypted chunks are never shared between buckets.
+            (Some(key), Some(sealing)) => from.id == self.access.entry().id && sealing.takes(key),
+            (key, sealing) => key.is_none() && sealing.is_none(),
+        }
+    }
+
+    /// Copies within a Raft group by sharing the source's manifest. The command names the source version that was
     /// checked, and is rejected if the source has changed.
     async fn share(
         &self,
@@ -270,13 +277,49 @@ impl Copy<'_> {
         Ok((result, source.checksum.clone()))
     }
 
-    /// Copies the bytes as if the client had uploaded them. `authorized` is the source version whose tags were used for
-    /// authorization.
-    async fn bytes(&self, authorized: &VersionRecord, sealing: Option<&Sealing>) -> Result<Copied, S3Error> {
+    /// Returns the copy's size, digests and body. The body is empty if chunks to share are returned instead.
+    async fn share_or_store(
+        &self,
+        (from, object): (&DirectoryEntry, &Opened),
+        sealing: Option<&Sealing>,
+        may_share: bool,
+    ) -> Result<(Stored, Option<SharedChunks>), S3Error> {
+        let (record, target) = (&object.record, self.access.entry().group);
+        let found = locate::find(record, object.bytes.clone(), object.key.clone())?;
+        let (size, algorithm) = (found.len(), self.options.algorithm(record));
+        // Copied annotations are encrypted under the new data key.
+        let needs_new_key = sealing.is_some() && self.options.copies_annotations(record);
+        // Requesting another checksum is a way to apply a storage rule to an existing object.
+        let converts = sealing.is_none()
+            && record.checksum.as_ref().is_some_and(|checksum| checksum.algorithm != algorithm)
+            && sharing::storage_rule(self.access) != StorageRule::default();
+        if may_share
+            && !converts
+            && !needs_new_key
+            && self.keeps_data_key(from, object, sealing)
+            && let Some(shared) =
+                sharing::prepare((self.source, from), (record, &found), (self.access, target), algorithm).await?
+        {
+            let md5 = object.key.as_ref().map_or(shared.digests.md5, |key| key.etag(shared.digests.md5));
+            let (checksum, body, since) = (shared.checksum, NewBody::Empty, Since::now());
+            return Ok((Stored { size, md5, checksum, crc64: None, body, since, seal: None }, Some(shared.chunks)));
+        }
+        let data = group::data_path(self.access);
+        let (stream, checksum) = (found.stream(&data, from.group), RequestedChecksum::computed(algorithm));
+        Ok((data.store_stream(target, stream, size, checksum, true, sealing.map(Sealing::key)).await?, None))
+    }
+
+    /// Creates the copy as if the client had uploaded its bytes. `authorized` is the source version whose tags were used
+    /// for authorization.
+    async fn with_new_body(
+        &self,
+        authorized: &VersionRecord,
+        sealing: Option<&Sealing>,
+        may_share: bool,
+    ) -> Result<Copied, S3Error> {
         let Self { access, options, .. } = self;
-        let data = access.gateway().data();
         let (from, object) = self.find_source(Wanted::All).await?;
-        let Opened { record, bytes, key, .. } = object;
+        let Opened { record, key, .. } = &object;
         let has_other_tags = record.attributes.label(Label::Tags) != authorized.attributes.label(Label::Tags);
         if key.is_some() && sealing.is_none() || options.tags.is_none() && has_other_tags {
             return Ok((Err(Rejection::SourceChanged), None));
@@ -289,37 +332,35 @@ impl Copy<'_> {
             WriteCondition::Always if is_itself => WriteCondition::ETag(record.etag),
             condition => condition.clone(),
         };
-        let found = locate::find(&record, bytes, key)?;
-        let asked = RequestedChecksum::computed(options.algorithm(&record));
-        let length = found.len();
-        group::check_quota(access, length, None).await?;
-        if options.copies_annotations(&record) {
+        group::check_quota(access, record.size, None).await?;
+        if options.copies_annotations(record) {
             annotations::admit(self.source, access).await?;
         }
-        let stream = found.stream(data, from.group);
-        let key = sealing.map(Sealing::key);
-        let target = group::data_path(access);
-        let stored = target.store_stream(access.entry().group, stream, length, asked, true, key.clone()).await?;
-        // Store annotations after the body. Either may take long, but only the body's chunks are touched again to
-        // protect them from garbage collection.
+        let (stored, shared) = self.share_or_store((&from, &object), sealing, may_share).await?;
+        let _protection = access.gateway().data().protect(access.entry().group, &stored.body);
         let mut annotations = None;
-        if options.copies_annotations(&record) {
-            annotations = Box::pin(annotations::Copied::store((self.source, &record), (access, sealing))).await?;
+        if options.copies_annotations(record) {
+            annotations = Box::pin(annotations::Copied::store((self.source, record), (access, sealing))).await?;
             if annotations.is_none() {
                 return Ok((Err(Rejection::SourceChanged), None));
             }
         }
         let read = (is_itself && options.with_annotations).then(|| AnnotationSet::of(&record.attributes));
-        let metadata = options.attributes(&record).unwrap_or_else(|| record.attributes.clone());
-        let kept = sse::kept(sealing, Attributes { labels: Vec::new(), ..metadata }, stored.seal)?;
+        let mut metadata = options.attributes(record).unwrap_or_else(|| record.attributes.clone());
+        metadata.labels.clear();
+        let (kept, key) = match sealing {
+            Some(sealing) if shared.is_some() => (sealing.share(&metadata, &object)?, key.clone()),
+            _ => (sse::kept(sealing, metadata, stored.seal)?, sealing.map(Sealing::key)),
+        };
         let checksum = sse::kept_checksum(key.as_ref(), stored.checksum.as_ref())?;
+        let id = ManifestId::ascending(now_ms());
         let command = |bucket, body: NewBody| {
-            let (owner, labels) = self.owner_and_labels(&record);
+            let (owner, labels) = self.owner_and_labels(record);
             let (key, condition, checksum) = (access.key().to_owned(), condition.clone(), checksum.clone());
             let (size, etag) = (stored.size, ETag { md5: stored.md5, parts: None });
             let attributes = with_labels(kept.clone(), &labels);
             let annotations = annotations.as_ref().map_or(Some(Vec::new()), |annotations| annotations.now(access))?;
-            let command = if annotations.is_empty() && read.is_none() {
+            let command = if annotations.is_empty() && read.is_none() && shared.is_none() {
                 Either::Left(commands::PutObject {
                     bucket,
                     key,
@@ -333,7 +374,11 @@ impl Copy<'_> {
                 })
             } else {
                 let object = NewContent { size, etag, checksum, attributes, body };
-                Either::Right(PutAnnotated { bucket, key, condition, owner, object, read, annotations })
+                let put = PutAnnotated { bucket, key, condition, owner, object, read, annotations };
+                Either::Right(match shared.clone() {
+                    Some(source) => Either::Left(CopyChunks { source, id, put }),
+                    None => Either::Right(put),
+                })
             };
             sse::holds(access, sealing).then_some(command)
         };

@@ -30,6 +30,7 @@ pub mod locate;
 pub mod range;
 pub(crate) mod replica;
 pub(crate) mod response;
+pub(crate) mod sharing;
 pub(crate) mod tagging;
 pub mod version;
 

@@ -67,10 +67,7 @@ const GENERATED_MARKER: &str =
 
 /// Notes on implemented operations, for the generated table.
 const NOTES: &[(Operation, &str)] = &[
-    (
-        O::CopyObject,
-        "up to 5 GiB; within a metadata group the copy shares the stored data (if encrypted, only within a bucket)",
-    ),
+    (O::CopyObject, "up to 5 GiB"),
     (O::CreateBucket, "any region, or only that of `--region` if it is set; no directory buckets"),
     (O::ListTagsForResource, "as TagResource"),
     (O::PostObject, "Signature Version 4 or 2"),

@@ -84,6 +84,7 @@ impl Recorder {
             | Command::CompleteUpload { bucket, key, .. }
             | Command::SetLock { bucket, key, .. }
             | Command::AbortUpload { bucket, key, .. } => self.note(*bucket, key),
+            Command::StorePart(part) if part.shared.is_none() => self.note(part.bucket, &part.key),
             Command::DeleteVersions { bucket, targets, .. } => {
                 // A multi-key delete is authorized against the bucket.
                 let key = if targets.len() == 1 { targets[0].0.key.as_str() } else { "" };
