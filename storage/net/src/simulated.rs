@@ -31,6 +31,11 @@ pub trait Connection: Send + Sync {
 
 pub(crate) static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
 
+/// Returns the network that a simulation has installed.
+pub fn installed() -> Option<&'static dyn Network> {
+    NETWORK.get().copied()
+}
+
 /// Replaces the network of this process. Only the first call has an effect.
 pub fn install(network: &'static dyn Network) {
     NETWORK.get_or_init(|| network);

@@ -12,6 +12,7 @@ use cairn_storage_api::status::DiskNews;
 use cairn_storage_base::types::{ClusterMap, DiskId, GroupId, NodeEntry, NodeId, ReplicaId};
 use cairn_storage_net::cluster::Credentials;
 use cairn_storage_net::remote::{Remote, plain};
+use cairn_storage_net::simulated;
 use cairn_storage_net::wire::Protocol;
 use cairn_storage_raft::remote_log_position;
 use futures::future::join_all;
@@ -77,7 +78,11 @@ impl Peers {
         }
         let (http, caller) = (&http, remote.as_deref());
         let calls = map.nodes.iter().filter(|node| node.id != own).map(|node| async move {
-            http.get(format!("http://{}/", node.address)).timeout(RESPONSE_TIMEOUT).send().await.ok()?;
+            if let Some(network) = simulated::installed() {
+                tokio::time::timeout(RESPONSE_TIMEOUT, network.connect(node.address.parse().ok()?)).await.ok()?.ok()?;
+            } else {
+                http.get(format!("http://{}/", node.address)).timeout(RESPONSE_TIMEOUT).send().await.ok()?;
+            }
             Some((node.id, details(caller, node).await))
         });
         let nodes = join_all(calls).await.into_iter().flatten().collect();
